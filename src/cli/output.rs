@@ -263,13 +263,14 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// A table with a row for each `T`.
 pub(crate) struct Table<'a, T> {
     rows: &'a [T],
-    columns: Vec<Column<'a, T>>,
+    columns: Vec<Column<'a>>,
 }
 
-struct Column<'a, T> {
+struct Column<'a> {
     name: &'a str,
     is_aligned_right: bool,
-    cell: Box<dyn Fn(&T) -> String + 'a>,
+    /// The text for the row with this index.
+    cell: Box<dyn Fn(usize) -> String + 'a>,
 }
 
 impl<'a, T> Table<'a, T> {
@@ -296,10 +297,11 @@ impl<'a, T> Table<'a, T> {
         is_aligned_right: bool,
         cell: impl Fn(&T) -> String + 'a,
     ) -> Self {
+        let rows = self.rows;
         self.columns.push(Column {
             name,
             is_aligned_right,
-            cell: Box::new(cell),
+            cell: Box::new(move |index| cell(&rows[index])),
         });
         self
     }
@@ -321,41 +323,41 @@ impl<'a, T> Table<'a, T> {
 
     /// Writes the table with columns two spaces apart. Fast enough for 1,000,000 rows.
     pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
-        let names = self.columns.iter().map(|column| column.name);
-        let header_lines = names.clone().map(|name| name.lines().count()).max();
-        let header = (0..header_lines.unwrap_or(0)).map(|line| {
-            let names = names.clone().map(|name| name.lines().nth(line));
-            names
-                .map(|name| name.unwrap_or_default().to_owned())
-                .collect()
-        });
-        let cells = |row| {
-            self.columns
-                .iter()
-                .map(|column| (column.cell)(row))
-                .collect()
-        };
-        let lines: Vec<Vec<String>> = header.chain(self.rows.iter().map(cells)).collect();
-        let mut widths = vec![0; self.columns.len()];
-        for line in &lines {
-            for (width, cell) in widths.iter_mut().zip(line) {
-                *width = cell.chars().count().max(*width);
-            }
-        }
-        let mut text = String::new();
-        for line in &lines {
-            text.clear();
-            for ((cell, width), column) in line.iter().zip(&widths).zip(&self.columns) {
-                let padding = " ".repeat(width - cell.chars().count());
-                match column.is_aligned_right {
-                    true => text.extend([&padding, cell, "  "]),
-                    false => text.extend([cell, &padding, "  "]),
-                }
-            }
-            writeln!(out, "{}", text.trim_end())?;
-        }
-        Ok(())
+        write_columns(out, &self.columns, self.rows.len())
     }
+}
+
+/// Not generic, so that it is compiled once for all tables.
+fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -> io::Result<()> {
+    let names = columns.iter().map(|column| column.name);
+    let header_lines = names.clone().map(|name| name.lines().count()).max();
+    let header = (0..header_lines.unwrap_or(0)).map(|line| {
+        let names = names.clone().map(|name| name.lines().nth(line));
+        names
+            .map(|name| name.unwrap_or_default().to_owned())
+            .collect()
+    });
+    let cells = |row| columns.iter().map(|column| (column.cell)(row)).collect();
+    let lines: Vec<Vec<String>> = header.chain((0..rows).map(cells)).collect();
+    let mut widths = vec![0; columns.len()];
+    for line in &lines {
+        for (width, cell) in widths.iter_mut().zip(line) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let mut text = String::new();
+    for line in &lines {
+        text.clear();
+        for ((cell, width), column) in line.iter().zip(&widths).zip(columns) {
+            let padding = " ".repeat(width - cell.chars().count());
+            match column.is_aligned_right {
+                true => text.extend([&padding, cell, "  "]),
+                false => text.extend([cell, &padding, "  "]),
+            }
+        }
+        writeln!(out, "{}", text.trim_end())?;
+    }
+    Ok(())
 }
 
 /// Formats a table of texts. The first column is aligned left, the others right.

@@ -69,7 +69,7 @@ pub(crate) fn encode(
         return Err(EncodeError::ZonesNotSupported { format, group });
     }
     let used = batch.used_entries().in_dictionary_order();
-    dictionary::check_unique_ids(batch, used.nodes())?;
+    dictionary::check_unique_ids(batch, used.nodes().collect())?;
     let dictionary = used.build_dictionary();
     let (names, ids) = (dictionary.names().len(), dictionary.nodes().len());
     let is_ambiguous = version == 1 && names <= MAX_PACKED && ids > MAX_PACKED;

@@ -83,15 +83,11 @@ pub(crate) fn write(dictionary: &Dictionary, out: &mut Vec<u8>) -> Result<(), En
 }
 
 /// Fails if an id has two names. `nodes` are the indexes of the nodes that will be encoded.
-pub(crate) fn check_unique_ids(
-    batch: &LeaseBatch,
-    nodes: impl Iterator<Item = u32>,
-) -> Result<(), EncodeError> {
+pub(crate) fn check_unique_ids(batch: &LeaseBatch, mut nodes: Vec<u32>) -> Result<(), EncodeError> {
     let dictionary = batch.dictionary();
     let id = |index: &u32| dictionary.node(*index).0;
-    let mut by_id: Vec<u32> = nodes.collect();
-    by_id.sort_by_key(id);
-    let mut pairs = by_id.iter().zip(by_id.iter().skip(1));
+    nodes.sort_by_key(id);
+    let mut pairs = nodes.iter().zip(nodes.iter().skip(1));
     let Some((first, second)) = pairs.find(|(first, second)| id(first) == id(second)) else {
         return Ok(());
     };

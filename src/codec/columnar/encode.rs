@@ -18,7 +18,7 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
         return Err(too_large("a number of leases", lease_count, limit));
     }
     let dictionary = batch.dictionary();
-    dictionary::check_unique_ids(batch, 0..dictionary.nodes().len() as u32)?;
+    dictionary::check_unique_ids(batch, (0..dictionary.nodes().len() as u32).collect())?;
     let start = out.len();
     out.resize(start + HEADER_SIZE, 0);
     reader::put(out, lease_count as i64);
