@@ -489,14 +489,16 @@ impl Threads {
         call: impl FnOnce(&dyn Metastorage) -> Option<StoreEvent> + Send + 'static,
     ) {
         let (store, post) = (store.store.clone(), self.post.clone());
+        // Boxed, because tokio's task code is compiled again for each type of closure.
+        let task: Box<dyn FnOnce() + Send> = Box::new(move || {
+            let result = catch_unwind(AssertUnwindSafe(|| call(&*store)));
+            let event = result.unwrap_or_else(|panic| Some(StoreEvent::Panicked(panic)));
+            if let Some(event) = event {
+                post(event);
+            }
+        });
         if let Some(runtime) = &self.runtime {
-            runtime.spawn_blocking(move || {
-                let result = catch_unwind(AssertUnwindSafe(|| call(&*store)));
-                let event = result.unwrap_or_else(|panic| Some(StoreEvent::Panicked(panic)));
-                if let Some(event) = event {
-                    post(event);
-                }
-            });
+            runtime.spawn_blocking(task);
         }
     }
 }

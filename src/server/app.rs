@@ -92,14 +92,15 @@ impl App {
         work: impl FnOnce(&View) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<Response, ApiError> {
         let work = |view: &View| Ok(Json(work(view)?).into_response());
-        self.respond_large(JSON_RESPONSE_BYTES, work).await
+        self.respond_large(JSON_RESPONSE_BYTES, Box::new(work))
+            .await
     }
 
     /// Creates a large response on a blocking thread. Reserves `bytes` of memory for it first.
     pub async fn respond_large(
         &self,
         bytes: usize,
-        work: impl FnOnce(&View) -> Result<Response, ApiError> + Send + 'static,
+        work: BlockingWork<Response>,
     ) -> Result<Response, ApiError> {
         let reservation = self.memory.reserve(bytes).await?;
         reservation
@@ -110,7 +111,7 @@ impl App {
     /// Runs work on a blocking thread: store calls and passes over all leases.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&View) -> Result<T, ApiError> + Send + 'static,
+        work: BlockingWork<T>,
     ) -> Result<T, ApiError> {
         self.run_blocking_with(&self.blocking_permits, work).await
     }
@@ -119,7 +120,7 @@ impl App {
     pub async fn run_blocking_with<T: Send + 'static>(
         &self,
         permits: &Arc<Semaphore>,
-        work: impl FnOnce(&View) -> Result<T, ApiError> + Send + 'static,
+        work: BlockingWork<T>,
     ) -> Result<T, ApiError> {
         let permit = Arc::clone(permits).acquire_owned().await;
         let permit = permit.map_err(|_| ApiError::internal("the server is shutting down"))?;
@@ -135,6 +136,9 @@ impl App {
         })
     }
 }
+
+/// Work for a blocking thread. Boxed, because tokio's task code is compiled again for each type of closure.
+pub type BlockingWork<T> = Box<dyn FnOnce(&View) -> Result<T, ApiError> + Send>;
 
 /// Notifies tasks of the shutdown of the server. Clones share the signal.
 #[derive(Clone, Debug)]

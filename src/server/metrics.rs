@@ -38,7 +38,7 @@ const STATES: [LeaseState; 4] = [
 /// `GET /metrics`
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
     let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
-    app.run_blocking_with(&app.metrics_permit, move |view| {
+    let encode = move |view: &View| {
         let mut registry = Registry::default();
         register_process(&mut registry);
         let leasehold = registry.sub_registry_with_prefix("leasehold");
@@ -55,8 +55,9 @@ pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
         // Metrics must be readable when the memory for responses is exhausted.
         let content_type = [(CONTENT_TYPE, OPEN_METRICS)];
         Ok((Extension(Accounted), content_type, text).into_response())
-    })
-    .await
+    };
+    app.run_blocking_with(&app.metrics_permit, Box::new(encode))
+        .await
 }
 
 /// Gauges with one label. Without values the metric is omitted.

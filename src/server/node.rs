@@ -54,9 +54,10 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
         .route(KEY_STATISTICS, get(windows))
         .route(&format!("{KEY_STATISTICS}/{{window}}"), get(window))
         .route(REQUESTS, requests)
-        .fallback(not_found);
+        .fallback(not_found)
+        .with_state(service);
     let router = with_layers(routes, access, memory, RequestMetrics::default());
-    serve_connections(listener, router.with_state(service), pending()).await;
+    serve_connections(listener, router, pending()).await;
 }
 
 async fn not_found(uri: Uri) -> ApiError {

@@ -50,9 +50,9 @@ pub fn router(app: App) -> Router {
     });
     let routes = routes
         .fallback(not_found)
-        .method_not_allowed_fallback(method_not_allowed);
-    let (access, metrics) = (app.access.clone(), app.request_metrics.clone());
-    with_layers(routes, access, app.memory.clone(), metrics).with_state(app)
+        .method_not_allowed_fallback(method_not_allowed)
+        .with_state(app.clone());
+    with_layers(routes, app.access, app.memory, app.request_metrics)
 }
 
 /// All routes, with their descriptions for `/openapi.json`.
@@ -229,12 +229,12 @@ fn between_processes() -> Vec<RouteMethod> {
 }
 
 /// Adds authorization, limits for bodies, memory and time, and metrics to all routes.
-pub fn with_layers<S: Clone + Send + Sync + 'static>(
-    routes: Router<S>,
+pub fn with_layers(
+    routes: Router,
     access: Arc<Access>,
     memory: MemoryBudget,
     metrics: RequestMetrics,
-) -> Router<S> {
+) -> Router {
     routes
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(RequestBodyTimeoutLayer::new(BODY_TIMEOUT))

@@ -72,8 +72,8 @@ pub async fn list(
 /// `GET /v1/formats`
 pub async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>, ApiError> {
     let format_sizes = Arc::clone(&app.format_sizes);
-    app.run_blocking(move |view| Ok(Json(format_sizes.measure_newest(view))))
-        .await
+    let measure = move |view: &View| Ok(Json(format_sizes.measure_newest(view)));
+    app.run_blocking(Box::new(measure)).await
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -133,8 +133,8 @@ pub async fn get_batch(
         (BatchEncoding::JsonLines, _) => BYTES_PER_ROW * leases,
         (BatchEncoding::Stored | BatchEncoding::Format(_), _) => BYTES_PER_LEASE * leases,
     };
-    app.respond_large(bytes, move |view| read_batch(view, revision, encoding))
-        .await
+    let read = move |view: &View| read_batch(view, revision, encoding);
+    app.respond_large(bytes, Box::new(read)).await
 }
 
 fn read_batch(

@@ -109,7 +109,7 @@ pub async fn get_lease(
         let bytes = BYTES_PER_ROW * update.map_or(0, |update| update.batch.len());
         let read = move |view: &View| read_lease_at(view, group, revision.get());
         let respond = move |view: &View| Ok(Json(read(view)?).into_response());
-        return app.respond_large(bytes, respond).await;
+        return app.respond_large(bytes, Box::new(respond)).await;
     }
     let lease = update.as_ref().and_then(|update| {
         let row = update.batch.get(group)?;
