@@ -23,7 +23,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} can't store batches, or no partition is served any more"
+          summary: "{{ $labels.instance }} can't store batches, or no partition is served"
           description: /healthz has the error. The most frequent cause is a full disk.
       - alert: LeaseholdRenewalsStopped
         expr: increase(leasehold_renewals_total[1m]) == 0 and on (job, instance) leasehold_groups > 0

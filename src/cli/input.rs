@@ -12,6 +12,20 @@ use crate::metastorage::backup::is_backup;
 /// More than 5,000,000 leases in the largest format.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
+/// More than 100,000 operations of a scenario.
+const MAX_TEXT_BYTES: u64 = 16 << 20;
+
+/// Reads a scenario, settings or a secret. Fails above 16 MiB, also for a pipe or a device.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let mut file = File::open(path)?.take(MAX_TEXT_BYTES + 1);
+    if file.read_to_end(&mut bytes)? as u64 > MAX_TEXT_BYTES {
+        let why = format!("more than {MAX_TEXT_BYTES} bytes, the limit for this file");
+        return Err(io::Error::other(why));
+    }
+    String::from_utf8(bytes).map_err(io::Error::other)
+}
+
 /// A file, or standard input if the path is `-`.
 #[derive(Debug, Clone)]
 pub(crate) struct Input {

@@ -43,24 +43,28 @@ pub(crate) async fn show(live: bool, template: &str, update: impl Fn(&ProgressBa
     }
 }
 
-/// Revision and number of served partitions, within 80 columns.
+/// Revision and number of served partitions, within 80 columns. An error replaces time and revision.
 pub(crate) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
-    let details = match (&status.error, outage) {
-        (Some(error), _) => error.clone(),
-        (None, Some(outage)) => {
-            let seconds = status.time.saturating_sub(outage.from) / 1000;
-            format!("outage for {seconds} s")
-        }
-        (None, None) => format!("granted {}", count(status.granted)),
-    };
-    format!(
-        "{} · rev {} · served {} of {} · {details}",
-        elapsed(status),
-        status.revision,
+    let outage = outage.map(|outage| {
+        let seconds = status.time.saturating_sub(outage.from) / 1000;
+        format!("outage for {seconds} s")
+    });
+    let served = format!(
+        "served {} of {}",
         count(status.served),
-        count(status.groups),
-    )
+        count(status.groups)
+    );
+    match (&status.error, outage) {
+        (Some(error), Some(outage)) => format!("{served} · {outage} · {error}"),
+        (Some(error), None) => format!("{served} · {error}"),
+        (None, outage) => format!(
+            "{} · rev {} · {served} · {}",
+            elapsed(status),
+            status.revision,
+            outage.unwrap_or_else(|| format!("granted {}", count(status.granted))),
+        ),
+    }
 }
 
 /// Size and coding time of the last batch, within 80 columns.
@@ -291,6 +295,25 @@ where
 mod tests {
     use super::*;
     use crate::daemon::view::Outage;
+
+    #[test]
+    fn error_and_outage_fit_one_line() {
+        let status = Status {
+            time: 601_000,
+            groups: 1_000_000,
+            error: Some("no replica is up with a correct clock".to_owned()),
+            outage: Some(Outage {
+                from: 1_000,
+                to: None,
+                groups: 1_000_000,
+                longest_ms: 600_000,
+            }),
+            ..Status::default()
+        };
+        let line = lease_line(&status);
+        assert!(line.contains("outage for 600 s · no replica"), "{line}");
+        output::assert_fits_80_columns(&line);
+    }
 
     #[test]
     fn outages_are_summed_up() {

@@ -463,6 +463,7 @@ pub(crate) fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
     match bytes {
         0 => "-".to_owned(),
         _ if bytes == naive_bytes => "1".to_owned(),
+        _ if bytes > naive_bytes => decimal(1.0 / ratio, 1),
         _ => format!("1/{}", decimal(ratio, if ratio < 1000.0 { 1 } else { 0 })),
     }
 }
@@ -550,6 +551,7 @@ mod tests {
             (22, "1/60,341"),
             (35_000, "1/37.9"),
             (1_327_504, "1"),
+            (2_000_000, "1.5"),
         ] {
             assert_eq!(fraction_of_naive(bytes, 1_327_504), text);
         }

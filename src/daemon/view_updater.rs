@@ -47,6 +47,9 @@ const LAG_THRESHOLD: Micros = 2_000_000;
 /// Minimum time between two log lines about lag.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Lease intervals after which a cluster that has not served any group yet counts as degraded.
+const MAX_START_INTERVALS: u64 = 3;
+
 /// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what is stored.
 pub struct ViewUpdater {
     view: Arc<View>,
@@ -524,21 +527,37 @@ impl ViewUpdater {
         let drivers = cluster.driver_roles().map(driver_state).chain(remote);
         status.drivers = drivers.map(str::to_owned).collect();
 
-        let has_accepted = self.accepted.values().any(|count| *count > 0);
+        let store_error = self.store_error.clone();
+        status.error = store_error.or_else(|| self.serving_error(status, cluster));
+    }
+
+    /// Why no group is served. `None` if some are, or while the first leases are being granted.
+    fn serving_error(&self, status: &Status, cluster: &Cluster) -> Option<String> {
+        if status.groups > 0 && status.without_candidate == status.groups {
+            let has_wrong_clock = status.nodes.iter().any(|node| node.state == "wrong-clock");
+            return Some(match has_wrong_clock {
+                true => "no replica is up with a correct clock".to_owned(),
+                false => "no replica is available".to_owned(),
+            });
+        }
+        let interval = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+        let is_overdue = (cluster.serving().unserved().next())
+            .is_some_and(|(_, it)| cluster.now() > it.since + MAX_START_INTERVALS * interval);
         let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
-        status.error = match &self.store_error {
-            Some(error) => Some(error.clone()),
-            None if status.groups > 0 && status.without_candidate == status.groups => {
-                Some("no replica of any partition is up with a correct clock".to_owned())
-            }
-            None if has_accepted && status.accepted == 0 => {
-                Some("all leases have expired, and no new ones are stored".to_owned())
-            }
-            None if is_interrupted && status.served == 0 => {
-                Some("no partition is served".to_owned())
-            }
-            None => None,
+        let has_accepted = self.accepted.values().any(|count| *count > 0);
+        let error = if has_accepted && status.accepted == 0 {
+            "all leases have expired"
+        } else if status.served == 0 && (is_interrupted || is_overdue) {
+            "no partition is served"
+        } else {
+            return None;
         };
+        // Leases are renewed after half of their interval.
+        if status.store_us > interval / 2 {
+            let seconds = status.store_us as f64 / 1e6;
+            return Some(format!("slow store: a write took {seconds:.1} s"));
+        }
+        Some(error.to_owned())
     }
 
     fn node_statuses(&self, cluster: &Cluster, held: &LeasesByHolder) -> Vec<NodeStatus> {

@@ -132,6 +132,9 @@ fn leases_are_read_from_a_directory() {
     }
     let earlier = text(&run_on(data, &["leases", "table/7/3", "--at", "1m"]));
     assert!(earlier.contains("\nat 2026-03-20 09:47:3"), "{earlier}");
+    let time = "2026-03-20 09:47:30.000 UTC";
+    let exact = text(&run_on(data, &["leases", "table/7/3", "--at", time]));
+    assert!(exact.contains(&format!("\nat {time}")), "{exact}");
     let before = failure(&run_on(data, &["leases", "table/7/3", "--at", "1h"]), 1);
     assert!(
         before.contains("no leases had been stored at 2026-03-20 08:48:3"),
@@ -273,6 +276,19 @@ fn decode_prints_stored_leases_as_json_lines() {
     let none = failure(&run_on(data, &["decode", "--revision", "1"]), 1);
     let expected = "at or before revision 1";
     assert!(none.contains(expected), "{none}");
+}
+
+#[test]
+#[cfg(unix)]
+fn endless_files_are_refused() {
+    for arguments in [
+        &["check"][..],
+        &["run", "--config"],
+        &["sizes", "--url", "http://localhost:1", "--token-file"],
+    ] {
+        let printed = failure(&run(&[arguments, &["/dev/zero"]].concat()), 2);
+        assert!(printed.contains("more than 16777216 bytes"), "{printed}");
+    }
 }
 
 #[test]

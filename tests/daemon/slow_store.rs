@@ -44,6 +44,19 @@ fn slow_disk_costs_no_lease() {
     assert_renewed_with_latency(&StoreKind::Sled(folder.path().join("data")));
 }
 
+#[test]
+fn cluster_that_never_serves_is_degraded() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let live = Live::impaired(store, SCENARIO, |store| {
+        store.with_faults("latency=6s".parse().unwrap(), 1)
+    });
+    live.until("three lease intervals have passed", |view| {
+        view.status().elapsed_ms > 15_000
+    });
+    let status = live.server.view.status();
+    assert!(status.served == 0 && status.error.is_some(), "{status:?}");
+}
+
 /// Current latency of each call.
 static LATENCY_MS: AtomicU64 = AtomicU64::new(0);
 

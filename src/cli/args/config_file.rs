@@ -10,13 +10,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use toml::{Spanned, Value};
 
+use crate::cli::input::read_text;
 use crate::cli::output::CommandError;
 use crate::cluster::scenario::nearest_name;
 
 /// Id and long flag of the argument that names the file.
 const CONFIG_ARGUMENT: &str = "config";
-
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The subcommand and its settings file, if `--config` is given.
 pub(crate) fn config_file(matches: &ArgMatches) -> Option<(&str, PathBuf)> {
@@ -28,7 +27,7 @@ pub(crate) fn config_file(matches: &ArgMatches) -> Option<(&str, PathBuf)> {
 /// Sets the values of the file as defaults of the subcommand `name`.
 pub(crate) fn apply(program: Command, name: &str, file: &Path) -> Result<Command, CommandError> {
     let usage = |why: String| CommandError::Usage(format!("{}{why}", file.display()));
-    let text = read(file).map_err(|why| usage(format!(": {why}")))?;
+    let text = read_text(file).map_err(|why| usage(format!(": {why}")))?;
     let Some(command) = program.find_subcommand(name) else {
         return Ok(program);
     };
@@ -39,16 +38,6 @@ pub(crate) fn apply(program: Command, name: &str, file: &Path) -> Result<Command
             command.mut_arg(id, |argument| argument.default_value(value))
         })
     }))
-}
-
-fn read(file: &Path) -> Result<String, String> {
-    let size = std::fs::metadata(file).map_err(|error| error.to_string())?;
-    if size.len() > MAX_FILE_BYTES {
-        return Err(format!(
-            "the file has more than {MAX_FILE_BYTES} bytes, the limit for settings"
-        ));
-    }
-    std::fs::read_to_string(file).map_err(|error| error.to_string())
 }
 
 /// The id of an argument, and its value as on the command line.

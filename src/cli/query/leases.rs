@@ -141,7 +141,7 @@ fn parse_past_time(text: &str) -> Result<PastTime, String> {
     if let Ok(ago) = humantime::parse_duration(text) {
         return Ok(PastTime::Ago(millis(ago)));
     }
-    let time = humantime::parse_rfc3339_weak(text).ok();
+    let time = humantime::parse_rfc3339_weak(text.trim_end_matches(" UTC")).ok();
     let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let time = time.ok_or("expected a duration like 10m, or a time like 2026-12-23T06:22:28")?;
     Ok(PastTime::At(millis(time)))

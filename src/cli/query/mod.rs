@@ -294,7 +294,10 @@ impl From<OpenStoreError> for CommandError {
 /// Adds a hint to errors that may be caused by damaged data.
 pub(crate) fn read_error(error: ReadError) -> CommandError {
     match error {
-        ReadError::Store(StoreError::Compacted { .. } | StoreError::FutureRevision { .. }) => {
+        ReadError::Store(StoreError::Compacted { .. }) => CommandError::Failed(format!(
+            "{error}. `leasehold run --retain` sets how long it is kept"
+        )),
+        ReadError::Store(StoreError::FutureRevision { .. }) => {
             CommandError::Failed(error.to_string())
         }
         error => CommandError::Failed(format!("{error}. `leasehold verify` lists all damage")),

@@ -54,9 +54,9 @@ function updateNodes() {
  * Names the node with the most leases if they are uneven. With load balancing they may be.
  * @param {import('./cluster.js').Status} status
  */
-function updateLargestHolder({ nodes, served }) {
+function updateLargestHolder({ nodes, groups }) {
   const running = nodes.filter((node) => node.state === 'up').sort((a, b) => b.leases - a.leases);
-  const share = running.length > 1 && served > 0 ? running[0].leases / served : 0;
+  const share = running.length > 1 && groups > 0 ? running[0].leases / groups : 0;
   const isUneven = !cluster.isBalanced && share > MAX_TIMES_AVERAGE / running.length;
   element('uneven').hidden = !isUneven;
   if (isUneven) setText(element('largest-holder'), `${running[0].name} holds ${Math.round(100 * share)} % of the leases.`);
