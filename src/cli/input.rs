@@ -12,18 +12,25 @@ use crate::metastorage::backup::is_backup;
 /// More than 5,000,000 leases in the largest format.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// More than 100,000 operations of a scenario.
-const MAX_TEXT_BYTES: u64 = 16 << 20;
+/// Largest file with settings, a token or a password.
+pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
 
-/// Reads a scenario, settings or a secret. Fails above 16 MiB, also for a pipe or a device.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+/// More than 100,000 operations.
+pub(crate) const MAX_SCENARIO_BYTES: u64 = 16 << 20;
+
+/// Reads a text file of at most `max_bytes`.
+pub(crate) fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
+    String::from_utf8(read_limited(File::open(path)?, max_bytes)?).map_err(io::Error::other)
+}
+
+/// Reads to the end. Fails above `max_bytes`, also for a pipe or a device.
+fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let mut file = File::open(path)?.take(MAX_TEXT_BYTES + 1);
-    if file.read_to_end(&mut bytes)? as u64 > MAX_TEXT_BYTES {
-        let why = format!("more than {MAX_TEXT_BYTES} bytes, the limit for this file");
+    if input.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
+        let why = format!("more than {max_bytes} bytes, the limit of this command");
         return Err(io::Error::other(why));
     }
-    String::from_utf8(bytes).map_err(io::Error::other)
+    Ok(bytes)
 }
 
 /// A file, or standard input if the path is `-`.
@@ -64,14 +71,7 @@ impl Input {
 
     /// Reads the whole input. Fails above 1 GiB.
     pub(crate) fn read(&self) -> Result<Vec<u8>, CommandError> {
-        let mut bytes = Vec::new();
-        let mut input = self.open()?.take(MAX_INPUT_BYTES + 1);
-        input.read_to_end(&mut bytes).context(self.name())?;
-        if bytes.len() as u64 > MAX_INPUT_BYTES {
-            let why = format!("more than {MAX_INPUT_BYTES} bytes, the limit of this command");
-            return Err(CommandError::with_context(self.name(), why));
-        }
-        Ok(bytes)
+        read_limited(self.open()?, MAX_INPUT_BYTES).context(self.name())
     }
 }
 

@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use serde_json::{Value, json};
 
-use crate::cli::input::read_text;
+use crate::cli::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::cli::output::{self, CommandError, Context};
 use crate::cluster::scenario::Scenario;
 
@@ -129,7 +129,7 @@ pub(crate) fn load_with_text(name: &str) -> Result<(Scenario, String), CommandEr
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
     let text = match find(name) {
         Some((_, text)) => (*text).to_owned(),
-        None if is_path => read_text(Path::new(name)).map_err(|error| {
+        None if is_path => read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
             CommandError::Usage(format!("can't read the scenario {name}: {error}"))
         })?,
         None => return Err(unknown_scenario(name)),

@@ -540,7 +540,8 @@ impl ViewUpdater {
                 false => "no replica is available".to_owned(),
             });
         }
-        let interval = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+        let timings = &cluster.scenario().timings;
+        let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
         let is_overdue = (cluster.serving().unserved().next())
             .is_some_and(|(_, it)| cluster.now() > it.since + MAX_START_INTERVALS * interval);
         let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
@@ -552,8 +553,7 @@ impl ViewUpdater {
         } else {
             return None;
         };
-        // Leases are renewed after half of their interval.
-        if status.store_us > interval / 2 {
+        if status.store_us > timings.due_within_ms() * MICROS_PER_MILLI {
             let seconds = status.store_us as f64 / 1e6;
             return Some(format!("slow store: a write took {seconds:.1} s"));
         }

@@ -281,13 +281,19 @@ fn decode_prints_stored_leases_as_json_lines() {
 #[test]
 #[cfg(unix)]
 fn endless_files_are_refused() {
-    for arguments in [
-        &["check"][..],
-        &["run", "--config"],
-        &["sizes", "--url", "http://localhost:1", "--token-file"],
+    for (arguments, limit) in [
+        (&["check"][..], 16 << 20),
+        (&["run", "--config"], 1 << 20),
+        (
+            &["sizes", "--url", "http://localhost:1", "--token-file"],
+            1 << 20,
+        ),
     ] {
         let printed = failure(&run(&[arguments, &["/dev/zero"]].concat()), 2);
-        assert!(printed.contains("more than 16777216 bytes"), "{printed}");
+        assert!(
+            printed.contains(&format!("more than {limit} bytes")),
+            "{printed}"
+        );
     }
 }
 

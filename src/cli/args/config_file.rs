@@ -10,7 +10,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use toml::{Spanned, Value};
 
-use crate::cli::input::read_text;
+use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::CommandError;
 use crate::cluster::scenario::nearest_name;
 
@@ -27,7 +27,7 @@ pub(crate) fn config_file(matches: &ArgMatches) -> Option<(&str, PathBuf)> {
 /// Sets the values of the file as defaults of the subcommand `name`.
 pub(crate) fn apply(program: Command, name: &str, file: &Path) -> Result<Command, CommandError> {
     let usage = |why: String| CommandError::Usage(format!("{}{why}", file.display()));
-    let text = read_text(file).map_err(|why| usage(format!(": {why}")))?;
+    let text = read_text(file, MAX_SETTINGS_BYTES).map_err(|why| usage(format!(": {why}")))?;
     let Some(command) = program.find_subcommand(name) else {
         return Ok(program);
     };

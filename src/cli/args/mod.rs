@@ -13,7 +13,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tokio::net::TcpListener;
 
-use crate::cli::input::read_text;
+use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::{CommandError, Context};
 use crate::cluster::scenario::{Exchange, Scenario};
 use crate::exchange::compression::CompressionLevel;
@@ -167,7 +167,7 @@ fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {
 /// Reads a token from a file, without surrounding white space.
 pub(crate) fn read_token(file: &Path) -> Result<String, CommandError> {
     let name = file.display();
-    let text = read_text(file);
+    let text = read_text(file, MAX_SETTINGS_BYTES);
     let text = text.map_err(|error| {
         CommandError::Usage(format!("can't read the token file {name}: {error}"))
     })?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use crate::cli::input::read_text;
+use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::CommandError;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::Speed;
@@ -256,7 +256,7 @@ fn env_variable(name: &str) -> Option<String> {
 }
 
 fn first_line(file: &Path) -> Result<String, CommandError> {
-    let text = read_text(file);
+    let text = read_text(file, MAX_SETTINGS_BYTES);
     let text = text.map_err(|error| {
         let file = file.display();
         CommandError::Usage(format!("can't read the password file {file}: {error}"))

@@ -291,7 +291,7 @@ impl From<OpenStoreError> for CommandError {
     }
 }
 
-/// Adds a hint to errors that may be caused by damaged data.
+/// Adds a hint to errors that may be caused by compaction or by damaged data.
 pub(crate) fn read_error(error: ReadError) -> CommandError {
     match error {
         ReadError::Store(StoreError::Compacted { .. }) => CommandError::Failed(format!(
