@@ -15,6 +15,7 @@ pub mod cluster_settings;
 pub mod commands;
 pub mod event_loop;
 pub mod http_client;
+pub mod imported;
 pub mod message_stream;
 pub mod metrics;
 pub mod node;
