@@ -88,6 +88,8 @@ pub mod metastorage;
 pub mod model;
 #[doc(hidden)]
 pub mod placement;
+#[doc(hidden)]
+pub mod plan;
 #[cfg(feature = "program")]
 mod retry;
 #[cfg(feature = "program")]

@@ -25,6 +25,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("sim", 7),
     ("metastorage", 7),
     ("daemon", 8),
+    ("plan", 8),
     ("server", 9),
     ("cli", 10),
 ];

@@ -250,6 +250,15 @@ pub(crate) fn exit_on_signal() -> Result<(), CommandError> {
     })
 }
 
+/// Ends the process with the exit code of a signal. For commands that have no partial result.
+pub(crate) fn abort_on_signal() -> Result<(), CommandError> {
+    handle_signals(|mut signals| async move {
+        let signal = signals.wait().await;
+        print_message(&signal.to_string());
+        signal.exit()
+    })
+}
+
 /// A temporary file or directory, and its parent if that is to be removed too when it is empty.
 type Temporary = (PathBuf, Option<PathBuf>);
 
@@ -269,6 +278,9 @@ pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(),
     handle_signals(|mut signals| async move {
         let signal = signals.wait().await;
         let temporary = TEMPORARY.lock().unwrap_or_else(PoisonError::into_inner);
+        if temporary.is_empty() {
+            return;
+        }
         for (path, parent) in temporary.iter() {
             let remove = || fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
             let _ = (0..MAX_REMOVE_ATTEMPTS).find(|_| remove().is_ok());
@@ -277,6 +289,14 @@ pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(),
         print_message(&format!("{signal}: temporary files are removed"));
         signal.exit()
     })
+}
+
+/// Undoes [`remove_on_signal`] after the files are gone. Another handler must end the process from now on.
+pub(crate) fn forget_temporary_files() {
+    TEMPORARY
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clear();
 }
 
 /// Handles the signals of this process in the background, until it ends.

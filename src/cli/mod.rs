@@ -12,11 +12,13 @@ mod input;
 mod live;
 mod node;
 mod output;
+mod plan;
 mod query;
 mod run;
 mod scenarios;
 mod signals;
 mod store_bench;
+mod stored_cluster;
 
 use std::process::ExitCode;
 
@@ -30,6 +32,7 @@ use crate::cli::formats::inspect::Inspect;
 use crate::cli::formats::{Decode, Encode};
 use crate::cli::node::Node;
 use crate::cli::output::{CommandError, USAGE_EXIT_CODE};
+use crate::cli::plan::Plan;
 use crate::cli::query::leases::Leases;
 use crate::cli::query::load::Hot;
 use crate::cli::query::peers::Peers;
@@ -57,6 +60,7 @@ enum Command {
     Run(Box<Run>),
     Node(Node),
     Check(Check),
+    Plan(Plan),
     Scenarios(Scenarios),
     Sizes(Sizes),
     Leases(Leases),
@@ -80,6 +84,7 @@ impl Command {
             Self::Run(command) => command.run(),
             Self::Node(command) => command.run(),
             Self::Check(command) => command.run(),
+            Self::Plan(command) => command.run(),
             Self::Scenarios(command) => command.run(),
             Self::Sizes(command) => command.run(),
             Self::Leases(command) => command.run(),

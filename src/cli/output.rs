@@ -408,6 +408,15 @@ pub(crate) fn short_duration(duration: Duration) -> String {
     parts.join(" ")
 }
 
+/// Formats microseconds as µs, ms or s.
+pub(crate) fn precise_duration(micros: u64) -> String {
+    match micros {
+        0..1_000 => format!("{micros} µs"),
+        1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),
+        _ => format!("{} s", decimal(micros as f64 / 1e6, 3)),
+    }
+}
+
 /// Describes the number of renewals among batches: `1 of them a renewal`.
 pub(crate) fn renewals_among_them(number: u64) -> String {
     match number {

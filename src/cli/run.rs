@@ -19,14 +19,16 @@ use crate::cli::output::{CommandError, Context, counted, print_message, short_du
 use crate::cli::query::ensure_restored;
 use crate::cli::scenarios;
 use crate::cli::signals::Signals;
+use crate::cli::stored_cluster::use_imported_interval;
 use crate::cluster::message::ClusterInfo;
-use crate::cluster::scenario::{Layout, Scenario, ScenarioError};
+use crate::cluster::scenario::{Layout, ProcessNames, Scenario, ScenarioError};
 use crate::codec::Format;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{ScaledClock, Speed, SpeedError};
 use crate::daemon::cluster_settings::KeptSetting;
 use crate::daemon::commands::{self, Command, CommandQueue};
 use crate::daemon::event_loop::EventLoop;
+use crate::daemon::imported::ImportedCluster;
 use crate::daemon::node_client::{self, NodeDirectory};
 use crate::daemon::recovery::{self, Instance, OpenStore, Overrides, StoreKind, store_path};
 use crate::daemon::registration::Registration;
@@ -149,8 +151,19 @@ impl Run {
 
     /// Runs the simulated cluster, with its nodes.
     fn run_cluster(&self, live: bool) -> Result<(), CommandError> {
-        let (scenario, given) = self.scenario()?;
+        let (file, text) = scenarios::load_or_default(self.scenario.as_deref())?;
+        let file_timings = file.timings;
+        let (mut scenario, given) = self.scenario(file, &text)?;
         let mut context = self.prepare(live)?;
+        let imported = ImportedCluster::read(&*context.store.store)?;
+        if let Some(imported) = &imported {
+            let mut timings = file_timings;
+            use_imported_interval(imported, &mut timings, &text);
+            if timings != file_timings {
+                self.cluster.apply_timings(&mut timings)?;
+                scenario.timings = timings;
+            }
+        }
         let run_for = self.run_for.or(scenario.duration);
         let mut overrides = Overrides {
             given,
@@ -187,6 +200,12 @@ impl Run {
             ));
         }
         let settings = recovered.cluster.scenario();
+        if imported.is_some() {
+            print_message(&format!(
+                "history is kept for {} of cluster time (--retain), also the imported one",
+                short_duration(settings.store.retain)
+            ));
+        }
         print_message(&format!(
             "{} on {}, {}, layout {}\nlistening on {}",
             counted(recovered.cluster.catalog().group_count(), "lease"),
@@ -196,7 +215,7 @@ impl Run {
             context.url
         ));
         if self.external_nodes {
-            self.print_connect_hint(&context.url, settings.cluster.nodes);
+            self.print_connect_hint(&context.url, &settings.process_names());
         }
         let status = self.status(&context, settings, self.speed);
         let seed = settings.seed;
@@ -246,17 +265,21 @@ impl Run {
         context.run(event_loop, view)
     }
 
-    fn print_connect_hint(&self, url: &str, nodes: u32) {
+    fn print_connect_hint(&self, url: &str, names: &ProcessNames) {
         let token = self.access.token_file();
         let token = token.map(|file| format!(" --token-file {}", file.display()));
         let token = token.unwrap_or_default();
-        let (names, first) = match nodes {
-            1 => ("node1".to_owned(), "it"),
-            nodes => (format!("{nodes} nodes, node1 to node{nodes}"), "the first"),
+        let name = names.nodes().first().cloned().unwrap_or_default();
+        let (names, first) = match names.nodes().len() {
+            1 => (names.list_nodes(), "it"),
+            nodes => (
+                format!("{nodes} nodes, {}", names.list_nodes()),
+                "the first",
+            ),
         };
         print_message(&format!(
             "waiting for {names}; start {first} with: leasehold node --driver {url} --name \
-             node1{token}"
+             {name}{token}"
         ));
     }
 
@@ -321,12 +344,12 @@ impl Run {
 
     /// The scenario with the settings of the command line, and the settings that the user has given of
     /// those that a store keeps. Validates the scenario if the cluster is new.
-    fn scenario(&self) -> Result<(Scenario, Vec<KeptSetting>), CommandError> {
-        let (mut scenario, text) = match &self.scenario {
-            Some(name) => scenarios::load_with_text(name)?,
-            None => Default::default(),
-        };
-        let mut given = KeptSetting::in_scenario_file(&text);
+    fn scenario(
+        &self,
+        mut scenario: Scenario,
+        text: &str,
+    ) -> Result<(Scenario, Vec<KeptSetting>), CommandError> {
+        let mut given = KeptSetting::in_scenario_file(text);
         given.extend(self.cluster.kept_settings());
         given.extend(self.seed.map(|_| KeptSetting::Seed));
         self.cluster.apply(&mut scenario)?;

@@ -124,8 +124,17 @@ pub(crate) fn load(name: &str) -> Result<Scenario, CommandError> {
     load_with_text(name).map(|(scenario, _)| scenario)
 }
 
+/// [`load_with_text`]; without a name, the default scenario and an empty text.
+pub(crate) fn load_or_default(name: Option<&str>) -> Result<(Scenario, String), CommandError> {
+    name.map_or_else(|| Ok(Default::default()), load_with_text)
+}
+
+pub(crate) fn is_built_in(name: &str) -> bool {
+    find(name).is_some()
+}
+
 /// [`load`], and the text of the file.
-pub(crate) fn load_with_text(name: &str) -> Result<(Scenario, String), CommandError> {
+fn load_with_text(name: &str) -> Result<(Scenario, String), CommandError> {
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
     let text = match find(name) {
         Some((_, text)) => (*text).to_owned(),

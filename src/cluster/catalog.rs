@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::context::Micros;
+use crate::cluster::queue::Micros;
+use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
 use crate::model::topology::{Assignment, Assignments, Replica};
 use crate::model::workload::SplitMix64;
@@ -22,7 +23,9 @@ pub struct Catalog {
     last_table: i32,
     /// All replica sets. Groups share them.
     sets: Vec<Arc<[Replica]>>,
-    /// Groups whose replicas have moved, or are moving.
+    /// Number of sets, from the first, among which new groups draw theirs.
+    drawn_sets: usize,
+    /// Groups whose replicas are not the drawn ones, or are moving.
     moved: BTreeMap<GroupId, AssignedSets>,
     /// Leaders of groups that are not led by their first replica.
     leaders: BTreeMap<GroupId, NodeName>,
@@ -58,14 +61,16 @@ impl Catalog {
             };
             names.take(replicas).map(replica).collect()
         };
+        let sets: Vec<_> = (distances.take(max_distances))
+            .flat_map(|distance| (0..count).map(move |first| (distance, first)))
+            .map(set)
+            .collect();
         Self {
             seed,
             objects: BTreeMap::new(),
             last_table: 0,
-            sets: (distances.take(max_distances))
-                .flat_map(|distance| (0..count).map(move |first| (distance, first)))
-                .map(set)
-                .collect(),
+            drawn_sets: sets.len(),
+            sets,
             moved: BTreeMap::new(),
             leaders: BTreeMap::new(),
         }
@@ -78,6 +83,56 @@ impl Catalog {
             self.reserve_table_ids(object);
         }
         groups(kind, object, partitions).collect()
+    }
+
+    /// Creates tables and zones.
+    pub fn create_all(&mut self, objects: &Objects) {
+        for (&(kind, object), &partitions) in objects {
+            self.create(kind, object, partitions);
+        }
+    }
+
+    /// Places the groups as in an existing cluster. A group without an assignment gets replicas that include its
+    /// leaseholder. Each leaseholder leads its group.
+    pub fn restore_placement(&mut self, assignments: &Assignments, leases: &LeaseBatch) {
+        let mut indexes = BTreeMap::new();
+        for (group, assignment) in assignments {
+            let stable = *indexes.entry(&assignment.stable).or_insert_with(|| {
+                self.sets.push(assignment.stable.clone());
+                self.sets.len() - 1
+            });
+            self.moved.insert(
+                *group,
+                AssignedSets {
+                    stable,
+                    pending: None,
+                },
+            );
+        }
+        for row in leases.rows() {
+            let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
+            let own = self.assigned_sets(group).stable;
+            let alternatives = if assignments.contains_key(&group) {
+                0
+            } else {
+                self.drawn_sets
+            };
+            let others = (1..alternatives).map(|step| (own + step) % alternatives);
+            let has_holder = |set: &usize| {
+                let mut replicas = self.sets.get(*set).into_iter().flat_map(|set| set.iter());
+                replicas.any(|replica| replica.name == *holder)
+            };
+            if let Some(stable) = [own].into_iter().chain(others).find(has_holder) {
+                self.moved.insert(
+                    group,
+                    AssignedSets {
+                        stable,
+                        pending: None,
+                    },
+                );
+                self.set_leader(group, holder.clone());
+            }
+        }
     }
 
     /// Creates a table with the next free id. Returns its groups.
@@ -163,7 +218,7 @@ impl Catalog {
     /// Starts to move the replicas of a group to the next set.
     pub fn start_move(&mut self, group: GroupId) {
         let mut assigned = self.assigned_sets(group);
-        assigned.pending = Some((assigned.stable + 1) % self.sets.len().max(1));
+        assigned.pending = Some((assigned.stable + 1) % self.drawn_sets.max(1));
         self.moved.insert(group, assigned);
     }
 
@@ -182,7 +237,7 @@ impl Catalog {
 
     fn assigned_sets(&self, group: GroupId) -> AssignedSets {
         self.moved.get(&group).copied().unwrap_or_else(|| {
-            let drawn = SplitMix64::new(self.seed ^ group.packed()).below(self.sets.len() as u64);
+            let drawn = SplitMix64::new(self.seed ^ group.packed()).below(self.drawn_sets as u64);
             AssignedSets {
                 stable: drawn as usize,
                 pending: None,

@@ -17,7 +17,7 @@ use rand::RngExt;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, ConnectionEvent, Event, WatchedBatch};
 use crate::cluster::network::{Network, RETRANSMIT_DELAY};
-use crate::cluster::scenario::{Process, Scenario, node_name};
+use crate::cluster::scenario::{Process, Scenario};
 use crate::exchange::config::ConnectionConfig;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::driver_connection::StoredLeases;
@@ -631,9 +631,8 @@ fn connection_config(
 ) -> ConnectionConfig {
     let exchange = &scenario.exchange;
     let versions = protocol_versions(reader_version);
-    let names = (1..=scenario.cluster.nodes).map(|number| node_name(number).into());
     ConnectionConfig {
-        nodes: names.collect(),
+        nodes: scenario.process_names().nodes().iter().cloned().collect(),
         host: exchange.host.clone().unwrap_or_else(|| host(driver)),
         versions: VersionRange {
             min: versions.min.max(exchange.min_version),

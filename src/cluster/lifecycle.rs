@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, Event};
-use crate::cluster::scenario::{Operation, Process};
+use crate::cluster::scenario::{Operation, Process, ProcessSelector};
 use crate::model::ids::{Incarnation, NodeId};
 use crate::model::topology::{Assignments, ReaderVersion};
 use crate::placement::messages::Input;
@@ -163,8 +163,7 @@ impl Cluster {
     /// Each waits until the previous process works again, and each driver also until another one could take
     /// over. If all drivers were down at once, none could store the leases in a format that the older release
     /// reads.
-    pub(super) fn rolling_upgrade(&mut self, operation: &Operation) {
-        let target = operation.target.unwrap_or_default();
+    pub(super) fn rolling_upgrade(&mut self, operation: &Operation, target: ProcessSelector) {
         let reader_version = operation.reader_version.unwrap_or_default();
         let downtime = micros(operation.down());
         let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;

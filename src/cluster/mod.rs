@@ -55,13 +55,13 @@ use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedB
 use crate::cluster::external::External;
 use crate::cluster::network::{LinkState, MessageCounts, Network};
 use crate::cluster::process::{DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess};
-use crate::cluster::scenario::{Process, Scenario, node_name};
+use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario};
 use crate::cluster::serving::ServingState;
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
-use crate::model::ids::{GroupKind, NodeId, NodeName};
-use crate::model::topology::Topology;
+use crate::model::ids::NodeId;
+use crate::model::topology::{Assignments, Topology};
 use crate::placement::driver::PlacementDriver;
 use crate::placement::leadership::Role;
 use crate::placement::messages::{Input, StoreReply};
@@ -79,6 +79,7 @@ pub struct Cluster {
     report_rng: ChaCha8Rng,
     network: Network,
     store: StoreProcess,
+    names: ProcessNames,
     nodes: Vec<NodeProcess>,
     drivers: Vec<DriverProcess>,
     connections: Connections,
@@ -104,6 +105,10 @@ pub struct RestoredState {
     pub objects: Option<Objects>,
     /// Id of the last table that was created.
     pub last_table: i32,
+    /// Replicas of groups that were not placed by the scenario's seed.
+    pub assignments: Arc<Assignments>,
+    /// Leases whose holders get a replica of their group, and lead it.
+    pub leases: LeaseBatch,
     /// Time until the drivers start, microseconds.
     pub driver_delay: Micros,
 }
@@ -111,7 +116,18 @@ pub struct RestoredState {
 impl Cluster {
     /// Starts the cluster of a valid scenario. Time is in microseconds since the Unix epoch.
     pub fn new(scenario: Scenario, started_at: Micros) -> Self {
-        Self::restore(scenario, started_at, &RestoredState::default())
+        let state = scenario
+            .initial_state
+            .as_ref()
+            .map(|initial| RestoredState {
+                node_ids: initial.node_ids.clone(),
+                objects: Some(initial.objects.clone()),
+                last_table: initial.last_table,
+                assignments: initial.assignments.clone(),
+                leases: initial.leases.clone(),
+                driver_delay: 0,
+            });
+        Self::restore(scenario, started_at, &state.unwrap_or_default())
     }
 
     /// Starts a cluster that continues an earlier run.
@@ -119,26 +135,23 @@ impl Cluster {
         let mut ctx = Context::new(scenario, started_at);
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
-        let names: Vec<NodeName> = (1..=shape.nodes).map(|n| node_name(n).into()).collect();
+        let names = scenario.process_names();
         let max_offset_ms = scenario.clocks.max_offset_ms;
         let bound_ms = scenario.clock_bound_ms();
         let mut clock = || ProcessClock::new(ctx.rng.random_range(0..=max_offset_ms), bound_ms);
-        let nodes: Vec<_> = (names.iter().enumerate())
+        let nodes: Vec<_> = (names.nodes().iter().enumerate())
             .map(|(index, name)| NodeProcess::new(index, name.clone(), clock(), scenario))
             .collect();
         let drivers: Vec<_> = (0..shape.drivers as usize)
             .map(|index| DriverProcess::new(index, clock(), shape.reader_version))
             .collect();
-        let mut catalog = Catalog::new(scenario.seed, names, shape.replicas as usize);
-        let objects = state.objects.clone().unwrap_or_else(|| {
-            let table = |id| ((GroupKind::Table, id), shape.partitions);
-            let zone = |id| ((GroupKind::Zone, id), shape.zone_partitions);
-            let zones = (1..=shape.zones as i32).map(zone);
-            (1..=shape.tables as i32).map(table).chain(zones).collect()
-        });
-        for ((kind, id), partitions) in objects {
-            catalog.create(kind, id, partitions);
-        }
+        let mut catalog = Catalog::new(
+            scenario.seed,
+            names.nodes().to_vec(),
+            shape.replicas as usize,
+        );
+        catalog.create_all(&state.objects.clone().unwrap_or_else(|| shape.objects()));
+        catalog.restore_placement(&state.assignments, &state.leases);
         catalog.reserve_table_ids(state.last_table);
         let drivers_and_nodes = (0..drivers.len())
             .map(Process::Driver)
@@ -147,6 +160,7 @@ impl Cluster {
             report_rng: ChaCha8Rng::seed_from_u64(scenario.seed ^ started_at),
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
+            names,
             nodes,
             drivers,
             connections: Connections::new(scenario),
@@ -188,8 +202,10 @@ impl Cluster {
         self.ctx.schedule(now, Event::SafeTime);
         self.ctx.schedule(now, Event::NodeReports);
         self.clients.schedule_requests(&mut self.ctx);
+        // Nodes serve their initial leases before the first operation.
+        let earliest = Micros::from(self.ctx.scenario.initial_state.is_some());
         for index in 0..self.ctx.scenario.operations.len() {
-            let at = micros(self.ctx.scenario.operations[index].at);
+            let at = micros(self.ctx.scenario.operations[index].at).max(earliest);
             self.ctx.schedule(now + at, Event::Operation(index));
         }
         if let Some(heal) = self.ctx.scenario.heal {
@@ -256,6 +272,22 @@ impl Cluster {
             let expired_at = row.expiration(common).physical() * MICROS_PER_MILLI;
             if expired_at < self.now() && self.catalog.contains(row.group()) {
                 self.serving.interrupt(row.group(), expired_at);
+            }
+        }
+    }
+
+    /// Takes the stored leases of the scenario's initial state. Nodes that watch the store have them at once.
+    pub(crate) fn on_initial_leases(&mut self, event: &LeaseEvent) {
+        let Some(batch) = self.store.on_watch(event) else {
+            return;
+        };
+        self.on_stored_leases(&batch.update.batch);
+        self.forward_stored_leases(&batch);
+        for (index, node) in self.nodes.iter().enumerate() {
+            if let (Some(id), false) = (node.id(), node.uses_push()) {
+                let batch = batch.clone();
+                self.ctx
+                    .schedule(self.ctx.now, Event::Watch { index, id, batch });
             }
         }
     }
@@ -461,6 +493,11 @@ impl Cluster {
     /// Hash of all events so far. Equal for equal seeds.
     pub fn trace_hash(&self) -> u64 {
         self.ctx.trace.value()
+    }
+
+    /// Name of a process.
+    pub fn name_of(&self, process: Process) -> String {
+        self.names.name(ProcessSelector::One(process))
     }
 
     /// All nodes, up or down.

@@ -12,7 +12,7 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::message::{Message, PackedAssignments};
 use crate::cluster::network::{FaultKind, LinkFault};
-use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess, node_index};
+use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess};
 use crate::cluster::scenario::{
     Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, StoreSettings,
 };
@@ -114,7 +114,7 @@ impl Cluster {
                     self.restart_driver(index, downtime);
                 }
             }
-            Action::Upgrade => self.rolling_upgrade(operation),
+            Action::Upgrade => self.rolling_upgrade(operation, self.select(&operation.target)),
             Action::PauseDriver => {
                 if let Some(index) = self.select_driver(operation) {
                     self.pause(Process::Driver(index), duration);
@@ -152,10 +152,16 @@ impl Cluster {
         }
     }
 
+    /// The processes that a setting of a valid operation names; otherwise all.
+    fn select(&self, name: &Option<String>) -> ProcessSelector {
+        let named = name.as_ref().and_then(|name| self.names.select(name).ok());
+        named.unwrap_or_default()
+    }
+
     /// Index of the node that an operation names; otherwise each node in turn.
     fn select_node(&mut self, operation: &Operation) -> usize {
         let name = operation.node.as_deref();
-        let named = name.and_then(|name| node_index(&self.nodes, name));
+        let named = name.and_then(|name| self.names.node(name).ok());
         named.unwrap_or_else(|| {
             self.next_node_index += 1;
             (self.next_node_index - 1) % self.nodes.len()
@@ -164,9 +170,10 @@ impl Cluster {
 
     /// Index of the driver that an operation names; otherwise the active one.
     fn select_driver(&self, operation: &Operation) -> Option<usize> {
-        let Some(target) = operation.target else {
+        if operation.target.is_none() {
             return self.active_or_first_driver();
-        };
+        }
+        let target = self.select(&operation.target);
         (0..self.drivers.len()).find(|index| target.covers(Process::Driver(*index)))
     }
 
@@ -209,10 +216,7 @@ impl Cluster {
     fn add_link_fault(&mut self, operation: &Operation) {
         let delay = micros(operation.delay());
         let percent = operation.percent();
-        let (mut from, mut to) = (
-            operation.from.unwrap_or_default(),
-            operation.to.unwrap_or_default(),
-        );
+        let (mut from, mut to) = (self.select(&operation.from), self.select(&operation.to));
         let kind = match operation.action {
             Action::Drop => FaultKind::Lose(percent),
             Action::Duplicate => FaultKind::Duplicate(percent),
@@ -231,7 +235,7 @@ impl Cluster {
             }
             Action::LagWatch | Action::CutWatch => {
                 from = ProcessSelector::One(Process::Store);
-                to = operation.target.unwrap_or_default();
+                to = self.select(&operation.target);
             }
             _ => {}
         }
@@ -255,7 +259,7 @@ impl Cluster {
     }
 
     fn change_clocks(&mut self, operation: &Operation) {
-        let target = operation.target.unwrap_or_default();
+        let target = self.select(&operation.target);
         let now = self.ctx.now;
         let nodes = (self.nodes.iter_mut().enumerate())
             .map(|(index, node)| (Process::Node(index), &mut node.clock));
@@ -524,8 +528,8 @@ impl Cluster {
 
     fn check_operation(&self, operation: &Operation) -> Result<(), AdminError> {
         let conflict = |reason: String| Err(AdminError::Conflict(reason));
-        let valid = (operation.validate(self.ctx.scenario.cluster))
-            .and_then(|()| operation.validate_for_real_store());
+        let valid =
+            (operation.validate(&self.names)).and_then(|()| operation.validate_for_real_store());
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let action = operation.action;
         if self.has_external_nodes() && action.targets_node() {
@@ -540,7 +544,7 @@ impl Cluster {
             ));
         }
         let name = operation.node.as_deref();
-        let node = self.nodes.iter().find(|node| Some(&*node.name) == name);
+        let node = name.and_then(|name| self.nodes.get(self.names.node(name).ok()?));
         let must_be_up = action != Action::StartNode;
         match node {
             Some(node) if node.id().is_some() != must_be_up => {

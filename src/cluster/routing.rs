@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     /// Gives stored leases to the drivers' endpoints, which send them to their nodes.
-    fn forward_stored_leases(&mut self, batch: &WatchedBatch) {
+    pub(super) fn forward_stored_leases(&mut self, batch: &WatchedBatch) {
         if !self.nodes.iter().any(|node| node.uses_push()) {
             return;
         }

@@ -4,7 +4,7 @@ use thiserror::Error;
 use toml::Table;
 
 use crate::cluster::catalog::Objects;
-use crate::cluster::scenario::Scenario;
+use crate::cluster::scenario::{Process, Scenario};
 use crate::counted::counted;
 use crate::model::ids::GroupKind;
 
@@ -113,6 +113,15 @@ pub struct ResolvedObjects {
 impl StoredCluster {
     /// Replaces the settings of a scenario that the user has not `given` by those of this cluster.
     pub fn fill_in(&self, scenario: &mut Scenario, given: &[KeptSetting]) {
+        // Numbered nodes stay unlisted: drivers of earlier releases refuse a scenario with names.
+        let names = &self.settings.node_names;
+        let is_numbered = (names.iter().enumerate())
+            .all(|(index, name)| **name == Process::Node(index).to_string());
+        scenario.node_names = if is_numbered {
+            Vec::new()
+        } else {
+            names.clone()
+        };
         for setting in KeptSetting::ALL {
             if !given.contains(&setting) {
                 setting.copy(&self.settings, scenario);

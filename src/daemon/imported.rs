@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::message::PackedAssignments;
 use crate::daemon::DaemonError;
-use crate::metastorage::store::Metastorage;
+use crate::metastorage::store::{Metastorage, Op, StoreError, Transaction};
+use crate::model::topology::Assignments;
 
-/// Store key of the [`ImportedCluster`], as JSON. Only the import writes it.
+/// Store key of the [`ImportedCluster`], as JSON.
 pub const IMPORTED_KEY: &[u8] = b"cluster/imported";
 
 /// Replicas and timings of the cluster that a dump comes from.
@@ -27,5 +28,24 @@ impl ImportedCluster {
         let entry = store.get(IMPORTED_KEY, None)?;
         let imported = entry.map(|entry| serde_json::from_slice(&entry.value));
         (imported.transpose()).map_err(|error| DaemonError::Metadata(error.to_string()))
+    }
+
+    /// The replicas by group.
+    pub fn to_assignments(&self) -> Assignments {
+        let groups = self.assignments.changes().into_iter();
+        groups
+            .filter_map(|(group, assignment)| Some((group, assignment?)))
+            .collect()
+    }
+
+    /// Removes the replicas, also from the store. They do not fit another number of nodes or replicas.
+    pub(super) fn forget_assignments(&mut self, store: &dyn Metastorage) -> Result<(), StoreError> {
+        self.assignments = PackedAssignments::default();
+        let value = serde_json::to_vec(self).unwrap_or_default();
+        store.invoke(Transaction {
+            success: vec![Op::Put(IMPORTED_KEY.into(), value.into())],
+            ..Transaction::default()
+        })?;
+        Ok(())
     }
 }

@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::catalog::Objects;
+use crate::cluster::catalog::{Catalog, Objects};
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::message::ClusterInfo;
-use crate::cluster::scenario::{ClusterShape, MAX_GROUPS, Scenario};
+use crate::cluster::scenario::{ClusterShape, InitialState, MAX_GROUPS, Scenario};
 use crate::cluster::{Cluster, RestoredState};
 use crate::codec::record::{RecordFormatError, decode_record};
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{self, PersistentClock, Speed};
 use crate::daemon::cluster_settings::{KeptSetting, ResolvedObjects, StoredCluster, of_kind};
+use crate::daemon::imported::ImportedCluster;
 use crate::daemon::node::random_seed;
 use crate::daemon::sockets::NODES_CONNECTION;
 #[cfg(feature = "etcd")]
@@ -30,6 +31,7 @@ use crate::model::batch::{LeaseBatch, Row};
 use crate::model::diff::{LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupKind, Incarnation, NodeId};
+use crate::model::topology::Assignments;
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::record::{self, BATCH_KEY, HEARTBEAT_KEY, StoredState, decode_time};
 
@@ -271,7 +273,7 @@ pub fn recover_cluster(
     let requested = stored.as_ref().and_then(|stored| stored.requested_shape);
     let requested = requested.filter(|_| !overrides.change_cluster);
     let requested_shape = requested.unwrap_or_else(|| scenario.cluster.into());
-    let state = RestoredState {
+    let mut state = RestoredState {
         node_ids: match &stored {
             _ if overrides.new_ids => random_ids(scenario.cluster.nodes),
             Some(stored) => stored.nodes.iter().map(|node| node.id).collect(),
@@ -280,7 +282,16 @@ pub fn recover_cluster(
         objects: resolved.map(|resolved| resolved.objects),
         last_table: stored.as_ref().map_or(0, |stored| stored.last_table),
         driver_delay: grant_delay,
+        ..RestoredState::default()
     };
+    if let (Some(mut imported), Some(stored)) = (ImportedCluster::read(store)?, &stored) {
+        let shape = scenario.cluster;
+        if (stored.nodes.len(), stored.replicas) != (shape.nodes as usize, Some(shape.replicas)) {
+            imported.forget_assignments(store)?;
+        }
+        state.assignments = Arc::new(imported.to_assignments());
+        state.leases = data.leases().cloned().unwrap_or_default();
+    }
     let cluster = Cluster::restore(scenario, start, &state);
 
     let mut metadata = ClusterMetadata::new(cluster.scenario().seed, Some(requested_shape));
@@ -294,6 +305,48 @@ pub fn recover_cluster(
         grant_delay: Duration::from_micros(grant_delay),
         ..data.into_recovered(cluster, metadata)
     })
+}
+
+/// Replaces the cluster of a scenario by the stored one, so that a simulation continues from its leases. Writes
+/// nothing. Returns false if no leases are stored.
+///
+/// # Errors
+/// If the store can't be read.
+pub fn load_initial_state(
+    store: &dyn Metastorage,
+    scenario: &mut Scenario,
+) -> Result<bool, DaemonError> {
+    let data = StoredData::read(store)?;
+    let (Some(metadata), Some(leases), Some(time)) =
+        (ClusterMetadata::read(store)?, data.leases(), data.time)
+    else {
+        return Ok(false);
+    };
+    let stored = metadata.to_cluster(store, scenario)?;
+    stored.fill_in(scenario, &[KeptSetting::Seed]);
+    scenario.exchange.nodes = scenario.exchange.nodes.min(scenario.cluster.nodes);
+    let assignments = match ImportedCluster::read(store)? {
+        Some(imported) => imported.to_assignments(),
+        None => {
+            let mut catalog = Catalog::new(
+                metadata.seed,
+                stored.settings.node_names,
+                scenario.cluster.replicas as usize,
+            );
+            catalog.create_all(&stored.objects);
+            catalog.restore_placement(&Assignments::new(), leases);
+            catalog.assignments()
+        }
+    };
+    scenario.initial_state = Some(Arc::new(InitialState {
+        node_ids: metadata.nodes.iter().map(|node| node.id).collect(),
+        objects: stored.objects,
+        last_table: stored.last_table,
+        assignments: Arc::new(assignments),
+        leases: leases.clone(),
+        time,
+    }));
+    Ok(true)
 }
 
 /// Creates a cluster that has one driver and whose nodes are in another process, which has sent `info`.
@@ -350,6 +403,10 @@ impl StoredData {
             state,
             time,
         })
+    }
+
+    fn leases(&self) -> Option<&LeaseBatch> {
+        self.state.as_ref().map(|state| state.delta_log.batch())
     }
 
     /// Time from the latest stored time until all accepted leases have expired, milliseconds.
@@ -453,9 +510,10 @@ impl RequestedShape {
     /// The shape of existing tables and zones. `default` has the partitions for a kind that does not exist.
     fn of(objects: &Objects, default: ClusterShape) -> Self {
         let shape = |kind, default| {
-            let partitions = of_kind(objects, kind).map(|(_, partitions)| partitions);
-            let count = of_kind(objects, kind).count() as u32;
-            (count, partitions.max().unwrap_or(default))
+            let partitions = of_kind(objects, kind).map(|(_, partitions)| u64::from(partitions));
+            let count = of_kind(objects, kind).count() as u64;
+            let mean = partitions.sum::<u64>().checked_div(count);
+            (count as u32, mean.map_or(default, |mean| mean as u32))
         };
         let (tables, partitions) = shape(GroupKind::Table, default.partitions);
         let (zones, zone_partitions) = shape(GroupKind::Zone, default.zone_partitions);
@@ -553,6 +611,8 @@ impl ClusterMetadata {
         };
         let mut settings = scenario.clone();
         settings.seed = self.seed;
+        let names = self.nodes.iter().map(|node| node.name.clone());
+        settings.node_names = names.collect();
         let cluster = &mut settings.cluster;
         cluster.nodes = self.nodes.len() as u32;
         cluster.replicas = self.replicas.unwrap_or(cluster.replicas);

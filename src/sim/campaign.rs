@@ -96,8 +96,8 @@ pub fn run(
     stop: &AtomicBool,
     observer: &mut dyn Observer,
 ) -> Result<RunResult, StoreError> {
-    let mut checker = Checker::default();
     let mut simulation = Simulation::new(scenario.clone(), store_factory()?)?;
+    let mut checker = Checker::new(simulation.cluster());
     let mut metrics = MetricsCollector::default();
     let duration = run_duration(scenario).as_micros() as Micros;
     let until = simulation.cluster().started_at() + duration;
@@ -233,8 +233,21 @@ pub struct Summary {
     pub checks: BTreeMap<Invariant, (u64, u64)>,
     /// Measured values.
     pub measures: RunMetrics,
+    /// The totals of each run, by seed.
+    pub totals: BTreeMap<u64, RunTotals>,
     /// Of the runs with a violation, the one with the lowest seed.
     pub failed: Option<RunResult>,
+}
+
+/// The values of one run that expectations can limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RunTotals {
+    /// Size of the stored batches, scaled to 24 hours.
+    pub bytes_per_day: u64,
+    /// See [`RunMetrics::holder_changes`].
+    pub holder_changes: u64,
+    /// See [`RunMetrics::expiries`].
+    pub expiries: u64,
 }
 
 impl Summary {
@@ -256,6 +269,13 @@ impl Summary {
             *runs += u64::from(*count > 0);
         }
         self.measures.add(&result.measures);
+        let days = result.elapsed_us.max(1) as f64 / 86_400e6;
+        let totals = RunTotals {
+            bytes_per_day: (result.measures.written_bytes as f64 / days).round() as u64,
+            holder_changes: result.measures.holder_changes,
+            expiries: result.measures.expiries,
+        };
+        self.totals.insert(result.seed, totals);
         let is_first = |failed: &RunResult| result.seed < failed.seed;
         if result.violation.is_some() && self.failed.as_ref().is_none_or(is_first) {
             self.failed = Some(result);

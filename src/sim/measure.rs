@@ -15,7 +15,7 @@ use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate, earliest_prolonged_expiration};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeName};
+use crate::model::ids::{GroupId, GroupKind, NodeName};
 use crate::model::lease::LoadReport;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::record::{BATCH_KEY, delta_key};
@@ -34,6 +34,10 @@ pub struct RunMetrics {
     pub unserved_per_group: Distribution,
     /// Number of groups that no node served at the end of their run.
     pub unserved_at_end: u64,
+    /// Age of each group that no node had served at the end, if that is more than a lease interval, microseconds.
+    pub never_served: Distribution,
+    /// The tables and zones with groups that were not served all the time, by kind and id.
+    pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
     /// Time from the creation of a group until a node serves it, microseconds.
     pub first_served: Distribution,
     /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one,
@@ -47,6 +51,13 @@ pub struct RunMetrics {
     /// Number of accepted leases that ended although they were not denied, the holder was up, and
     /// the group existed.
     pub false_expiries: u64,
+    /// Number of times that the common expiration passed before a renewal was stored.
+    pub missed_renewals: u64,
+    /// Number of leases that expired while their holder was up: `false_expiries`, and those that a late renewal made
+    /// valid again.
+    pub expiries: u64,
+    /// Number of accepted leases whose holder is another node than that of the group's previous one.
+    pub holder_changes: u64,
     /// Number of batches that drivers stored.
     pub batches: u64,
     /// Total size of their records, bytes.
@@ -71,6 +82,19 @@ pub struct RunMetrics {
     pub traffic: MessageCounts,
 }
 
+/// How a table or zone was affected. With several runs, each value is the maximum.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ObjectOutage {
+    /// Number of its partitions; 0 if it was dropped.
+    pub partitions: u32,
+    /// Number of those that were not served for some time.
+    pub affected: u32,
+    /// Number of those that were not served at the end.
+    pub unserved_at_end: u32,
+    /// The longest time without a server of one of them, microseconds.
+    pub longest: Micros,
+}
+
 impl RunMetrics {
     /// Adds the values of other runs. The order of additions does not matter.
     pub fn add(&mut self, other: &Self) {
@@ -82,6 +106,17 @@ impl RunMetrics {
         self.renewal_margins.add(&other.renewal_margins);
         self.close_renewals += other.close_renewals;
         self.false_expiries += other.false_expiries;
+        self.missed_renewals += other.missed_renewals;
+        self.expiries += other.expiries;
+        self.holder_changes += other.holder_changes;
+        self.never_served.add(&other.never_served);
+        for (object, other) in &other.object_outages {
+            let own = self.object_outages.entry(*object).or_default();
+            own.partitions = own.partitions.max(other.partitions);
+            own.affected = own.affected.max(other.affected);
+            own.unserved_at_end = own.unserved_at_end.max(other.unserved_at_end);
+            own.longest = own.longest.max(other.longest);
+        }
         self.batches += other.batches;
         self.written_bytes += other.written_bytes;
         self.naive_bytes += other.naive_bytes;
@@ -105,6 +140,10 @@ pub struct MetricsCollector {
     /// Total time without a server of each group that was not served all the time, microseconds.
     unserved_per_group: BTreeMap<GroupId, Micros>,
     lease_gaps: LeaseGaps,
+    /// The last holder of each group that is between two accepted leases.
+    previous_holders: BTreeMap<GroupId, NodeName>,
+    /// The last common expiration that has passed without a renewal.
+    missed_expiration: Option<HybridTimestamp>,
     load_window: LoadWindow,
     /// Size in the naive format of the batch that the store is writing.
     naive_bytes: u64,
@@ -114,6 +153,7 @@ impl MetricsCollector {
     /// Returns the metrics at the end of a run.
     pub fn finish(mut self, cluster: &Cluster) -> RunMetrics {
         self.finish_unserved(cluster);
+        self.count_missed_renewal(cluster, &watched_leases(cluster));
         self.load_window.finish(&mut self.metrics);
         self.metrics.unserved_requests = cluster.unserved_requests();
         self.metrics.traffic = cluster.message_counts();
@@ -122,20 +162,79 @@ impl MetricsCollector {
 
     /// Records the groups that are not served at the end, and the totals of all groups.
     fn finish_unserved(&mut self, cluster: &Cluster) {
-        let metrics = &mut self.metrics;
+        let lease_interval = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
         for (group, unserved) in cluster.serving().unserved() {
-            metrics.unserved_at_end += 1;
+            self.metrics.unserved_at_end += 1;
+            let duration = cluster.now().saturating_sub(unserved.since);
             if unserved.was_served {
-                let duration = cluster.now().saturating_sub(unserved.since);
-                metrics.unserved.record(duration);
-                *self.unserved_per_group.entry(group).or_default() += duration;
+                self.record_unserved(group, duration).unserved_at_end += 1;
+            } else if duration > lease_interval {
+                self.metrics.never_served.record(duration);
             }
+        }
+        let metrics = &mut self.metrics;
+        for (object, outage) in &mut metrics.object_outages {
+            outage.partitions = cluster
+                .catalog()
+                .objects()
+                .get(object)
+                .copied()
+                .unwrap_or(0);
         }
         for group in cluster.catalog().groups() {
             let total = self.unserved_per_group.get(&group);
             metrics
                 .unserved_per_group
                 .record(total.copied().unwrap_or(0));
+        }
+    }
+
+    /// Records a time in which no node served a group. Returns the entry of its table or zone.
+    fn record_unserved(&mut self, group: GroupId, duration: Micros) -> &mut ObjectOutage {
+        self.metrics.unserved.record(duration);
+        let outage = self
+            .metrics
+            .object_outages
+            .entry((group.kind(), group.object()))
+            .or_default();
+        outage.longest = outage.longest.max(duration);
+        *self.unserved_per_group.entry(group).or_insert_with(|| {
+            outage.affected += 1;
+            0
+        }) += duration;
+        outage
+    }
+
+    /// Counts the leases of live holders if their common expiration has passed.
+    fn count_missed_renewal(&mut self, cluster: &Cluster, batch: &LeaseBatch) {
+        let common = batch.common_expiration();
+        if to_micros(common) > cluster.now()
+            || self.missed_expiration.replace(common) == Some(common)
+        {
+            return;
+        }
+        let expired = batch.rows().iter().filter(|row| {
+            let (holder, _) = batch.dictionary().node(row.holder());
+            row.is_accepted()
+                && row.is_prolongable()
+                && row.expiration(common) == common
+                && cluster.nodes().iter().any(|node| node.id() == Some(holder))
+                && cluster.catalog().contains(row.group())
+        });
+        let expired = expired.count() as u64;
+        self.metrics.expiries += expired;
+        self.metrics.missed_renewals += u64::from(expired > 0);
+    }
+
+    fn count_holder_change(&mut self, LeaseChange { old, new }: &LeaseChange) {
+        if let Some(old) = old.as_ref().filter(|old| old.accepted) {
+            self.previous_holders
+                .insert(old.group, old.holder_name.clone());
+        }
+        if let Some(new) = new.as_ref().filter(|new| new.accepted)
+            && let Some(previous) = self.previous_holders.remove(&new.group)
+        {
+            self.metrics.holder_changes += u64::from(previous != new.holder_name);
         }
     }
 
@@ -151,7 +250,9 @@ impl MetricsCollector {
             let skew = cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
             self.metrics.close_renewals += u64::from(margin < skew);
         }
+        self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
+            self.count_holder_change(change);
             let Some(old) = (change.old.as_ref()).filter(|old| old.accepted && old.prolongable)
             else {
                 continue;
@@ -163,6 +264,7 @@ impl MetricsCollector {
                 && cluster.catalog().contains(old.group)
             {
                 self.metrics.false_expiries += 1;
+                self.metrics.expiries += u64::from(self.missed_expiration != Some(old.expiration));
             }
         }
     }
@@ -229,11 +331,9 @@ impl Observer for MetricsCollector {
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
                     if start.was_served {
-                        metrics.unserved.record(start.unserved_for);
-                        *self.unserved_per_group.entry(start.group).or_default() +=
-                            start.unserved_for;
+                        self.record_unserved(start.group, start.unserved_for);
                     } else {
-                        metrics.first_served.record(start.unserved_for);
+                        self.metrics.first_served.record(start.unserved_for);
                     }
                 }
             }

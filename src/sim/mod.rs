@@ -8,10 +8,12 @@
 //! | [`measure`] | measures unavailability, renewals, writes and load |
 //! | [`transcript`] | prints the events |
 //! | [`campaign`] | runs many seeds on several threads |
+//! | [`expectations`] | compares measured values with the scenario's limits |
 //! | [`shrink`] | shortens the schedule of a failed run |
 
 pub mod campaign;
 pub mod check;
+pub mod expectations;
 #[cfg(test)]
 mod injected_bugs_tests;
 pub mod measure;
@@ -21,4 +23,5 @@ mod simulation;
 pub mod transcript;
 
 pub use crate::sim::observer::Observer;
+pub(crate) use crate::sim::simulation::{START_TIME_US, first_renewal_ms};
 pub use crate::sim::simulation::{Simulation, SimulationError};

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
 use thiserror::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterOutput, StoreCall};
-use crate::cluster::scenario::Scenario;
+use crate::cluster::scenario::{InitialState, Scenario};
+use crate::codec::delta::DeltaLog;
 use crate::codec::naive_size;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use crate::metastorage::store::{
@@ -37,18 +40,64 @@ pub struct Simulation {
     store: Arc<dyn CrashableStore>,
     watch: Box<dyn Watch>,
     decoder: WatchDecoder,
+    /// Generator for the latency of the store, so that it changes no other draws.
+    latency_rng: ChaCha8Rng,
 }
 
 impl Simulation {
     /// Creates the cluster of a valid scenario on an empty store.
     pub fn new(scenario: Scenario, store: Arc<dyn CrashableStore>) -> Result<Self, StoreError> {
         let watch = store.watch(LEASE_PREFIX, 1)?;
-        Ok(Self {
+        let initial_state = scenario.initial_state.clone();
+        let mut simulation = Self {
+            latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
             cluster: Cluster::new(scenario, START_TIME_US),
             store,
             watch,
             decoder: WatchDecoder::default(),
-        })
+        };
+        if let Some(state) = initial_state {
+            simulation.store_initial_leases(&state)?;
+        }
+        Ok(simulation)
+    }
+
+    /// Stores the leases of an existing cluster as if they had just been renewed.
+    fn store_initial_leases(&mut self, state: &InitialState) -> Result<(), StoreError> {
+        let failed =
+            |reason| StoreError::Unavailable(format!("can't store the initial leases: {reason}"));
+        let scenario = self.cluster.scenario();
+        let (timings, reader) = (&scenario.timings, scenario.cluster.reader_version);
+        let time = HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI);
+        let last_renewal =
+            time.plus_millis(first_renewal_ms(scenario) - timings.renewal_interval_ms());
+        let batch = state.leases_at(time, last_renewal.plus_millis(timings.lease_interval_ms));
+        let storage = scenario.store.storage_format().for_reader(reader);
+        let request = StoreRequest::Write(Box::new(BatchWrite {
+            epoch: 0,
+            naive_bytes: naive_size(&batch) as u64,
+            delta_log: DeltaLog::default(),
+            batch,
+            changed: Vec::new(),
+            record_kind: RecordKind::Full,
+            format: storage.format,
+            substitute: storage.substitute(reader),
+            time,
+            cause: Cause::default(),
+        }));
+        let reply = record::execute_request(&*self.store, reader, request, None);
+        if let StoreReply::Unencodable(reason)
+        | StoreReply::Unavailable(reason)
+        | StoreReply::Unknown(reason) = reply
+        {
+            return Err(failed(reason));
+        }
+        while let Some(event) = self.watch.next(Duration::ZERO)? {
+            let event = self.decoder.decode(&*self.store, &event);
+            self.cluster
+                .on_initial_leases(&event.map_err(|error| failed(error.to_string()))?);
+        }
+        Ok(())
     }
 
     /// The cluster.
@@ -129,7 +178,7 @@ impl Simulation {
         for observer in observers.iter_mut() {
             observer.on_request(&self.cluster, &*self.store, &call);
         }
-        let latency = self.cluster.scenario().network.store_us;
+        let latency = (self.cluster.scenario().network).draw_store_us(&mut self.latency_rng);
         let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
         let reply = match (corruption_seed, &call.request) {
             (Some(seed), StoreRequest::Read) => self.read_corrupted(seed, call.reader_version),
@@ -248,6 +297,16 @@ impl Simulation {
         }
         Ok(())
     }
+}
+
+/// Time from the start until the leases of an initial state are due for renewal, milliseconds. The driver of an
+/// existing cluster is active already, so the three requests that make it active must not cost a lease.
+pub(crate) fn first_renewal_ms(scenario: &Scenario) -> u64 {
+    let timings = &scenario.timings;
+    let active_after = 3 * scenario.network.max_request_us() / MICROS_PER_MILLI + 1;
+    active_after
+        .next_multiple_of(timings.tick_ms)
+        .max(timings.renewal_interval_ms())
 }
 
 /// Returns the batch with one lease denied, and the group of that lease. `random` selects the

@@ -61,7 +61,7 @@ impl<W: FnMut(&str)> Transcript<W> {
             return;
         }
         let (seconds, micros) = (elapsed_us / 1_000_000, elapsed_us % 1_000_000);
-        let process = entry.process.map(|process| process.to_string());
+        let process = entry.process.map(|process| cluster.name_of(process));
         let process = process.as_deref().unwrap_or("cluster");
         let text = &entry.text;
         (self.write_line)(&format!("{seconds:>6}.{micros:06} s  {process:<8}  {text}"));
@@ -99,7 +99,7 @@ impl<W: FnMut(&str)> Observer for Transcript<W> {
                 let entry = tracker_entry(*index, event);
                 self.write(cluster, cluster.now(), &entry);
             }
-        } else if let Some(entry) = cluster_event_entry(event) {
+        } else if let Some(entry) = cluster_event_entry(cluster, event) {
             self.write(cluster, cluster.now(), &entry);
         }
     }
@@ -194,15 +194,16 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             Entry::routine(Process::Node(*index), text)
         }
         Event::Joined { index, id } => {
-            let node = Process::Node(*index);
+            let node = cluster.name_of(Process::Node(*index));
             Entry::cluster(format!(
                 "{node} joined the topology with id {}",
                 short_id(*id)
             ))
         }
-        Event::Left { index, .. } => {
-            Entry::cluster(format!("{} left the topology", Process::Node(*index)))
-        }
+        Event::Left { index, .. } => Entry::cluster(format!(
+            "{} left the topology",
+            cluster.name_of(Process::Node(*index))
+        )),
         Event::ReplicasMoved(groups) => {
             Entry::cluster(format!("replicas of {} groups moved", groups.len())).with_groups(groups)
         }
@@ -415,7 +416,7 @@ fn tracker_entry(index: usize, event: &TrackerEvent) -> Entry {
 }
 
 /// The entry of an event that the cluster has reported. `None` if another event says the same.
-fn cluster_event_entry(event: &ClusterEvent) -> Option<Entry> {
+fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry> {
     Some(match event {
         ClusterEvent::Driver(index, event) => {
             Entry::at(Process::Driver(*index), describe_driver_event(event)?)
@@ -441,7 +442,7 @@ fn cluster_event_entry(event: &ClusterEvent) -> Option<Entry> {
             Entry::at(*process, text)
         }
         ClusterEvent::MessageLost(from, to) => {
-            Entry::routine(*from, format!("message to {to} lost"))
+            Entry::routine(*from, format!("message to {} lost", cluster.name_of(*to)))
         }
         ClusterEvent::UnreadableBatch(index, revision) => {
             let text = format!("revision {revision} not readable by this release");
@@ -513,10 +514,14 @@ pub(crate) fn format_time(time: HybridTimestamp) -> String {
 
 /// Formats a physical clock value, milliseconds since the Unix epoch, as [`format_time`] does.
 pub(crate) fn format_clock(physical: u64) -> String {
-    match physical.checked_sub(START_TIME_US / MICROS_PER_MILLI) {
-        Some(elapsed) => format!("{}.{:03} s", elapsed / 1000, elapsed % 1000),
-        None => "never".to_owned(),
-    }
+    let start = START_TIME_US / MICROS_PER_MILLI;
+    let sign = match physical {
+        0 => return "never".to_owned(),
+        _ if physical < start => "-",
+        _ => "",
+    };
+    let distance = physical.abs_diff(start);
+    format!("{sign}{}.{:03} s", distance / 1000, distance % 1000)
 }
 
 /// The first 8 hexadecimal digits of a node id, which distinguish the incarnations of a node.

@@ -1,5 +1,6 @@
-//! Flags for the size of a cluster and its timings. `run`, `check` and `compare` have them.
+//! Flags for the size of a cluster and its timings. `run`, `check`, `plan` and `compare` have them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -59,14 +60,23 @@ impl ClusterArgs {
         }
         if let Some(replicas) = self.replicas {
             cluster.replicas = replicas;
+            if let Some(state) = &mut scenario.initial_state {
+                Arc::make_mut(state).assignments = Arc::default();
+            }
             if let Some(swarm) = &mut scenario.swarm {
                 swarm.are_replicas_fixed = true;
             }
         }
-        if self.lease_interval.is_none() && self.max_skew.is_none() {
+        let has_unfit_import =
+            scenario.initial_state.is_some() && scenario.timings.validate().is_err();
+        if self.lease_interval.is_none() && self.max_skew.is_none() && !has_unfit_import {
             return Ok(());
         }
-        let timings = &mut scenario.timings;
+        self.apply_timings(&mut scenario.timings)
+    }
+
+    /// Sets the lease interval and the clock skew if they are given, and fits the other timings to them.
+    pub(crate) fn apply_timings(&self, timings: &mut Timings) -> Result<(), CommandError> {
         let interval = self
             .lease_interval
             .map_or(timings.lease_interval_ms, millis);

@@ -1,14 +1,18 @@
 //! Measured values of a campaign as tables, histograms and JSON.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use crate::cli::output::{Table, count, counted, decimal};
+use crate::cli::output::{Table, count, counted, precise_duration, wrapped_list};
+use crate::model::ids::GroupKind;
 use crate::sim::measure::{Distribution, RunMetrics};
 
 /// Characters.
 const MAX_BAR_WIDTH: u64 = 40;
+/// Rows of the table of affected tables and zones.
+const MAX_OBJECT_ROWS: usize = 10;
 
 /// Label, JSON key and values (microseconds) of each distribution.
 fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 5] {
@@ -41,7 +45,7 @@ fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distri
 type Count = (&'static str, &'static str, u64);
 
 /// Counts of any cluster.
-fn usual_counts(measures: &RunMetrics) -> [Count; 8] {
+fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
     [
         ("batches written", "batches", measures.batches),
         ("bytes written", "written_bytes", measures.written_bytes),
@@ -55,6 +59,11 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 8] {
             "events streamed by the store",
             "streamed",
             measures.traffic.streamed,
+        ),
+        (
+            "leases that went to another node",
+            "holder_changes",
+            measures.holder_changes,
         ),
         ("leases moved by load", "moved", measures.moved_leases),
         (
@@ -71,7 +80,7 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 8] {
 }
 
 /// Counts that are 0 in a cluster without faults.
-fn fault_counts(measures: &RunMetrics) -> [Count; 9] {
+fn fault_counts(measures: &RunMetrics) -> [Count; 11] {
     [
         (
             "partitions not served at the end",
@@ -87,6 +96,16 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 9] {
             "leases that ended while their holder was up",
             "false_expiries",
             measures.false_expiries,
+        ),
+        (
+            "the same, with those that were renewed too late",
+            "expiries",
+            measures.expiries,
+        ),
+        (
+            "renewals that were missed or too late",
+            "missed_renewals",
+            measures.missed_renewals,
         ),
         (
             "renewals with less time left than the clock skew",
@@ -119,7 +138,7 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 9] {
 
 /// A table of times and tables of counts. Rows without a value are left out.
 pub(crate) fn to_text(measures: &RunMetrics) -> String {
-    let time = |micros: Option<u64>| micros.map_or("-".to_owned(), duration);
+    let time = |micros: Option<u64>| micros.map_or("-".to_owned(), precise_duration);
     let distributions = distributions(measures);
     let measured = distributions.iter().filter(|(.., it)| it.max() > Some(0));
     let mut text = Table::of(&measured.collect::<Vec<_>>())
@@ -159,9 +178,62 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
                 1 => "once".to_owned(),
                 times => format!("{} times", count(times)),
             },
-            duration(max)
+            precise_duration(max)
         ),
     }
+}
+
+/// The ids of all affected tables and zones, and a table of the most affected ones.
+pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
+    let mut objects: Vec<_> = measures.object_outages.iter().collect();
+    let mut text = String::new();
+    for kind in [GroupKind::Table, GroupKind::Zone] {
+        let ids: Vec<_> = objects
+            .iter()
+            .filter(|((it, _), _)| *it == kind)
+            .map(|((_, id), _)| *id)
+            .collect();
+        let ranges = ids
+            .chunk_by(|a, b| a + 1 == *b)
+            .filter_map(|ids| match ids {
+                [first, .., last] => Some(format!("{first}-{last}")),
+                _ => ids.first().map(i32::to_string),
+            });
+        if !ids.is_empty() {
+            let title = format!("{} affected:", counted(ids.len() as u64, &kind.to_string()));
+            let _ = writeln!(
+                text,
+                "\n{}",
+                wrapped_list([title].into_iter().chain(ranges))
+            );
+        }
+    }
+    if objects.is_empty() {
+        return text;
+    }
+    objects.sort_by_key(|(_, it)| Reverse((it.unserved_at_end, it.affected, it.longest)));
+    let (shown, others) = objects.split_at(objects.len().min(MAX_OBJECT_ROWS));
+    let table = Table::of(shown)
+        .left("most affected", |((kind, id), _)| format!("{kind} {id}"))
+        .right("partitions", |(_, it)| match it.partitions {
+            0 => "dropped".to_owned(),
+            partitions => count(partitions.into()),
+        })
+        .right("not served", |(_, it)| count(it.affected.into()))
+        .right("for at most", |(_, it)| precise_duration(it.longest))
+        .right("still at the end", |(_, it)| {
+            count(it.unserved_at_end.into())
+        })
+        .only_if(measures.unserved_at_end > 0);
+    let _ = write!(text, "\n{}", table.text());
+    if !others.is_empty() {
+        let _ = writeln!(
+            text,
+            "and {} more: --json has all",
+            count(others.len() as u64)
+        );
+    }
+    text
 }
 
 /// Histograms with a bucket per power of two.
@@ -181,7 +253,7 @@ pub(crate) fn histograms(measures: &RunMetrics) -> String {
                 continue;
             }
             let length = (number * MAX_BAR_WIDTH).div_ceil(max.max(1)) as usize;
-            let bound = duration(bound);
+            let bound = precise_duration(bound);
             let bar = "#".repeat(length);
             let line = format!(" up to {bound:>9}  {bar:<40}  {}", count(number));
             let _ = writeln!(text, "{}", line.trim_end());
@@ -189,15 +261,6 @@ pub(crate) fn histograms(measures: &RunMetrics) -> String {
         text.push('\n');
     }
     text
-}
-
-/// Formats microseconds as µs, ms or s.
-fn duration(micros: u64) -> String {
-    match micros {
-        0..1_000 => format!("{micros} µs"),
-        1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),
-        _ => format!("{} s", decimal(micros as f64 / 1e6, 3)),
-    }
 }
 
 pub(crate) fn to_json(measures: &RunMetrics) -> Value {
@@ -224,5 +287,16 @@ pub(crate) fn to_json(measures: &RunMetrics) -> Value {
     {
         document.insert(name.to_owned(), value.into());
     }
+    let objects = measures.object_outages.iter().map(|((kind, id), it)| {
+        json!({
+            "kind": kind,
+            "object_id": id,
+            "partitions": it.partitions,
+            "affected": it.affected,
+            "unserved_at_end": it.unserved_at_end,
+            "longest_us": it.longest,
+        })
+    });
+    document.insert("affected_objects".to_owned(), objects.collect());
     document.into()
 }

@@ -1,5 +1,6 @@
 //! `leasehold check`: simulates a scenario with many seeds and checks its invariants.
 
+mod expectations;
 mod metrics;
 mod progress;
 mod report;
@@ -22,12 +23,14 @@ use crate::cli::check::report::{CampaignInfo, ViolationReport};
 use crate::cli::check::stores::SimulatedStore;
 use crate::cli::output::{self, CommandError, print_message, warn};
 use crate::cli::signals::EndSignal;
-use crate::cli::{live, scenarios};
+use crate::cli::{live, scenarios, stored_cluster};
 use crate::cluster::context::Micros;
-use crate::cluster::scenario::{Layout, ProcessSelector, Scenario};
+use crate::cluster::scenario::{Layout, Operation, Scenario};
 use crate::codec::Format;
 use crate::model::ids::GroupId;
 use crate::sim::campaign::{Campaign, RunResult, Summary, run_duration, set_run_duration};
+use crate::sim::check::liveness_bound;
+use crate::sim::expectations::evaluate;
 use crate::sim::shrink::shrink;
 use crate::sim::transcript::Filter;
 
@@ -37,6 +40,9 @@ use crate::sim::transcript::Filter;
 /// event the checker verifies all invariants. The first violation ends the command with exit code
 /// 1, after it has printed the violation, shortened the schedule of faults that leads to it, and
 /// saved that schedule as a scenario file, which can be replayed.
+///
+/// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
+/// scenario.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold check                                   100 seeds of the scenario swarm
@@ -48,12 +54,21 @@ use crate::sim::transcript::Filter;
   leasehold check failover --histograms             for how long partitions were not served
   leasehold check --store sled                      on disk instead of in memory
   leasehold check my.toml --json
+  leasehold check --data mine --do 'crash-node node-2'    which tables are affected, how long?
+  leasehold check --do 'pause-driver for 3s at 1m every 61s'
   leasehold check --replay 17 --trace --group table/1/0 --from 90s
   leasehold check --replay 17 --save seed17.toml    saves the faults of seed 17 as a scenario")]
 pub(crate) struct Check {
-    /// Scenario: a built-in name (see `leasehold scenarios`) or a file
-    #[arg(default_value = "swarm")]
-    scenario: String,
+    /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
+    /// a cluster without other faults]
+    scenario: Option<String>,
+    /// Begin with the nodes, tables and leases of this data directory. It is not changed
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
+    data: Option<PathBuf>,
+    /// Add an operation: an action, then its node and its settings as in a scenario file. It happens
+    /// when the partitions are served, unless it has `at`. Can be repeated
+    #[arg(long = "do", value_name = "OPERATION")]
+    operations: Vec<String>,
     /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 100, or the
     /// scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
@@ -94,7 +109,7 @@ pub(crate) struct Check {
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
     #[arg(long, value_name = "NODE", requires = "trace")]
-    node: Option<ProcessSelector>,
+    node: Option<String>,
     /// Start the transcript at this cluster time, for example 90s
     #[arg(long, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
     from: Option<Duration>,
@@ -124,6 +139,9 @@ pub(crate) struct Check {
     json: bool,
 }
 
+/// Name in messages of the scenario that has only the operations of `--do`.
+const UNNAMED: &str = "what-if";
+
 impl Check {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let scenario = self.scenario()?;
@@ -133,9 +151,41 @@ impl Check {
         }
     }
 
+    /// Name or file of the scenario. `None` if there are only the operations of `--do`.
+    fn scenario_name(&self) -> Option<&str> {
+        self.scenario
+            .as_deref()
+            .or(self.operations.is_empty().then_some("swarm"))
+    }
+
+    /// Adds the operations of `--do`.
+    fn add_operations(&self, scenario: &mut Scenario) -> Result<(), CommandError> {
+        for text in &self.operations {
+            let invalid = |error| CommandError::Usage(format!("--do '{text}': {error}"));
+            let mut operation: Operation = text.parse().map_err(invalid)?;
+            operation
+                .validate(&scenario.process_names())
+                .map_err(invalid)?;
+            // A new cluster has no leases yet.
+            if self.data.is_none() && !text.split_whitespace().any(|word| word == "at") {
+                operation.at = Duration::from_secs(liveness_bound(scenario).div_ceil(1_000_000));
+            }
+            scenario.operations.push(operation);
+        }
+        Ok(())
+    }
+
     /// The scenario with the settings of the command line, validated.
     fn scenario(&self) -> Result<Scenario, CommandError> {
-        let mut scenario = scenarios::load(&self.scenario)?;
+        let (mut scenario, text) = scenarios::load_or_default(self.scenario_name())?;
+        let name = self.scenario_name().unwrap_or(UNNAMED);
+        if let Some(data) = &self.data {
+            stored_cluster::load(data, &mut scenario, &text)?;
+        }
+        // The limits of a built-in scenario are those of its own settings.
+        if scenarios::is_built_in(name) && !self.scenario_flags().is_empty() {
+            scenario.expectations.clear();
+        }
         scenario.store.format = self.format.unwrap_or(scenario.store.format);
         scenario.store.layout = self.layout.unwrap_or(scenario.store.layout);
         if let Some(swarm) = &mut scenario.swarm {
@@ -145,18 +195,20 @@ impl Check {
         self.cluster.apply(&mut scenario)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {
-                let (name, min) = (&self.scenario, output::short_duration(min));
+                let min = output::short_duration(min);
                 CommandError::Usage(format!(
                     "--for is too short for the scenario {name}: it needs at least {min}"
                 ))
             })?;
         }
         self.store.restrict(&mut scenario);
-        let valid = scenario
+        let invalid = |error| CommandError::Usage(format!("scenario {name}: {error}"));
+        scenario.validate().map_err(invalid)?;
+        self.add_operations(&mut scenario)?;
+        (scenario
             .validate()
-            .and_then(|()| self.store.validate(&scenario));
-        let name = &self.scenario;
-        valid.map_err(|error| CommandError::Usage(format!("scenario {name}: {error}")))?;
+            .and_then(|()| self.store.validate(&scenario)))
+        .map_err(invalid)?;
         let end = run_duration(&scenario).min(scenario.heal.unwrap_or(Duration::MAX));
         for operation in scenario.operations.iter().filter(|it| it.at >= end) {
             warn(format!(
@@ -197,24 +249,39 @@ impl Check {
         });
         let elapsed = progress.finish();
         let summary = summary?;
-        let info = self.campaign_info(scenario, jobs, elapsed, &interrupt);
+        let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
         let failed = summary.failed.clone();
         let violation = failed.map(|result| self.investigate(scenario, result, &interrupt.is_set));
         self.print(&info, &summary, violation.as_ref())?;
-        exit_result(&interrupt, violation.as_ref())
+        exit_result(&info, &interrupt, violation.as_ref())
     }
 
     fn campaign_info(
         &self,
         scenario: &Scenario,
+        summary: &Summary,
         jobs: usize,
         elapsed: Duration,
         interrupt: &Interrupt,
     ) -> CampaignInfo<'_> {
         CampaignInfo {
-            scenario: &self.scenario,
+            scenario: self.scenario_name().unwrap_or(UNNAMED),
+            data_flags: self
+                .data
+                .as_ref()
+                .map(|_| self.cluster_flags())
+                .unwrap_or_default(),
+            show_objects: self.data.is_some() || !self.operations.is_empty(),
+            expectations: match summary.seeds > 0 && summary.failed.is_none() {
+                true => evaluate(&scenario.expectations, summary),
+                false => Vec::new(),
+            },
             has_random_schedule: scenario.swarm.is_some(),
-            flags: self.scenario_flags(),
+            arguments: self
+                .scenario_name()
+                .map(|name| format!(" {name}"))
+                .unwrap_or_default()
+                + &self.scenario_flags(),
             store_flag: match self.store {
                 SimulatedStore::Memory => "",
                 SimulatedStore::Sled => " --store sled",
@@ -235,7 +302,20 @@ impl Check {
             ("format", self.format.map(|it| it.name().to_owned())),
             ("layout", self.layout.map(|it| it.name().to_owned())),
         ];
-        self.cluster.command_line() + &command_line(others)
+        let operations = self
+            .operations
+            .iter()
+            .map(|text| ("do", Some(quoted(text))));
+        self.cluster_flags() + &command_line(others.into_iter().chain(operations))
+    }
+
+    /// Those of them that describe the cluster.
+    fn cluster_flags(&self) -> String {
+        let data = self
+            .data
+            .as_ref()
+            .map(|data| quoted(&data.to_string_lossy()));
+        command_line([("data", data)]) + &self.cluster.command_line()
     }
 
     fn print(
@@ -267,11 +347,12 @@ impl Check {
             true => print_transcript(&campaign, seed, self.filter(scenario)?)?,
             false => campaign.run_seed(seed, &mut ())?,
         };
-        let info = self.campaign_info(scenario, 1, progress.finish(), &interrupt);
+
         let mut summary = Summary::default();
         if !result.is_stopped_early {
             summary.add(result.clone());
         }
+        let info = self.campaign_info(scenario, &summary, 1, progress.finish(), &interrupt);
         let violation = result.violation.is_some().then(|| ViolationReport {
             events: match self.trace {
                 true => Vec::new(),
@@ -284,17 +365,15 @@ impl Check {
         if !self.trace {
             self.print(&info, &summary, violation.as_ref())?;
         }
-        exit_result(&interrupt, violation.as_ref())
+        exit_result(&info, &interrupt, violation.as_ref())
     }
 
     /// The filter for the transcript.
     fn filter(&self, scenario: &Scenario) -> Result<Filter, CommandError> {
-        if let Some(process) = self.node.filter(|node| !node.exists_in(scenario.cluster)) {
-            let (nodes, drivers) = (scenario.cluster.nodes, scenario.cluster.drivers);
-            return Err(CommandError::Usage(format!(
-                "there is no `{process}` among {nodes} nodes and {drivers} drivers"
-            )));
-        }
+        let target = self
+            .node
+            .as_ref()
+            .map(|name| scenario.process_names().select(name));
         if let (Some(from), Some(until)) = (self.from, self.until)
             && from >= until
         {
@@ -304,7 +383,7 @@ impl Check {
         }
         Ok(Filter {
             group: self.group,
-            target: self.node,
+            target: target.transpose().map_err(CommandError::Usage)?,
             from: self.from.map_or(0, micros),
             until: self.until.map(micros),
             include_routine: self.all,
@@ -340,14 +419,20 @@ impl Check {
 }
 
 fn exit_result(
+    info: &CampaignInfo<'_>,
     interrupt: &Interrupt,
     violation: Option<&ViolationReport>,
 ) -> Result<(), CommandError> {
     match (violation, interrupt.signal()) {
         (Some(violation), _) => Err(violation.to_error()),
         (None, Some(signal)) => Err(CommandError::Stopped(signal)),
-        (None, None) => Ok(()),
+        (None, None) => expectations::to_result(&info.expectations),
     }
+}
+
+/// A text as one word of a shell command.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn micros(time: Duration) -> Micros {

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::check::metrics;
+use crate::cli::check::{expectations, metrics};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
 };
 use crate::cluster::scenario::{Action, Scenario};
 use crate::sim::campaign::{RunResult, Summary};
 use crate::sim::check::Violation;
+use crate::sim::expectations::ExpectationResult;
 use crate::sim::shrink::ShrinkResult;
 
 /// Settings and duration of a campaign.
@@ -20,8 +21,13 @@ pub(crate) struct CampaignInfo<'a> {
     pub scenario: &'a str,
     /// Whether each seed has faults at other times.
     pub has_random_schedule: bool,
-    /// The flags that change the scenario, each after a space.
-    pub flags: String,
+    /// The scenario and the flags that change it, each after a space.
+    pub arguments: String,
+    /// The flags for a stored cluster, each after a space. A scenario file does not contain its leases.
+    pub data_flags: String,
+    pub expectations: Vec<ExpectationResult>,
+    /// Whether to name the affected tables and zones.
+    pub show_objects: bool,
     /// The flag that selects the store, after a space. Empty for the default.
     pub store_flag: &'static str,
     pub jobs: usize,
@@ -55,14 +61,14 @@ impl ViolationReport {
                 let shrunk = self.shrunk.as_ref();
                 let seed = shrunk.map_or(seed, |shrunk| shrunk.scenario.seed);
                 let (file, store) = (file.display(), info.store_flag);
-                format!("leasehold check {file}{store} --replay {seed} --trace")
+                format!(
+                    "leasehold check {file}{}{store} --replay {seed} --trace",
+                    info.data_flags
+                )
             }
             _ => {
-                let CampaignInfo {
-                    scenario, flags, ..
-                } = info;
-                let store = info.store_flag;
-                format!("leasehold check {scenario}{flags}{store} --replay {seed} --trace")
+                let (arguments, store) = (&info.arguments, info.store_flag);
+                format!("leasehold check{arguments}{store} --replay {seed} --trace")
             }
         }
     }
@@ -79,6 +85,9 @@ const MIN_FAULTS: u64 = 5;
 const REPEAT_HINT: &str =
     "A fault at another moment can take longer: repeat it with `every = \"61s 900ms\"`.\n";
 
+const PLAN_HINT: &str =
+    "A fault at another moment can take longer: `leasehold plan` finds the worst one.\n";
+
 pub(crate) fn to_text(
     info: &CampaignInfo<'_>,
     summary: &Summary,
@@ -91,6 +100,9 @@ pub(crate) fn to_text(
         Some(_) => "a VIOLATION",
         None if summary.seeds == 0 => "interrupted during the first run",
         None if info.is_interrupted => "no violation before the interrupt",
+        None if info.expectations.iter().any(|it| !it.is_met) => {
+            "no violation, but an expectation is NOT MET"
+        }
         None => "no violation",
     };
     let _ = writeln!(
@@ -109,7 +121,14 @@ pub(crate) fn to_text(
         let outages = metrics::describe_outages(&summary.measures);
         let _ = writeln!(text, "{outages}");
         if !info.has_random_schedule && has_few_outages(summary) {
-            text.push_str(REPEAT_HINT);
+            text.push_str(if info.show_objects {
+                PLAN_HINT
+            } else {
+                REPEAT_HINT
+            });
+        }
+        if info.show_objects {
+            text.push_str(&metrics::describe_objects(&summary.measures));
         }
         let _ = writeln!(text, "\n{}", metrics::to_text(&summary.measures));
     }
@@ -134,6 +153,7 @@ pub(crate) fn to_text(
     if info.show_histograms {
         text.push_str(&metrics::histograms(&summary.measures));
     }
+    text.push_str(&expectations::to_text(&info.expectations));
     if let Some(found) = found {
         text.push_str(&describe_report(info, found));
     }
@@ -264,6 +284,7 @@ pub(crate) fn to_json(
         "operations": operations,
         "checks": checks,
         "measures": metrics::to_json(&summary.measures),
+        "expectations": info.expectations,
         "violation": found.map(|found| report_to_json(info, found)),
     })
 }
@@ -301,6 +322,7 @@ pub(crate) fn save_scenario(
 pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<PathBuf, String> {
     let (seed, invariant) = (result.seed, invariant_name(result));
     let mut scenario = scenario.clone();
+    scenario.expectations.clear();
     scenario.description = match scenario.seed == seed {
         true => format!("seed {seed} violates {invariant}"),
         false => format!("shortened from seed {seed}, violates {invariant}"),

@@ -14,6 +14,7 @@ use crate::cli::output::{
     CommandError, Context, Table, bytes, count, counted, decimal, fraction_of_naive, print,
     print_json, short_duration,
 };
+use crate::cli::{live, stored_cluster};
 use crate::cluster::scenario::{ClusterShape, Scenario};
 use crate::codec::delta::DeltaLog;
 use crate::codec::samples::Sample;
@@ -21,11 +22,11 @@ use crate::codec::{self, Format, breakdown, naive_size};
 use crate::model::batch::LeaseBatch;
 use crate::model::workload::{GeneratedRenewal, RenewalGenerator, WorkloadConfig};
 use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::DELTA_FORMAT;
 
 /// Compare size and speed of the formats on one batch
 ///
-/// The batch is a file, a named workload, or generated for a cluster of the given size. Its tables
+/// The batch is a file, that of a data directory, a named workload, or generated for a cluster of the
+/// given size. Its tables
 /// were created one after the other, and the leases of a table start together, as `leasehold run`
 /// grants them. Of the flags for a cluster, --replicas, --drivers and --max-skew do not change a
 /// batch.
@@ -36,6 +37,7 @@ use crate::placement::record::sizes::DELTA_FORMAT;
 #[command(after_help = "Examples:\n  \
     leasehold compare batch.bin\n  \
     leasehold compare --workload steady --wide\n  \
+    leasehold compare --data mine\n  \
     leasehold compare --workload pauses\n  \
     leasehold compare --workload steady --changed 250 --snapshot-every 32\n  \
     leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2\n  \
@@ -44,6 +46,10 @@ pub(crate) struct Compare {
     /// File with a stored batch. `-` is standard input
     #[arg(conflicts_with_all = ["workload", "tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
     file: Option<PathBuf>,
+    /// Data directory whose latest leases are the batch
+    #[arg(long, value_name = "DIR",
+          conflicts_with_all = ["file", "workload", "tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
+    data: Option<PathBuf>,
     /// Named workload. Synthetic: reference, steady, churn, failover, large. From a simulated
     /// cluster: pauses, forty-nodes, table-churn, restart-storm, creations, zones
     #[arg(long, conflicts_with_all = ["tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
@@ -81,9 +87,16 @@ const MAX_MEASURING_TIME: Duration = Duration::from_secs(3);
 impl Compare {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mut scenario = Scenario::default();
+        if let Some(data) = &self.data {
+            stored_cluster::load(data, &mut scenario, "")?;
+            live::abort_on_signal()?;
+        }
         self.cluster.apply(&mut scenario)?;
         (scenario.validate()).map_err(|error| CommandError::Usage(error.to_string()))?;
-        let batch = self.batch(&scenario.cluster)?;
+        let batch = match &scenario.initial_state {
+            Some(state) => state.leases.clone(),
+            None => self.batch(&scenario.cluster)?,
+        };
         let with_times = self.wide || self.json;
         let renewal_interval_ms = scenario.timings.renewal_interval_ms();
         let comparison = Comparison::new(&batch, renewal_interval_ms, with_times);
@@ -451,20 +464,10 @@ impl RenewalComparison {
         let mut changes = vec![0, changed.min(batch.len())];
         changes.dedup();
         let changes = changes.into_iter();
-        let size_row = SizeRow {
-            revision: 0,
-            time: batch.common_expiration().physical(),
-            cause: "renewal".to_owned(),
-            leases: batch.len() as u64,
-            changed: 0,
-            format: DELTA_FORMAT.to_owned(),
-            stored_bytes: 0,
-            naive_bytes: comparison.naive_bytes as u64,
-        };
         Self {
             snapshot_every,
             writes_per_day: comparison.writes_per_day,
-            bookkeeping_bytes: size_row.overhead_bytes(),
+            bookkeeping_bytes: SizeRow::of_renewal(batch).overhead_bytes(),
             series: changes
                 .map(|changed| RenewalSeries::new(batch, changed, snapshot_every, with_times))
                 .collect(),

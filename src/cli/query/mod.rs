@@ -191,13 +191,13 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
 
 /// Time to wait for the lock of a directory. A process may release it only some time after it has
 /// closed the store.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The same if an instance probably runs on the directory.
 const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Opens a data directory on which no instance runs.
-fn open_directory(
+pub(crate) fn open_directory(
     data: &Path,
     lock_timeout: Duration,
 ) -> Result<Arc<dyn Metastorage>, OpenStoreError> {

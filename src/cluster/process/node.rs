@@ -343,8 +343,13 @@ impl NodeProcess {
 
 /// Index of a node, by name.
 pub(crate) fn node_index(nodes: &[NodeProcess], name: &str) -> Option<usize> {
-    let number: usize = name.strip_prefix("node")?.parse().ok()?;
-    let index = number.checked_sub(1)?;
-    nodes.get(index).filter(|node| *node.name == *name)?;
-    Some(index)
+    // Numbered nodes are found without a search.
+    let number = name
+        .strip_prefix("node")
+        .and_then(|number| number.parse::<usize>().ok());
+    let mut indexes = number
+        .map(|number| number.saturating_sub(1))
+        .into_iter()
+        .chain(0..nodes.len());
+    indexes.find(|index| nodes.get(*index).is_some_and(|node| *node.name == *name))
 }

@@ -2,24 +2,31 @@
 //!
 //! The format is TOML. Every setting has a default. For an unknown setting the error names the nearest valid one.
 
+mod expectation;
+mod initial_state;
 mod operation;
 mod process;
 mod settings;
 mod swarm;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::scenario::settings::check_range;
+use crate::model::ids::NodeName;
 use crate::model::timings::Timings;
 use crate::placement::balance::BalanceConfig;
 
+pub use crate::cluster::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
+pub use crate::cluster::scenario::initial_state::InitialState;
 pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm};
-pub use crate::cluster::scenario::process::{Process, ProcessSelector, node_name};
+pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
 pub use crate::cluster::scenario::settings::{
     Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
-    ScenarioError, StoreSettings,
+    ScenarioError, StoreSettings, nearest_name,
 };
 
 /// Maximum offset of a clock, milliseconds: one hour.
@@ -45,6 +52,9 @@ pub struct Scenario {
         skip_serializing_if = "Option::is_none"
     )]
     pub heal: Option<Duration>,
+    /// Names of the first nodes. The others are numbered.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_names: Vec<NodeName>,
     /// Size of the cluster.
     pub cluster: ClusterShape,
     /// Timings of the protocol.
@@ -69,6 +79,12 @@ pub struct Scenario {
     /// What happens.
     #[serde(rename = "operation", skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<Operation>,
+    /// What the measured values of a simulation must fulfil.
+    #[serde(rename = "expect", skip_serializing_if = "Vec::is_empty")]
+    pub expectations: Vec<Expectation>,
+    /// The tables and leases that a simulation begins with. By default the cluster is new.
+    #[serde(skip)]
+    pub initial_state: Option<Arc<InitialState>>,
 }
 
 impl Default for Scenario {
@@ -89,6 +105,9 @@ impl Default for Scenario {
             failures: Failures::default(),
             swarm: None,
             operations: Vec::new(),
+            node_names: Vec::new(),
+            expectations: Vec::new(),
+            initial_state: None,
         }
     }
 }
@@ -109,10 +128,7 @@ impl Scenario {
     /// # Errors
     /// If the text is not TOML, or has unknown settings or wrong types.
     pub fn parse_unvalidated(text: &str) -> Result<Self, ScenarioError> {
-        toml::from_str(text).map_err(|error| {
-            let hint = nearest_name_hint(error.message());
-            ScenarioError(format!("{}{hint}", error.to_string().trim_end()))
-        })
+        Ok(toml::from_str(text)?)
     }
 
     /// The scenario as the text of a scenario file.
@@ -121,6 +137,11 @@ impl Scenario {
     /// If the scenario can't be written as TOML. A valid scenario can.
     pub fn to_toml(&self) -> Result<String, ScenarioError> {
         toml::to_string(self).map_err(|error| ScenarioError(error.to_string()))
+    }
+
+    /// The names of the nodes and drivers.
+    pub fn process_names(&self) -> ProcessNames {
+        ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
     }
 
     /// Maximum offset between a clock and cluster time, milliseconds.
@@ -156,6 +177,20 @@ impl Scenario {
         if let Some(swarm) = &self.swarm {
             swarm.validate(self.heal)?;
         }
+        let mut seen = BTreeSet::new();
+        for name in &self.node_names {
+            if name.is_empty() || name.contains(char::is_control) || !seen.insert(name) {
+                return invalid(format!(
+                    "node_names: {name:?} is empty, has a control character, or occurs twice"
+                ));
+            }
+        }
+        for (expectation, number) in self.expectations.iter().zip(1..) {
+            if let Err(reason) = expectation.limits() {
+                return invalid(format!("[[expect]] number {number}: {reason}"));
+            }
+        }
+        let names = self.process_names();
         for operation in &self.operations {
             let action = operation.action;
             if self.exchange.external_nodes && action.targets_node() {
@@ -168,7 +203,7 @@ impl Scenario {
                     "operation: `{action}` needs clients: set `requests` in [load]"
                 ));
             }
-            operation.validate(self.cluster)?;
+            operation.validate(&names)?;
         }
         (self.timings.validate()).map_err(|error| ScenarioError(error.to_string()))
     }
@@ -200,25 +235,6 @@ impl Scenario {
             false => Ok(()),
         }
     }
-}
-
-/// The valid name that is most like the given one. A name that begins with the given one is a better hint than one with
-/// few different letters.
-pub fn nearest_name<T: AsRef<str>>(given: &str, valid: impl Iterator<Item = T>) -> Option<T> {
-    valid.min_by_key(|valid| {
-        let distance = strsim::damerau_levenshtein(given, valid.as_ref());
-        (!valid.as_ref().starts_with(given), distance)
-    })
-}
-
-/// Extends serde's message about an unknown name: returns a hint at the nearest valid one.
-fn nearest_name_hint(message: &str) -> String {
-    let mut quoted = message.split('`').skip(1).step_by(2);
-    let is_unknown = message.starts_with("unknown field") || message.starts_with("unknown variant");
-    let (true, Some(given)) = (is_unknown, quoted.next()) else {
-        return String::new();
-    };
-    nearest_name(given, quoted).map_or(String::new(), |valid| format!("\ndid you mean `{valid}`?"))
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! Operations of a scenario: what happens, when, and to which processes.
 
 use std::fmt;
+use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::scenario::process::{ProcessSelector, node_name};
-use crate::cluster::scenario::settings::{self, ClusterShape, ScenarioError, check_range};
+use crate::cluster::scenario::process::ProcessNames;
+use crate::cluster::scenario::settings::{self, ScenarioError, check_range};
 use crate::model::topology::ReaderVersion;
 
 /// Minimum period of an operation.
@@ -46,13 +47,13 @@ pub struct Operation {
     pub node: Option<String>,
     /// The affected processes. For actions on one driver the default is the active one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub target: Option<ProcessSelector>,
+    pub target: Option<String>,
     /// Senders on the affected links. By default all.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<ProcessSelector>,
+    pub from: Option<String>,
     /// Receivers on the affected links. By default all.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<ProcessSelector>,
+    pub to: Option<String>,
     /// How long the fault lasts.
     #[serde(
         rename = "for",
@@ -147,7 +148,7 @@ impl Operation {
     }
 
     /// Checks that the settings are valid, that the action takes them, and that the processes exist.
-    pub(crate) fn validate(&self, shape: ClusterShape) -> Result<(), ScenarioError> {
+    pub(crate) fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError(format!("operation: {reason}")));
         let action = self.action;
         let accepted = action.settings();
@@ -173,21 +174,13 @@ impl Operation {
         let step_ms = self.step_ms.unwrap_or(0);
         check_range("operation.step_ms", step_ms, -MAX_STEP_MS..=MAX_STEP_MS)?;
         check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
-        let (nodes, drivers) = (shape.nodes, shape.drivers);
-        if let Some(name) = &self.node
-            && !(1..=nodes).any(|number| *name == node_name(number))
-        {
-            return invalid(format!(
-                "there is no node `{name}`; the nodes are node1 to node{nodes}"
-            ));
+        if let Some(Err(reason)) = self.node.as_deref().map(|name| names.node(name)) {
+            return invalid(reason);
         }
-        let mut selectors = [self.target, self.from, self.to].into_iter().flatten();
-        match selectors.find(|selector| !selector.exists_in(shape)) {
-            Some(missing) => invalid(format!(
-                "there is no `{missing}` among {nodes} nodes and {drivers} drivers"
-            )),
-            None => Ok(()),
-        }
+        let mut processes = [&self.target, &self.from, &self.to].into_iter().flatten();
+        processes
+            .find_map(|name| names.select(name).err())
+            .map_or(Ok(()), invalid)
     }
 
     /// Checks that the operation does not need a simulated store.
@@ -238,6 +231,36 @@ impl fmt::Display for Operation {
             }
         }
         Ok(())
+    }
+}
+
+/// Parses an action and its settings, such as `restart-node node2 down 30s at 1m`. The default of `at` is 0.
+impl FromStr for Operation {
+    type Err = ScenarioError;
+
+    fn from_str(text: &str) -> Result<Self, ScenarioError> {
+        let mut words: Vec<_> = text.split_whitespace().collect();
+        let action = Action::ALL
+            .iter()
+            .find(|it| words.first() == Some(&it.name()));
+        if action.is_none_or(|it| it.settings().contains(&"node"))
+            && !words.is_empty()
+            && words.len() % 2 == 0
+        {
+            words.insert(1, "node");
+        }
+        words.splice(..0, ["at", "0s", "do"]);
+        let mut table = toml::Table::new();
+        for pair in words.chunks(2) {
+            let [name, value] = *pair else {
+                let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
+                return Err(ScenarioError(reason.to_owned()));
+            };
+            let number = value.parse::<i64>().ok();
+            let number = number.filter(|_| ["count", "percent", "step_ms", "ppm"].contains(&name));
+            table.insert(name.to_owned(), number.map_or(value.into(), Into::into));
+        }
+        table.try_into().map_err(ScenarioError::from)
     }
 }
 

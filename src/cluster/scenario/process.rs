@@ -1,11 +1,9 @@
 //! Names of processes in a scenario.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
-
-use crate::cluster::scenario::settings::ClusterShape;
+use crate::model::ids::NodeName;
 
 /// A process of the cluster. Indexes start at 0, names at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -28,14 +26,8 @@ impl fmt::Display for Process {
     }
 }
 
-/// Name of the node with a number, from 1.
-pub fn node_name(number: u32) -> String {
-    format!("node{number}")
-}
-
-/// One or several processes: `all`, `nodes`, `drivers`, `store`, `node1`, `driver2`, …
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+/// One or several processes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ProcessSelector {
     /// All processes.
     #[default]
@@ -58,65 +50,114 @@ impl ProcessSelector {
             Self::One(selected) => selected == process,
         }
     }
+}
 
-    /// Whether a cluster of this size has the process.
-    pub fn exists_in(self, shape: ClusterShape) -> bool {
-        match self {
-            Self::One(Process::Node(index)) => index < shape.nodes as usize,
-            Self::One(Process::Driver(index)) => index < shape.drivers as usize,
-            _ => true,
+/// Maximum number of node names in an error.
+const MAX_LISTED_NAMES: usize = 6;
+
+/// The names of all processes of a cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ProcessNames {
+    nodes: Vec<NodeName>,
+    drivers: usize,
+}
+
+impl ProcessNames {
+    /// The first nodes have the `given` names. The others are numbered, such as `node4`.
+    pub(super) fn new(given: &[NodeName], nodes: u32, drivers: u32) -> Self {
+        let taken: BTreeSet<_> = given.iter().collect();
+        let numbered = (given.len()..).map(|index| Process::Node(index).to_string().into());
+        let numbered = numbered.filter(|name| !taken.contains(name));
+        Self {
+            nodes: (given.iter().cloned().chain(numbered))
+                .take(nodes as usize)
+                .collect(),
+            drivers: drivers as usize,
         }
     }
-}
 
-impl fmt::Display for ProcessSelector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::All => f.write_str("all"),
-            Self::Nodes => f.write_str("nodes"),
-            Self::Drivers => f.write_str("drivers"),
-            Self::One(process) => process.fmt(f),
+    /// The names of the nodes, by index.
+    pub fn nodes(&self) -> &[NodeName] {
+        &self.nodes
+    }
+
+    /// The name that [`select`](Self::select) accepts for these processes.
+    pub fn name(&self, selector: ProcessSelector) -> String {
+        match selector {
+            ProcessSelector::All => "all".to_owned(),
+            ProcessSelector::Nodes => "nodes".to_owned(),
+            ProcessSelector::Drivers => "drivers".to_owned(),
+            ProcessSelector::One(Process::Node(index)) if index < self.nodes.len() => {
+                self.nodes[index].to_string()
+            }
+            ProcessSelector::One(process) => process.to_string(),
         }
     }
-}
 
-impl From<ProcessSelector> for String {
-    fn from(selector: ProcessSelector) -> Self {
-        selector.to_string()
-    }
-}
-
-impl TryFrom<String> for ProcessSelector {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl FromStr for ProcessSelector {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let index = |prefix: &str| {
-            let number = text.strip_prefix(prefix)?.parse::<usize>().ok()?;
-            number.checked_sub(1)
+    /// Index of a node. If no name has the form `node2`, that stands for the second node: scenarios then work
+    /// with any cluster.
+    ///
+    /// # Errors
+    /// If there is no such node.
+    pub fn node(&self, name: &str) -> Result<usize, String> {
+        let named = self.nodes.iter().position(|node| **node == *name);
+        let numbered = || {
+            let is_ambiguous = self.nodes.iter().any(|node| number(node, "node").is_some());
+            index(name, "node", self.nodes.len()).filter(|_| !is_ambiguous)
         };
-        match text {
-            "all" => Ok(Self::All),
-            "nodes" => Ok(Self::Nodes),
-            "drivers" => Ok(Self::Drivers),
-            "store" => Ok(Self::One(Process::Store)),
-            _ => (index("node").map(Process::Node))
-                .or(index("driver").map(Process::Driver))
-                .map(Self::One)
-                .ok_or_else(|| {
-                    format!(
-                        "`{text}` is not a process: write all, nodes, drivers, store, node1, driver1, …"
-                    )
-                }),
+        (named.or_else(numbered)).ok_or_else(|| {
+            format!(
+                "there is no node `{name}`; the nodes are {}",
+                self.list_nodes()
+            )
+        })
+    }
+
+    /// The processes with a name: `all`, `nodes`, `drivers`, `store`, `driver2`, or that of a [`node`](Self::node).
+    ///
+    /// # Errors
+    /// If there is no such process.
+    pub fn select(&self, name: &str) -> Result<ProcessSelector, String> {
+        let process = match name {
+            "all" => return Ok(ProcessSelector::All),
+            "nodes" => return Ok(ProcessSelector::Nodes),
+            "drivers" => return Ok(ProcessSelector::Drivers),
+            "store" => Some(Process::Store),
+            _ => (index(name, "driver", self.drivers).map(Process::Driver))
+                .or_else(|| self.node(name).ok().map(Process::Node)),
+        };
+        process.map(ProcessSelector::One).ok_or_else(|| {
+            format!(
+                "there is no `{name}` among {} nodes and {} drivers: write all, nodes, drivers, store, a \
+                 driver such as driver1, or one of {}",
+                self.nodes.len(),
+                self.drivers,
+                self.list_nodes()
+            )
+        })
+    }
+
+    /// The nodes, for messages: `node1 to node3`, or `east, west`.
+    pub fn list_nodes(&self) -> String {
+        let is_numbered =
+            (self.nodes.iter().zip(1..)).all(|(name, n)| number(name, "node") == Some(n));
+        match &self.nodes[..] {
+            [first, .., last] if is_numbered || self.nodes.len() > MAX_LISTED_NAMES => {
+                format!("{first} to {last}")
+            }
+            nodes => nodes.join(", "),
         }
     }
+}
+
+fn number(name: &str, prefix: &str) -> Option<usize> {
+    name.strip_prefix(prefix)?.parse().ok()
+}
+
+fn index(name: &str, prefix: &str, count: usize) -> Option<usize> {
+    number(name, prefix)?
+        .checked_sub(1)
+        .filter(|index| *index < count)
 }
 
 #[cfg(test)]
@@ -124,12 +165,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn process_names_parse_and_print() {
-        for name in ["all", "nodes", "drivers", "store", "node3", "driver12"] {
-            assert_eq!(name.parse::<ProcessSelector>().unwrap().to_string(), name);
+    fn names_select_their_processes() {
+        let names = ProcessNames::new(&[], 12, 2);
+        for name in ["all", "nodes", "drivers", "store", "node12", "driver2"] {
+            assert_eq!(names.name(names.select(name).unwrap()), name);
         }
-        for name in ["", "node", "node0", "node-1", "driver", "store1"] {
-            assert!(name.parse::<ProcessSelector>().is_err(), "{name}");
+        for name in [
+            "", "node", "node0", "node-1", "node13", "driver", "driver3", "store1",
+        ] {
+            assert!(names.select(name).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn numbers_stand_for_nodes_only_if_they_are_no_names() {
+        let names = ProcessNames::new(&["east".into(), "west".into()], 2, 1);
+        assert_eq!((names.node("west"), names.node("node2")), (Ok(1), Ok(1)));
+        let names = ProcessNames::new(&["node0".into(), "node1".into()], 2, 1);
+        assert_eq!(names.node("node1"), Ok(1));
+        assert!(names.node("node2").is_err());
+    }
+
+    #[test]
+    fn further_nodes_get_unused_names() {
+        let names = ProcessNames::new(&["node2".into()], 3, 1);
+        assert_eq!(names.list_nodes(), "node2, node3, node4");
     }
 }

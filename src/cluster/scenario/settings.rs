@@ -4,14 +4,18 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rand::RngExt;
+use rand::rngs::ChaCha8Rng;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
+use crate::cluster::catalog::Objects;
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
+use crate::model::ids::GroupKind;
 use crate::model::topology::ReaderVersion;
 use crate::placement::storage_policy::StorageFormat;
 
@@ -41,6 +45,32 @@ const MAX_SKEW: f64 = 4.0;
 #[error("{0}")]
 pub struct ScenarioError(pub(super) String);
 
+impl From<toml::de::Error> for ScenarioError {
+    fn from(error: toml::de::Error) -> Self {
+        let hint = nearest_name_hint(error.message());
+        Self(format!("{}{hint}", error.to_string().trim_end()))
+    }
+}
+
+/// The valid name that is most like the given one. A name that begins with the given one is a better hint than one with
+/// few different letters.
+pub fn nearest_name<T: AsRef<str>>(given: &str, valid: impl Iterator<Item = T>) -> Option<T> {
+    valid.min_by_key(|valid| {
+        let distance = strsim::damerau_levenshtein(given, valid.as_ref());
+        (!valid.as_ref().starts_with(given), distance)
+    })
+}
+
+/// Extends serde's message about an unknown name: returns a hint at the nearest valid one.
+fn nearest_name_hint(message: &str) -> String {
+    let mut quoted = message.split('`').skip(1).step_by(2);
+    let is_unknown = message.starts_with("unknown field") || message.starts_with("unknown variant");
+    let (true, Some(given)) = (is_unknown, quoted.next()) else {
+        return String::new();
+    };
+    nearest_name(given, quoted).map_or(String::new(), |valid| format!("\ndid you mean `{valid}`?"))
+}
+
 /// Checks that a setting is within its range.
 pub(super) fn check_range<T: PartialOrd + Display>(
     name: &str,
@@ -67,7 +97,7 @@ pub struct ClusterShape {
     pub zones: u32,
     /// Number of partitions of each zone.
     pub zone_partitions: u32,
-    /// Number of nodes. They are named node1, node2, …
+    /// Number of nodes. By default they are named node1, node2, …
     pub nodes: u32,
     /// Number of replicas of each partition; at most the number of nodes.
     pub replicas: u32,
@@ -93,6 +123,14 @@ impl Default for ClusterShape {
 }
 
 impl ClusterShape {
+    /// The tables and zones of a new cluster.
+    pub fn objects(&self) -> Objects {
+        let table = |id| ((GroupKind::Table, id), self.partitions);
+        let zone = |id| ((GroupKind::Zone, id), self.zone_partitions);
+        let zones = (1..=self.zones as i32).map(zone);
+        (1..=self.tables as i32).map(table).chain(zones).collect()
+    }
+
     pub(super) fn validate(&self) -> Result<(), ScenarioError> {
         check_range("nodes", self.nodes, 1..=1_000)?;
         check_range("replicas", self.replicas, 1..=1_000)?;
@@ -225,8 +263,14 @@ pub struct NetworkSettings {
     pub min_us: u64,
     /// Maximum delay of a message, microseconds. Delays are uniformly distributed.
     pub max_us: u64,
-    /// Time that a simulated store needs for a request, microseconds.
+    /// Time that a simulated store needs for a request, microseconds. The median if the time varies.
     pub store_us: u64,
+    /// The 99th percentile of this time. By default `store_us`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_p99_us: Option<u64>,
+    /// The maximum of this time. By default `store_p99_us`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_max_us: Option<u64>,
     /// Time-out of a store request, milliseconds. After it the outcome is unknown, but a late reply still
     /// counts.
     pub timeout_ms: u64,
@@ -238,6 +282,8 @@ impl Default for NetworkSettings {
             min_us: 200,
             max_us: 2_000,
             store_us: 1_000,
+            store_p99_us: None,
+            store_max_us: None,
             timeout_ms: 1_000,
         }
     }
@@ -246,13 +292,41 @@ impl Default for NetworkSettings {
 impl NetworkSettings {
     /// Maximum time from a store request to its reply without faults, microseconds.
     pub fn max_request_us(&self) -> u64 {
-        2 * self.max_us + self.store_us
+        2 * self.max_us + self.store_max_us()
+    }
+
+    /// The 99th percentile of the store's latency, microseconds.
+    pub fn store_p99_us(&self) -> u64 {
+        self.store_p99_us.unwrap_or(self.store_us)
+    }
+
+    /// The maximum of the store's latency, microseconds.
+    pub fn store_max_us(&self) -> u64 {
+        self.store_max_us.unwrap_or(self.store_p99_us())
+    }
+
+    /// Gives all requests to the store the same latency, microseconds.
+    pub fn set_store_us(&mut self, latency: u64) {
+        (self.store_us, self.store_p99_us, self.store_max_us) = (latency, None, None);
+    }
+
+    /// Draws the store's latency, microseconds. Half of all requests take the median. The others are uniformly
+    /// distributed between the given percentiles, so they are slower than those of most real stores.
+    pub(crate) fn draw_store_us(&self, rng: &mut ChaCha8Rng) -> u64 {
+        match rng.random_range(0..100) {
+            ..50 => self.store_us,
+            50..99 => rng.random_range(self.store_us..=self.store_p99_us()),
+            _ => rng.random_range(self.store_p99_us()..=self.store_max_us()),
+        }
     }
 
     pub(super) fn validate(&self) -> Result<(), ScenarioError> {
         check_range("network.max_us", self.max_us, 0..=MAX_DELAY_US)?;
         check_range("network.min_us", self.min_us, 0..=self.max_us)?;
         check_range("network.store_us", self.store_us, 0..=MAX_DELAY_US)?;
+        let (p99, max) = (self.store_p99_us(), self.store_max_us());
+        check_range("network.store_p99_us", p99, self.store_us..=MAX_DELAY_US)?;
+        check_range("network.store_max_us", max, p99..=MAX_DELAY_US)?;
         check_range("network.timeout_ms", self.timeout_ms, 1..=MAX_TIMEOUT_MS)
     }
 }

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::scenario::settings::has_tables_only;
 use crate::cluster::scenario::{
-    Action, CrashPoint, Layout, Operation, Process, ProcessSelector, Scenario, Swarm, node_name,
+    Action, CrashPoint, Layout, Operation, Process, ProcessSelector, Scenario, Swarm,
 };
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
@@ -79,7 +79,9 @@ impl Generator {
         scenario.clocks.max_offset_ms = self.rng.random_range(0..=skew);
         scenario.network.min_us = self.log_uniform(50..=2_000);
         scenario.network.max_us = scenario.network.min_us + self.log_uniform(100..=200_000);
-        scenario.network.store_us = self.log_uniform(100..=50_000);
+        scenario
+            .network
+            .set_store_us(self.log_uniform(100..=50_000));
         let limit = scenario.timings.acceptance_limit_ms;
         scenario.timings.acceptance_limit_ms =
             self.one_of(&[limit, 5_000, 10_000]).unwrap_or(limit);
@@ -131,23 +133,31 @@ impl Generator {
         let (from, until) = (swarm.from.as_millis(), swarm.until.as_millis());
         let at = self.rng.random_range(from as u64..until as u64);
         let mut operation = Operation::new(Duration::from_millis(at), action);
+        let names = scenario.process_names();
+        let name = |selector| names.name(selector);
         for setting in action.settings() {
             match *setting {
                 "node" => {
                     let number = self.rng.random_range(1..=scenario.cluster.nodes.max(1));
-                    operation.node = Some(node_name(number));
+                    operation.node = Some(name(ProcessSelector::One(Process::Node(
+                        number as usize - 1,
+                    ))));
                 }
                 "target" => {
-                    operation.target = match action {
+                    let target = match action {
                         Action::Upgrade => self.upgrade_target(scenario),
                         Action::CrashDriver | Action::PauseDriver | Action::BlockBatches => {
                             self.driver(scenario)
                         }
                         _ => Some(ProcessSelector::One(self.process(scenario, false))),
-                    }
+                    };
+                    operation.target = target.map(name);
                 }
                 // Draws `to` as well.
-                "from" => (operation.from, operation.to) = self.link_ends(scenario),
+                "from" => {
+                    let (from, to) = self.link_ends(scenario);
+                    (operation.from, operation.to) = (from.map(name), to.map(name));
+                }
                 "for" => operation.duration = Some(self.millis(100..=20_000)),
                 "down" => {
                     let max = match action {

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::codec::Format;
+use crate::codec::naive_size;
 use crate::metastorage::store::{Entry, Metastorage, Range, Revision};
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::placement::messages::{BatchWrite, RecordKind};
 use crate::placement::record::keys::{
@@ -79,6 +81,20 @@ impl SizeRow {
         let value = serde_json::to_vec(&value).map_or(0, |value| value.len());
         let keys = record_key + size_key(HybridTimestamp::MIN).len() + HEARTBEAT_KEY.len();
         (keys + value + size_of::<u64>()) as u64
+    }
+
+    /// The row of a delta that only renews these leases, to estimate its [overhead](Self::overhead_bytes).
+    pub(crate) fn of_renewal(batch: &LeaseBatch) -> Self {
+        Self {
+            revision: 0,
+            time: batch.common_expiration().physical(),
+            cause: "renewal".to_owned(),
+            leases: batch.len() as u64,
+            changed: 0,
+            format: DELTA_FORMAT.to_owned(),
+            stored_bytes: 0,
+            naive_bytes: naive_size(batch) as u64,
+        }
     }
 
     /// Decodes a stored row.

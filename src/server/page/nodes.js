@@ -149,6 +149,6 @@ function updateTile(item, node, i, maxLeases) {
   button.title = `${node.name}, ${node.state}, ${plural(node.leases, 'lease')}`;
   swatch.style.background = `var(${holderColour(i)})`;
   swatch.style.height = `${(100 * node.leases) / maxLeases}%`;
-  setText(name, node.name.replace(/^node/, ''));
+  setText(name, node.name.replace(/^.*\D(?=\d+$)/, ''));
   setText(leases, node.state !== 'up' ? node.state : node.leases < 1e4 ? count(node.leases) : compact(node.leases));
 }

@@ -43,7 +43,7 @@ fn tolerated_delay(scenario: &Scenario) -> Option<Micros> {
     let (timings, network) = (&scenario.timings, &scenario.network);
     let late = timings.tick_ms + timings.max_skew_ms;
     let spare = MICROS_PER_MILLI * timings.due_within_ms().checked_sub(late)?;
-    spare.checked_sub(network.max_us + network.store_us)
+    spare.checked_sub(network.max_us + network.store_max_us())
 }
 
 /// Time until another driver takes over from one whose batches are not stored, microseconds. The

@@ -107,10 +107,11 @@ impl MessageLog {
     /// ended, according to the store.
     pub fn on_answer(
         &mut self,
+        cluster: &Cluster,
         node: usize,
         answer: &LeaseGrantedResponse,
         previous: Option<&Lease>,
-        skew: u64,
+
         counts: &CheckCounts,
     ) -> CheckResult {
         if answer.decision != GrantDecision::Accepted {
@@ -120,7 +121,7 @@ impl MessageLog {
         let fail = |invariant, first: String| {
             let second = format!(
                 "{} accepted the lease of {group} from {} at {} on its clock",
-                Process::Node(node),
+                cluster.name_of(Process::Node(node)),
                 format_time(answer.start),
                 format_time(answer.sent)
             );
@@ -139,7 +140,10 @@ impl MessageLog {
         let expiration = previous.map(|lease| lease.expiration);
         if let Some(until) = expiration.max(offer.predecessor_expiration) {
             counts.count(Invariant::AcceptanceWaits);
-            if !answer.sent.after(until, skew) {
+            if !answer
+                .sent
+                .after(until, cluster.scenario().timings.max_skew_ms)
+            {
                 let first = match previous.filter(|lease| lease.expiration == until) {
                     Some(lease) => {
                         format!("the previous lease was {}", describe_lease(Some(lease)))

@@ -55,6 +55,17 @@ pub struct Checker {
 }
 
 impl Checker {
+    /// The checker of a simulation that has not begun. It accepts the leases of the initial state.
+    pub fn new(cluster: &Cluster) -> Self {
+        Self {
+            store_model: cluster
+                .watched_batch()
+                .map(StoreModel::with_snapshot)
+                .unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
     /// The first violation.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
@@ -164,11 +175,12 @@ impl Observer for Checker {
         let result = match event {
             ClusterEvent::OfferAnswered(node, answer) => {
                 let previous = self.store_model.last_accepted_lease(answer.group);
-                let skew = cluster.scenario().timings.max_skew_ms;
-                (self.message_log).on_answer(*node, answer, previous, skew, &self.counts)
+
+                (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
             ClusterEvent::TrackerEvents(node, id, events) => {
-                self.tracker_log.on_events(*node, *id, events, &self.counts)
+                self.tracker_log
+                    .on_events(cluster, *node, *id, events, &self.counts)
             }
             _ => Ok(()),
         };

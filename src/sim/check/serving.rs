@@ -158,11 +158,14 @@ impl ServingCheck {
                 }
                 counts.count(Invariant::OneServer);
                 counts.count(Invariant::RightToServe);
-                self.check_right(*index, *group, *physical, replica.incarnation().id)?;
+                self.check_right(cluster, *index, *group, *physical, replica.incarnation().id)?;
                 if let Some((other, other_physical)) = server.replace((*index, *physical)) {
                     let describe = |index, physical| {
                         let clock = format_clock(physical);
-                        format!("{} serves it at {clock} on its clock", Process::Node(index))
+                        format!(
+                            "{} serves it at {clock} on its clock",
+                            cluster.name_of(Process::Node(index))
+                        )
                     };
                     return check_failed(
                         Invariant::OneServer,
@@ -177,7 +180,14 @@ impl ServingCheck {
     }
 
     /// Checks that a node that serves a group has received a valid lease for it.
-    fn check_right(&self, index: usize, group: GroupId, physical: u64, id: NodeId) -> CheckResult {
+    fn check_right(
+        &self,
+        cluster: &Cluster,
+        index: usize,
+        group: GroupId,
+        physical: u64,
+        id: NodeId,
+    ) -> CheckResult {
         let view = self
             .node_views
             .get(&index)
@@ -197,7 +207,7 @@ impl ServingCheck {
             Some(group),
             format!(
                 "the latest revision that {} received is {}, which contains {}",
-                Process::Node(index),
+                cluster.name_of(Process::Node(index)),
                 view.map_or(0, |view| view.revision),
                 describe_lease(lease.as_ref())
             ),
@@ -227,6 +237,7 @@ struct TrackerState {
 impl TrackerLog {
     pub fn on_events(
         &mut self,
+        cluster: &Cluster,
         index: usize,
         id: NodeId,
         events: &[TrackerEvent],
@@ -259,7 +270,7 @@ impl TrackerLog {
                     },
                     format!(
                         "{} reported {} at revision {revision}",
-                        Process::Node(index),
+                        cluster.name_of(Process::Node(index)),
                         describe_event(event)
                     ),
                 );

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::{iter, mem};
 
 use crate::cluster::Cluster;
-use crate::cluster::event::StoreCall;
+use crate::cluster::event::{StoreCall, WatchedBatch};
 use crate::cluster::scenario::Process;
 use crate::codec::delta::DeltaLog;
 use crate::codec::record::decode_record;
@@ -69,6 +69,21 @@ struct StoredBatch {
 }
 
 impl StoreModel {
+    /// The model of a store whose only batch is this snapshot.
+    pub fn with_snapshot(watched: &WatchedBatch) -> Self {
+        let revision = watched.update.revision;
+        Self {
+            latest: StoredBatch {
+                revision,
+                snapshot_revision: revision,
+                batch: watched.update.batch.clone(),
+                ..StoredBatch::default()
+            },
+            required_version: watched.required_version,
+            ..Self::default()
+        }
+    }
+
     /// The stored leases.
     pub fn batch(&self) -> &LeaseBatch {
         &self.latest.batch
@@ -351,7 +366,7 @@ impl StoreModel {
         let (Some(stored), true) = (stored, node.is_some_and(|node| node.uses_push())) else {
             return Ok(());
         };
-        let (revision, name) = (update.revision, Process::Node(index));
+        let (revision, name) = (update.revision, cluster.name_of(Process::Node(index)));
         if stored.revision != revision {
             return check_failed(
                 Invariant::NodeViewMatchesStore,

@@ -1,0 +1,51 @@
+//! [`InitialState`]: the tables, replicas and leases of an existing cluster, from which a simulation continues.
+
+use std::sync::Arc;
+
+use crate::cluster::catalog::Objects;
+use crate::model::batch::LeaseBatch;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::NodeId;
+use crate::model::topology::Assignments;
+
+/// The state of an existing cluster. All its nodes are up.
+#[derive(Clone, PartialEq, Debug)]
+pub struct InitialState {
+    /// Ids of the nodes, in the order of their names in the scenario.
+    pub node_ids: Vec<NodeId>,
+    /// Tables and zones.
+    pub objects: Objects,
+    /// Id of the last table that was created.
+    pub last_table: i32,
+    /// Replicas of the groups. A group that is missing here gets replicas that include its leaseholder.
+    pub assignments: Arc<Assignments>,
+    /// The leases.
+    pub leases: LeaseBatch,
+    /// Time of this state on the cluster's clocks.
+    pub time: HybridTimestamp,
+}
+
+impl InitialState {
+    /// The leases with the same ages at another time. Those that may be prolonged last until `renewed_until`.
+    pub(crate) fn leases_at(
+        &self,
+        now: HybridTimestamp,
+        renewed_until: HybridTimestamp,
+    ) -> LeaseBatch {
+        let shift = |time: HybridTimestamp| {
+            let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
+            HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
+        };
+        let mut leases: Vec<_> = self.leases.leases().collect();
+        for lease in &mut leases {
+            lease.start = shift(lease.start);
+            lease.expiration =
+                match lease.accepted && lease.prolongable && lease.expiration > self.time {
+                    true => renewed_until,
+                    false => shift(lease.expiration),
+                };
+        }
+        // The groups are those of a batch, so none occurs twice.
+        LeaseBatch::from_leases(&leases).unwrap_or_default()
+    }
+}

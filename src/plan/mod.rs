@@ -1,0 +1,19 @@
+//! Forecasts for a cluster, for `leasehold plan`. docs/PLANNING.md explains each figure.
+//!
+//! | module | answers |
+//! |---|---|
+//! | [`trial`] | what happens in one simulated run of the cluster? |
+//! | [`margin`] | how much time is left on a lease when its renewal arrives? |
+//! | [`cliffs`] | at which latency, pause, skew or loss does the first lease lapse? |
+//! | [`failures`] | for how long are partitions not served after a crash? |
+//! | [`storage`] | how many bytes are stored, and when is a limit of the store reached? |
+//! | [`sweep`] | how do these figures change with one or two settings? |
+//!
+//! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in time.
+
+pub mod cliffs;
+pub mod failures;
+pub mod margin;
+pub mod storage;
+pub mod sweep;
+pub mod trial;

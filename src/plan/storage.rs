@@ -1,0 +1,288 @@
+//! [`StorageForecast`]: the bytes that renewals store in each format, and when they reach a limit of the store.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::cluster::scenario::Layout;
+use crate::codec::delta::DeltaLog;
+use crate::codec::{self, Format, record};
+use crate::model::batch::LeaseBatch;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::GroupId;
+use crate::model::lease::Lease;
+use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
+use crate::placement::storage_policy::StorageFormat;
+use crate::plan::trial::Trial;
+
+/// Milliseconds of a day.
+pub const DAY_MS: f64 = 86_400_000.0;
+
+/// Days of a month.
+const MONTH_DAYS: f64 = 30.0;
+
+/// Number of leases that are added to measure the size of a further table.
+const ADDED_LEASES: usize = 100_000;
+
+/// If the rate of new tables is unknown, they are this far apart: 100 a day.
+const DEFAULT_TABLE_SPACING_MS: f64 = DAY_MS / 100.0;
+
+/// Limits of the store, and the growth of the cluster.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub struct Capacity {
+    /// Maximum size of a request, bytes.
+    pub max_request_bytes: u64,
+    /// Maximum size of all keys and values with their history, bytes.
+    pub quota_bytes: u64,
+    /// Number of new tables per day, more than 0. They are like the present tables and zones.
+    pub tables_per_day: Option<f64>,
+}
+
+/// What a cluster stores while no lease changes its holder.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct StorageForecast {
+    /// The limits and the growth.
+    #[serde(flatten)]
+    pub capacity: Capacity,
+    /// Number of renewals per day.
+    pub renewals_per_day: f64,
+    /// Keys, size rows and heartbeats that are written with the batches, bytes per day.
+    pub overhead_bytes_per_day: u64,
+    /// The history of these, and of all other heartbeats, when the retention times have passed, bytes.
+    pub overhead_bytes_retained: u64,
+    /// The formats that can store the leases.
+    pub formats: Vec<FormatCost>,
+}
+
+/// The size of the records in one format and layout.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct FormatCost {
+    /// Name of the format.
+    pub format: &'static str,
+    /// The layout.
+    pub layout: Layout,
+    /// Whether the cluster uses both.
+    pub is_chosen: bool,
+    /// Mean of snapshots and deltas.
+    pub bytes_per_renewal: u64,
+    /// In 24 hours.
+    pub bytes_per_day: u64,
+    /// In 30 days.
+    pub bytes_per_month: u64,
+    /// The history when the retention time has passed.
+    pub bytes_retained: u64,
+    /// When a snapshot exceeds the maximum size of a request.
+    pub request_limit: Crossing,
+    /// When the history, with its overhead, exceeds the quota.
+    pub quota: Crossing,
+}
+
+/// When a limit is exceeded.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub struct Crossing {
+    /// Number of tables and zones that exceeds it. `None` if the present ones do.
+    pub tables: Option<u64>,
+    /// Days until then. `None` if that depends on new tables, and their rate is unknown.
+    pub after_days: Option<f64>,
+}
+
+impl StorageForecast {
+    /// Encodes the leases in each format, also with more tables. Sizes beyond these are extrapolated linearly.
+    pub fn of(trial: &Trial, capacity: Capacity) -> Self {
+        let (leases, store) = (&trial.state.leases, &trial.scenario.store);
+        let per_day = renewals_per_day(trial);
+        let overhead = SizeRow::of_renewal(leases).overhead_bytes() as f64;
+        let heartbeats = (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64 * DAY_MS
+            / trial.scenario.timings.heartbeat_ms as f64;
+        let (retain, retain_sizes) = (days(store.retain), days(store.retain_sizes));
+        let overhead_after =
+            |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
+        let tables = trial.state.objects.len() as u64;
+        let spacing_ms = capacity
+            .tables_per_day
+            .map_or(DEFAULT_TABLE_SPACING_MS, |rate| DAY_MS / rate);
+        let (grown, added_tables) = with_more_tables(leases, spacing_ms);
+
+        let cost = |storage: StorageFormat| {
+            let (now, later) = (
+                RecordSizes::of(leases, storage)?,
+                RecordSizes::of(&grown, storage)?,
+            );
+            // The history also has the snapshot that its oldest delta applies to.
+            let history = |sizes: RecordSizes, days: f64| {
+                sizes.mean * per_day * days.min(retain) + sizes.snapshot
+            };
+            let crossing = |limit: u64, size: &dyn Fn(RecordSizes, f64) -> f64| {
+                let (present, limit) = (size(now, f64::INFINITY), limit as f64);
+                if present > limit {
+                    let after_days =
+                        first_day(retain.max(retain_sizes), |days| size(now, days) > limit);
+                    return Crossing {
+                        tables: None,
+                        after_days: Some(after_days),
+                    };
+                }
+                let per_table =
+                    (size(later, f64::INFINITY) - present).max(1.0) / added_tables as f64;
+                let more = ((limit - present) / per_table).floor() + 1.0;
+                Crossing {
+                    tables: Some(tables.saturating_add(more as u64)),
+                    after_days: capacity.tables_per_day.map(|rate| more / rate),
+                }
+            };
+            Some(FormatCost {
+                format: storage.format.name(),
+                layout: if storage.snapshot_every > 1 {
+                    Layout::Delta
+                } else {
+                    Layout::Full
+                },
+                is_chosen: storage == chosen(trial),
+                bytes_per_renewal: now.mean.round() as u64,
+                bytes_per_day: (now.mean * per_day) as u64,
+                bytes_per_month: (now.mean * per_day * MONTH_DAYS) as u64,
+                bytes_retained: history(now, retain) as u64,
+                request_limit: crossing(capacity.max_request_bytes, &|sizes, _| {
+                    sizes.snapshot + overhead
+                }),
+                quota: crossing(capacity.quota_bytes, &|sizes, days| {
+                    history(sizes, days) + overhead_after(days)
+                }),
+            })
+        };
+        let full = [
+            Format::Naive,
+            Format::CompactV1,
+            Format::CompactV2,
+            Format::Columnar,
+        ];
+        let mut formats = Vec::from(full.map(|format| StorageFormat {
+            format,
+            snapshot_every: 1,
+        }));
+        formats.push(StorageFormat {
+            format: Format::Columnar,
+            snapshot_every: store.snapshot_every,
+        });
+        if !formats.contains(&chosen(trial)) {
+            formats.push(chosen(trial));
+        }
+        Self {
+            capacity,
+            renewals_per_day: per_day,
+            overhead_bytes_per_day: (overhead * per_day) as u64,
+            overhead_bytes_retained: overhead_after(f64::INFINITY) as u64,
+            formats: formats.into_iter().filter_map(cost).collect(),
+        }
+    }
+}
+
+/// Size of a day's records in the cluster's format and layout. `None` if the format can't store the leases.
+pub(super) fn bytes_per_day(trial: &Trial) -> Option<u64> {
+    let sizes = RecordSizes::of(&trial.state.leases, chosen(trial))?;
+    Some((sizes.mean * renewals_per_day(trial)) as u64)
+}
+
+fn chosen(trial: &Trial) -> StorageFormat {
+    trial
+        .scenario
+        .store
+        .storage_format()
+        .for_reader(trial.scenario.cluster.reader_version)
+}
+
+fn renewals_per_day(trial: &Trial) -> f64 {
+    DAY_MS / trial.scenario.timings.renewal_interval_ms() as f64
+}
+
+fn days(duration: Duration) -> f64 {
+    duration.as_millis() as f64 / DAY_MS
+}
+
+/// The time, in days up to `max`, from which a condition holds.
+fn first_day(max: f64, holds: impl Fn(f64) -> bool) -> f64 {
+    let (mut low, mut high) = (0.0_f64, max);
+    for _ in 0..f64::MANTISSA_DIGITS {
+        let middle = low.midpoint(high);
+        *(if holds(middle) { &mut high } else { &mut low }) = middle;
+    }
+    low
+}
+
+/// Bytes of records with their headers.
+#[derive(Clone, Copy)]
+struct RecordSizes {
+    snapshot: f64,
+    /// Of all renewals from one snapshot to the next.
+    mean: f64,
+}
+
+impl RecordSizes {
+    fn of(leases: &LeaseBatch, storage: StorageFormat) -> Option<Self> {
+        let leases = leases.clone().normalized();
+        let snapshot = (codec::encode(storage.format, &leases).ok()?.len()
+            + record::header_size(storage.format)) as f64;
+        let mut renewed = leases.clone();
+        renewed.set_common_expiration(leases.common_expiration().plus_millis(2_500));
+        // A revision of a store that has run for some days.
+        let (_, delta) = DeltaLog::new(1_000_000, leases)
+            .make_delta(renewed, &[])
+            .ok()?;
+        let every = f64::from(storage.snapshot_every);
+        Some(Self {
+            snapshot,
+            mean: (snapshot + (every - 1.0) * delta.len() as f64) / every,
+        })
+    }
+}
+
+/// The leases after copies of the tables and zones were created, `spacing_ms` apart. Also returns their number.
+fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
+    let mut leases: Vec<Lease> = batch.leases().collect();
+    let objects: Vec<_> = batch
+        .rows()
+        .chunk_by(|a, b| a.group().same_object(b.group()))
+        .collect();
+    let last_id = leases
+        .iter()
+        .map(|lease| lease.group.object())
+        .max()
+        .unwrap_or(0);
+    let (mut added, mut now) = (0, batch.common_expiration());
+    for rows in objects.iter().cycle() {
+        // Each is copied equally often, as they can differ in size.
+        if leases.len() >= batch.len() + ADDED_LEASES && added % objects.len() == 0 {
+            break;
+        }
+        added += 1;
+        now = now.plus_millis(spacing_ms as u64);
+        let first_start = rows
+            .iter()
+            .map(|row| row.start().physical())
+            .min()
+            .unwrap_or(0);
+        leases.extend(rows.iter().map(|row| {
+            let (group, start) = (row.group(), row.start());
+            let physical = now.physical() + (start.physical() - first_start);
+            Lease {
+                group: GroupId::first_of(group.kind(), last_id.wrapping_add(added as i32))
+                    .with_partition(group.partition()),
+                start: HybridTimestamp::new(physical, start.logical()).unwrap_or(start),
+                ..batch.lease(row)
+            }
+        }));
+    }
+    let expiration = leases
+        .iter()
+        .map(|lease| lease.start)
+        .max()
+        .unwrap_or(now)
+        .plus_millis(1);
+    leases
+        .iter_mut()
+        .for_each(|lease| lease.expiration = expiration);
+    (
+        LeaseBatch::from_leases(&leases).unwrap_or_default(),
+        added as u64,
+    )
+}

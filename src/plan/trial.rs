@@ -1,0 +1,258 @@
+//! [`Trial`]: a cluster in its steady state, and simulated runs of it with faults.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::cluster::catalog::Catalog;
+use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::cluster::event::ClusterEvent;
+use crate::cluster::scenario::{
+    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreSettings,
+};
+use crate::metastorage::memory::MemoryStore;
+use crate::model::batch::LeaseBatch;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, Incarnation, NodeId};
+use crate::model::lease::Lease;
+use crate::model::workload::SplitMix64;
+use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
+
+/// Number of nodes of a [reduced](Trial::reduced) cluster, and its maximum number of drivers.
+const REDUCED_PROCESSES: u32 = 3;
+
+/// Number of its partitions: enough for each node to hold some.
+const REDUCED_PARTITIONS: u32 = 24;
+
+/// A cluster in which each partition has an accepted lease, with its store, network and clocks.
+#[derive(Clone, Debug)]
+pub struct Trial {
+    /// The settings. They have no operations, clients or clock offsets.
+    pub scenario: Scenario,
+    /// Tables, replicas and leases.
+    pub state: Arc<InitialState>,
+    /// How far the clocks of the nodes are ahead, if less than the timings allow.
+    clock_skew_ms: Option<u64>,
+}
+
+impl Trial {
+    /// The cluster of a valid scenario. Tables without stored leases were created within the last `age`.
+    pub fn new(scenario: &Scenario, clock_skew_ms: Option<u64>, age: Duration) -> Self {
+        Self {
+            state: Arc::new(steady_state(scenario, age)),
+            scenario: Scenario {
+                node_names: scenario.node_names.clone(),
+                seed: scenario.seed,
+                cluster: scenario.cluster,
+                timings: scenario.timings,
+                store: scenario.store,
+                network: scenario.network,
+                exchange: scenario.exchange.clone(),
+                failures: scenario.failures,
+                ..Scenario::default()
+            },
+            clock_skew_ms,
+        }
+    }
+
+    /// How far the clocks of the nodes are ahead of those of the drivers, milliseconds.
+    pub fn clock_skew_ms(&self) -> u64 {
+        self.clock_skew_ms
+            .unwrap_or(self.scenario.timings.max_skew_ms)
+    }
+
+    /// A small cluster with the same settings. All steady leases are renewed by one write, so the moment at which
+    /// they lapse does not depend on their number.
+    pub(super) fn reduced(&self) -> Self {
+        let mut scenario = self.scenario.clone();
+        scenario.seed = Scenario::default().seed;
+        scenario.node_names.clear();
+        scenario.exchange.nodes = scenario.exchange.nodes.min(REDUCED_PROCESSES);
+        scenario.cluster = ClusterShape {
+            tables: 1,
+            partitions: REDUCED_PARTITIONS,
+            zones: 0,
+            nodes: REDUCED_PROCESSES,
+            replicas: REDUCED_PROCESSES,
+            drivers: scenario.cluster.drivers.min(REDUCED_PROCESSES),
+            ..scenario.cluster
+        };
+        Self::new(&scenario, self.clock_skew_ms, Duration::ZERO)
+    }
+
+    /// The same cluster in which each message has the maximum delay, and each request the store's p99.
+    pub(super) fn with_constant_delays(mut self) -> Self {
+        let network = &mut self.scenario.network;
+        network.min_us = network.max_us;
+        network.set_store_us(network.store_p99_us());
+        self
+    }
+
+    /// The same cluster with equal clocks.
+    pub(super) fn without_clock_skew(self) -> Self {
+        Self {
+            clock_skew_ms: Some(0),
+            ..self
+        }
+    }
+
+    /// Time between two renewals, microseconds.
+    pub(super) fn renewal_interval(&self) -> Micros {
+        self.scenario.timings.renewal_interval_ms() * MICROS_PER_MILLI
+    }
+
+    /// Time of the second renewal, microseconds since the start. From then on the start has no effect.
+    pub(super) fn steady_from(&self) -> Micros {
+        first_renewal_ms(&self.scenario) * MICROS_PER_MILLI + self.renewal_interval()
+    }
+
+    /// Starts a run with these faults.
+    pub(super) fn start(
+        &self,
+        mut operations: Vec<Operation>,
+    ) -> Result<Simulation, SimulationError> {
+        operations.push(step_clocks("nodes", 0, self.clock_skew_ms()));
+        let scenario = Scenario {
+            operations,
+            initial_state: Some(self.state.clone()),
+            clocks: Clocks {
+                max_offset_ms: 0,
+                bound_ms: Some(self.scenario.timings.lease_interval_ms),
+            },
+            // The format changes no simulated time, and the default one is the fastest to compute.
+            store: StoreSettings::default(),
+            ..self.scenario.clone()
+        };
+        Ok(Simulation::new(scenario, MemoryStore::new_crashable()?)?)
+    }
+
+    /// Whether a lease lapses within `duration`, in microseconds, after the cluster is steady.
+    pub(super) fn lapses(
+        &self,
+        faults: Vec<Operation>,
+        duration: Micros,
+    ) -> Result<bool, SimulationError> {
+        let (mut simulation, mut outages) = (self.start(faults)?, EndedOutages::default());
+        let end = START_TIME_US + self.steady_from() + duration;
+        while outages.groups.is_empty() && simulation.cluster().now() < end {
+            simulation.step(&mut [&mut outages])?;
+        }
+        Ok(!outages.groups.is_empty() || simulation.cluster().serving().unserved_count() > 0)
+    }
+}
+
+/// An operation at a time, in microseconds since the start.
+pub(super) fn operation(at: Micros, action: Action) -> Operation {
+    Operation::new(Duration::from_micros(at), action)
+}
+
+/// An operation that sets clocks forward.
+pub(super) fn step_clocks(target: &str, at: Micros, step_ms: u64) -> Operation {
+    Operation {
+        target: Some(target.to_owned()),
+        step_ms: i64::try_from(step_ms).ok(),
+        ..operation(at, Action::StepClock)
+    }
+}
+
+/// An observer that records the groups that are served again.
+#[derive(Debug, Default)]
+pub(super) struct EndedOutages {
+    /// When each of them was last served again, microseconds since the start.
+    pub groups: BTreeMap<GroupId, Micros>,
+    /// The longest time without a server of one of them, microseconds.
+    pub longest: Micros,
+}
+
+impl Observer for EndedOutages {
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        if let ClusterEvent::ServingStarted(starts) = event {
+            for start in starts.iter().filter(|start| start.was_served) {
+                self.groups
+                    .insert(start.group, cluster.now() - cluster.started_at());
+                self.longest = self.longest.max(start.unserved_for);
+            }
+        }
+    }
+}
+
+/// The state in which all handovers are complete. Stored leases keep their start, and their holder if it is a voter.
+fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
+    let names = scenario.process_names().nodes().to_vec();
+    let mut random = SplitMix64::new(scenario.seed);
+    let mut state = scenario
+        .initial_state
+        .as_deref()
+        .cloned()
+        .unwrap_or_else(|| InitialState {
+            node_ids: names
+                .iter()
+                .map(|_| NodeId::from_halves(random.next(), random.next()))
+                .collect(),
+            objects: scenario.cluster.objects(),
+            last_table: 0,
+            assignments: Arc::default(),
+            leases: LeaseBatch::default(),
+            time: HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI),
+        });
+    let ids: BTreeMap<_, _> = names.iter().zip(&state.node_ids).collect();
+    let mut catalog = Catalog::new(
+        scenario.seed,
+        names.clone(),
+        scenario.cluster.replicas as usize,
+    );
+    catalog.create_all(&state.objects);
+    catalog.restore_placement(&state.assignments, &state.leases);
+    let assignments = catalog.assignments();
+
+    let now = state.time.physical();
+    let max_age_ms = age.as_millis().min(now.into()) as u64;
+    let mut starts: Vec<_> = state
+        .objects
+        .keys()
+        .map(|_| now - random.below(max_age_ms + 1))
+        .collect();
+    starts.sort_unstable();
+    let starts: BTreeMap<_, _> = state.objects.keys().zip(starts).collect();
+    let expiration = state.time.plus_millis(scenario.timings.lease_interval_ms);
+    let leases = assignments.iter().filter_map(|(group, assignment)| {
+        let stored = state.leases.get(*group).map(|row| state.leases.lease(row));
+        let voters = assignment.stable.iter().filter(|replica| replica.is_voter);
+        let holder = voters.min_by_key(|voter| {
+            stored
+                .as_ref()
+                .is_none_or(|it| it.holder_name != voter.name)
+        })?;
+        let holder = Incarnation {
+            name: holder.name.clone(),
+            id: **ids.get(&holder.name)?,
+        };
+        let created =
+            HybridTimestamp::MIN.plus_millis(*starts.get(&(group.kind(), group.object()))?);
+        Some(Lease::new(
+            *group,
+            &holder,
+            stored.map_or(created, |it| it.start),
+            expiration,
+        ))
+    });
+    // No group occurs twice.
+    state.leases = LeaseBatch::from_leases(&leases.collect::<Vec<_>>()).unwrap_or_default();
+    state.assignments = Arc::new(assignments);
+    state
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_of_a_reduced_cluster_holds_leases() {
+        let trial = Trial::new(&Scenario::default(), None, Duration::ZERO).reduced();
+        assert_eq!(
+            trial.state.leases.dictionary().nodes().len(),
+            REDUCED_PROCESSES as usize
+        );
+    }
+}
