@@ -305,7 +305,7 @@ fn restore_backup(
 }
 
 /// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.
-struct NewDataDirectory {
+pub(crate) struct NewDataDirectory {
     data: PathBuf,
     /// Whether this process has created the directory and must remove it.
     created: bool,
@@ -313,7 +313,7 @@ struct NewDataDirectory {
 }
 
 impl NewDataDirectory {
-    fn prepare(data: &Path) -> Result<Self, CommandError> {
+    pub(crate) fn prepare(data: &Path) -> Result<Self, CommandError> {
         let name = &data.display();
         let created = !data.exists();
         if created {
@@ -328,7 +328,7 @@ impl NewDataDirectory {
             let entry = entry.context(name)?.file_name();
             let entry = entry.to_string_lossy();
             let hint = match entry.starts_with(TEMP_PREFIX) {
-                true => " of another restore: if that is not running any more, delete it",
+                true => " of another restore or import: if that is not running any more, delete it",
                 false => ": choose an empty or a new directory",
             };
             let why = format!("the directory contains `{entry}`{hint}");
@@ -344,13 +344,13 @@ impl NewDataDirectory {
     }
 
     /// Path for the new store.
-    fn store(&self) -> PathBuf {
+    pub(crate) fn store(&self) -> PathBuf {
         let folder = self.temp_directory.as_ref().map(tempfile::TempDir::path);
         store_path(folder.unwrap_or(&self.data))
     }
 
     /// Gives the store its final name and syncs the directory.
-    fn finish(mut self) -> Result<(), CommandError> {
+    pub(crate) fn finish(mut self) -> Result<(), CommandError> {
         let name = &self.data.display();
         fs::rename(self.store(), store_path(&self.data)).context(name)?;
         self.created = false;

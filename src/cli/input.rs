@@ -24,7 +24,7 @@ pub(crate) fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
 }
 
 /// Reads to the end. Fails above `max_bytes`, also for a pipe or a device.
-fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
         let why = format!("more than {max_bytes} bytes, the limit of this command");
@@ -124,7 +124,8 @@ impl Payload {
         self.bytes.len()
     }
 
-    fn payload(&self) -> &[u8] {
+    /// The bytes after the header.
+    pub(crate) fn payload(&self) -> &[u8] {
         self.bytes.get(self.header_size..).unwrap_or_default()
     }
 

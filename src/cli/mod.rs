@@ -8,6 +8,7 @@ mod args;
 mod backup;
 mod check;
 mod formats;
+mod import;
 mod input;
 mod live;
 mod node;
@@ -28,6 +29,7 @@ use crate::cli::check::Check;
 use crate::cli::formats::compare::Compare;
 use crate::cli::formats::inspect::Inspect;
 use crate::cli::formats::{Decode, Encode};
+use crate::cli::import::Import;
 use crate::cli::node::Node;
 use crate::cli::output::{CommandError, USAGE_EXIT_CODE};
 use crate::cli::query::leases::Leases;
@@ -65,6 +67,7 @@ enum Command {
     Verify(Verify),
     Backup(Backup),
     Restore(Restore),
+    Import(Import),
     Decode(Decode),
     Encode(Encode),
     Inspect(Inspect),
@@ -88,6 +91,7 @@ impl Command {
             Self::Verify(command) => command.run(),
             Self::Backup(command) => command.run(),
             Self::Restore(command) => command.run(),
+            Self::Import(command) => command.run(),
             Self::Decode(command) => command.run(),
             Self::Encode(command) => command.run(),
             Self::Inspect(command) => command.run(),

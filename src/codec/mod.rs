@@ -14,7 +14,7 @@ pub(crate) mod format;
 pub(crate) mod groups;
 mod header;
 pub(crate) mod integers;
-mod mutf8;
+pub(crate) mod mutf8;
 mod naive;
 pub(crate) mod reader;
 pub mod record;

@@ -593,7 +593,7 @@ pub struct ObjectRange {
 
 impl ObjectRange {
     /// The smallest number of ranges for these tables and zones.
-    fn from_objects(objects: &Objects) -> Vec<Self> {
+    pub(crate) fn from_objects(objects: &Objects) -> Vec<Self> {
         let mut ranges: Vec<Self> = Vec::new();
         for (&(kind, id), &partitions) in objects {
             match ranges.last_mut() {

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
 
-fn command(folder: &Path, arguments: &[&str]) -> Command {
+pub fn command(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
     command.args(arguments).current_dir(folder);
     command.stdin(Stdio::null());
@@ -22,21 +22,21 @@ fn command(folder: &Path, arguments: &[&str]) -> Command {
 }
 
 /// Runs a command. Also returns the text of both its outputs.
-fn output(folder: &Path, arguments: &[&str]) -> (Output, String) {
+pub fn output(folder: &Path, arguments: &[&str]) -> (Output, String) {
     let output = command(folder, arguments).output().unwrap();
     let text = String::from_utf8_lossy(&[&output.stderr[..], &output.stdout].concat()).into_owned();
     (output, text)
 }
 
 /// The standard output of a command that succeeds.
-fn stdout_of(folder: &Path, arguments: &[&str]) -> String {
+pub fn stdout_of(folder: &Path, arguments: &[&str]) -> String {
     let (output, text) = output(folder, arguments);
     assert!(output.status.success(), "{arguments:?}: {text}");
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// The output of a command that fails with an exit code.
-fn failure_of(folder: &Path, arguments: &[&str], code: i32) -> String {
+pub fn failure_of(folder: &Path, arguments: &[&str], code: i32) -> String {
     let (output, text) = output(folder, arguments);
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {text}");
     text
@@ -56,7 +56,7 @@ fn run_arguments(arguments: &[&'static str]) -> Vec<&'static str> {
     [&common[..], arguments].concat()
 }
 
-fn open(data: &Path) -> SledStore {
+pub fn open(data: &Path) -> SledStore {
     let options = SledOptions {
         lock_timeout: Duration::from_secs(10),
         ..SledOptions::default()
@@ -68,7 +68,7 @@ fn entries(store: &SledStore, range: &Range) -> Vec<Entry> {
     store.range(range).unwrap()
 }
 
-fn file_names(folder: &Path) -> Vec<String> {
+pub fn file_names(folder: &Path) -> Vec<String> {
     let files = fs::read_dir(folder).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.collect()

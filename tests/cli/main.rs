@@ -16,6 +16,7 @@ mod drivers;
 mod etcd;
 mod formats;
 mod hot;
+mod import;
 mod manual;
 #[cfg(unix)]
 mod nodes;

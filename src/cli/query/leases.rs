@@ -41,7 +41,7 @@ const PAGE_SIZE: &str = "10000";
 #[command(after_help = "Examples:\n  \
     leasehold leases table/7/3\n  \
     leasehold leases table/7/3 --at 10m\n  \
-    leasehold leases table/7/3 --revision 1200\n  \
+    leasehold leases --revision 1200\n  \
     leasehold leases --holder node1 --json\n  \
     leasehold leases --watch\n  \
     leasehold leases --store etcd://127.0.0.1:2379/prod")]
@@ -53,13 +53,13 @@ pub(crate) struct Leases {
     /// Show only leases of this node
     #[arg(long, value_name = "NAME")]
     holder: Option<String>,
-    /// Show the lease at this revision. Its history must not be compacted
-    #[arg(long, value_name = "R", requires = "group", conflicts_with = "watch",
+    /// Show the leases at this revision. Its history must not be compacted
+    #[arg(long, value_name = "R", conflicts_with = "watch",
           value_parser = parse_revision)]
     revision: Option<u64>,
-    /// Show the lease at this cluster time: 10m for ten minutes ago, or a time in UTC, for example
+    /// Show the leases at this cluster time: 10m for ten minutes ago, or a time in UTC, for example
     /// 2026-12-23T06:22:28. Its history must not be compacted
-    #[arg(long, value_name = "TIME", requires = "group", conflicts_with_all = ["revision", "watch"],
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"],
           value_parser = parse_past_time)]
     at: Option<PastTime>,
     /// Print each new leaseholder and each expired lease until interrupted
@@ -81,21 +81,31 @@ impl Leases {
             return self.follow(&client);
         }
         let source = self.source.open()?;
+        let at = self.at.map(|at| find_revision(&source, at)).transpose()?;
+        let revision = at.map_or(self.revision, |(revision, _)| Some(revision));
+        let print_time = |out: &mut _, time, revision| match at {
+            Some(_) => describe_past_time(out, time, revision),
+            None => describe_time(out, &source, time, revision),
+        };
         let Some(group) = self.group else {
-            let listing = match &source {
-                Source::Instance(client) => fetch_all(client, holder)?,
-                Source::Store(store) => read_all(&**store, holder)?,
+            let mut listing = match &source {
+                Source::Instance(client) => fetch_all(client, holder, revision)?,
+                Source::Store(store) => read_all(&**store, holder, revision)?,
             };
+            if let Some((_, time)) = at {
+                listing.time = time;
+                for entry in &mut listing.leases {
+                    entry.state = LeaseState::at(&entry.lease, time);
+                }
+            }
             return print_with(|out| match self.json {
                 true => print_json(out, &listing),
                 false => {
                     print_listing(out, &listing, self.wide)?;
-                    describe_time(out, &source, listing.time, listing.revision)
+                    print_time(out, listing.time, listing.revision)
                 }
             });
         };
-        let at = self.at.map(|at| find_revision(&source, at)).transpose()?;
-        let revision = at.map_or(self.revision, |(revision, _)| Some(revision));
         let mut lease = match &source {
             Source::Instance(client) => fetch_one(client, group, revision)?,
             Source::Store(store) => read_one(&**store, group, revision)?,
@@ -113,15 +123,7 @@ impl Leases {
             true => write_json(out, &lease),
             false => {
                 print_one(out, &lease)?;
-                match at {
-                    Some(_) => writeln!(
-                        out,
-                        "at {} UTC; revision {}",
-                        utc(lease.time),
-                        count(lease.revision)
-                    ),
-                    None => describe_time(out, &source, lease.time, lease.revision),
-                }
+                print_time(out, lease.time, lease.revision)
             }
         })
     }
@@ -219,13 +221,21 @@ fn store_time(store: &dyn Metastorage, revision: Option<u64>) -> Result<u64, Com
     Ok(time.map_or(0, |time| time.physical()))
 }
 
-/// Reads the newest leases.
-fn read_all(store: &dyn Metastorage, holder: Option<&str>) -> Result<api::Leases, CommandError> {
-    let state = record::read(store, None).map_err(read_error)?;
+/// Reads the leases, now or at a revision.
+fn read_all(
+    store: &dyn Metastorage,
+    holder: Option<&str>,
+    at: Option<u64>,
+) -> Result<api::Leases, CommandError> {
+    let state = record::read(store, at).map_err(read_error)?;
+    if let (None, Some(at)) = (&state, at) {
+        let why = format!("no batch is stored at or before revision {at}");
+        return Err(CommandError::Failed(why));
+    }
     let revision = state.as_ref().map_or(0, |state| state.revision);
     let batch = state.map(|state| state.delta_log.batch().clone());
     let batch = batch.unwrap_or_default();
-    let time = store_time(store, None)?;
+    let time = store_time(store, at)?;
     let leases =
         (batch.leases()).filter(|lease| holder.is_none_or(|name| *name == *lease.holder_name));
     let leases = leases.map(|lease| LeaseEntry {
@@ -242,19 +252,25 @@ fn read_all(store: &dyn Metastorage, holder: Option<&str>) -> Result<api::Leases
 }
 
 /// Fetches all pages from an instance.
-fn fetch_all(client: &Client, holder: Option<&str>) -> Result<api::Leases, CommandError> {
+fn fetch_all(
+    client: &Client,
+    holder: Option<&str>,
+    at: Option<u64>,
+) -> Result<api::Leases, CommandError> {
     let mut listing = api::Leases {
         revision: 0,
         time: 0,
         leases: Vec::new(),
         next: None,
     };
+    let at = at.map(|revision| revision.to_string());
     let mut after: Option<GroupId> = None;
     loop {
         let start = after.map(|group| group.to_string());
         let mut query = vec![("limit", PAGE_SIZE)];
         query.extend(start.as_deref().map(|start| ("after", start)));
         query.extend(holder.map(|name| ("holder", name)));
+        query.extend(at.as_deref().map(|at| ("revision", at)));
         let page: api::Leases = client.get("/v1/leases", &query)?;
         listing.revision = page.revision;
         listing.time = page.time;
@@ -362,6 +378,11 @@ fn describe_time(
     };
     let (time, revision) = (utc(time), count(revision));
     writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
+}
+
+/// The same for a time that the user has chosen.
+fn describe_past_time(out: &mut impl Write, time: u64, revision: u64) -> io::Result<()> {
+    writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
 
 /// The events of `/v1/events` that are printed.

@@ -239,7 +239,7 @@ fn open_directory(
 /// Prefix of the temporary directory that a store is created in.
 pub(crate) const TEMP_PREFIX: &str = ".restoring-";
 
-/// Fails if a data directory has an unfinished restore instead of a store.
+/// Fails if a data directory has an unfinished restore or import instead of a store.
 pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
     let mut entries = fs::read_dir(data).into_iter().flatten().flatten();
     let is_temporary =
@@ -247,7 +247,7 @@ pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
     if store_path(data).exists() || !entries.any(is_temporary) {
         return Ok(());
     }
-    let why = "the directory contains an unfinished restore: delete it and restore the backup again, \
+    let why = "the directory contains an unfinished restore or import: delete it and start again, \
                or choose another directory with --data";
     Err(CommandError::with_context(data.display(), why))
 }

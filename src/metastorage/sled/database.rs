@@ -139,7 +139,13 @@ impl Database {
         }
         space.check_write(&self.path)?;
         let revision = decision.outcome.revision;
-        let batch = build_batch(revision, decision.writes, self.options.chunk_bytes);
+        let mut batch = Batch::default();
+        add_revision(
+            &mut batch,
+            revision,
+            decision.writes,
+            self.options.chunk_bytes,
+        );
         self.apply(batch)?;
         self.sync()?;
         self.durable_revision.advance(revision);
@@ -300,21 +306,20 @@ impl Database {
     }
 }
 
-/// The rows of a transaction.
-fn build_batch(
+/// Adds the rows of a transaction to a batch.
+pub fn add_revision(
+    batch: &mut Batch,
     revision: Revision,
     writes: BTreeMap<Bytes, Option<Entry>>,
     chunk_bytes: usize,
-) -> Batch {
-    let mut batch = Batch::default();
+) {
     for (row, record) in rows::encode_event(revision, writes.keys(), chunk_bytes) {
         batch.insert(&row, record);
     }
     for ((key, entry), slot) in writes.into_iter().zip(0..) {
         let version = Version::new(revision, entry);
-        add_version(&mut batch, &key, version, slot, chunk_bytes);
+        add_version(batch, &key, version, slot, chunk_bytes);
     }
-    batch
 }
 
 /// Adds the rows of a version to a batch. `slot` must differ between the values of a revision.

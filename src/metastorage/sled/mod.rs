@@ -7,6 +7,7 @@
 mod database;
 mod durability;
 mod error;
+mod history_writer;
 mod open;
 mod options;
 mod restore;
@@ -28,6 +29,7 @@ use crate::metastorage::store::{
     WatchEvent,
 };
 
+pub use crate::metastorage::sled::history_writer::HistoryWriter;
 pub use crate::metastorage::sled::options::SledOptions;
 pub use crate::metastorage::sled::restore::RestoreError;
 pub use crate::metastorage::sled::space::{disk_size, free_space};
@@ -96,6 +98,14 @@ impl SledStore {
         let store = Self::open(path, options)?;
         restore::import(&store.database, &mut backup, on_entry)?;
         Ok((store, backup.summary()))
+    }
+
+    /// Starts to fill this store with a history from elsewhere.
+    ///
+    /// # Errors
+    /// If the store is not empty.
+    pub fn write_history(&self) -> Result<HistoryWriter, StoreError> {
+        HistoryWriter::new(Arc::clone(&self.database))
     }
 
     fn new(database: Database) -> Self {

@@ -47,7 +47,7 @@ pub fn size_range(since: Option<HybridTimestamp>) -> Range {
 }
 
 /// Returns the value of a heartbeat or epoch.
-pub(crate) fn encode_time(time: HybridTimestamp) -> Bytes {
+pub fn encode_time(time: HybridTimestamp) -> Bytes {
     time.packed().to_be_bytes().into()
 }
 

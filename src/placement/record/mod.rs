@@ -30,7 +30,7 @@ mod write;
 
 pub use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError, SIZE_PREFIX,
-    decode_time, delta_key, has_checksum, size_key, size_range,
+    decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
 };
 pub use crate::placement::record::read::{
     LastRecord, MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record,

@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use crate::daemon::view::View;
 use crate::metastorage::store::Revision;
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
-use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, decode_time};
+use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, StoredState, decode_time};
 use crate::placement::tracker::{Primary, primary};
 use crate::server::api::batches::BYTES_PER_ROW;
 use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
@@ -43,6 +44,8 @@ pub struct ListParameters {
     limit: Option<NonZeroUsize>,
     /// Only leases of this node.
     holder: Option<String>,
+    /// Returns the leases that were stored at this revision. Default: the current ones.
+    revision: Option<NonZero<Revision>>,
 }
 
 /// `GET /v1/leases`
@@ -50,37 +53,55 @@ pub async fn list(
     State(app): State<App>,
     Query(parameters): Query<ListParameters>,
 ) -> Result<Response, ApiError> {
-    app.respond_json(move |view| Ok(page(view, &parameters)))
-        .await
+    let Some(at) = parameters.revision else {
+        return app
+            .respond_json(move |view| Ok(current_page(view, &parameters)))
+            .await;
+    };
+    // Decodes all leases.
+    let bytes = BYTES_PER_ROW * app.view.leases().map_or(0, |update| update.batch.len());
+    let respond = move |view: &View| {
+        let (state, time) = read_at(view, at.get())?;
+        let none = || ApiError::not_found(format!("no batch is stored at or before revision {at}"));
+        let state = state.ok_or_else(none)?;
+        let page = page(state.delta_log.batch(), state.revision, time, &parameters);
+        Ok(Json(page).into_response())
+    };
+    app.respond_large(bytes, Box::new(respond)).await
 }
 
-fn page(view: &View, parameters: &ListParameters) -> Leases {
-    let limit = (parameters.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
+fn current_page(view: &View, parameters: &ListParameters) -> Leases {
     let time = view.status().time;
+    let Some(update) = view.leases() else {
+        return page(&LeaseBatch::default(), 0, time, parameters);
+    };
+    let mut page = page(&update.batch, update.revision, time, parameters);
+    let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
+    for (entry, changed) in page.leases.iter_mut().zip(changed) {
+        entry.changed = Some(changed);
+    }
+    page
+}
+
+fn page(batch: &LeaseBatch, revision: Revision, time: u64, parameters: &ListParameters) -> Leases {
+    let limit = (parameters.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
     let mut page = Leases {
-        revision: 0,
+        revision,
         time,
         leases: Vec::new(),
         next: None,
     };
-    let Some(update) = view.leases() else {
-        return page;
-    };
-    page.revision = update.revision;
-    let batch = &update.batch;
     let start = (batch.rows()).partition_point(|row| Some(row.group()) <= parameters.after);
     let mut rows = batch.rows().iter().skip(start).filter(|row| {
         let (_, holder) = batch.dictionary().node(row.holder());
         let requested = parameters.holder.as_deref();
         requested.is_none_or(|name| **holder == *name)
     });
-    let page_rows: Vec<_> = rows.by_ref().take(limit.min(MAX_PAGE_SIZE)).collect();
-    let changed = view.change_revisions(page_rows.iter().map(|row| row.group()));
-    for (row, changed) in page_rows.into_iter().zip(changed) {
+    for row in rows.by_ref().take(limit.min(MAX_PAGE_SIZE)) {
         let lease = batch.lease(row);
         page.leases.push(LeaseEntry {
             state: LeaseState::at(&lease, time),
-            changed: Some(changed),
+            changed: None,
             lease,
         });
     }
@@ -122,17 +143,21 @@ pub async fn get_lease(
     Ok(Json(details).into_response())
 }
 
-/// Reads the lease of a group at a revision. Its state refers to the time of the last driver heartbeat before.
-fn read_lease_at(view: &View, group: GroupId, at: Revision) -> Result<LeaseDetails, ApiError> {
+/// Reads the leases at a revision, and the time of the last driver heartbeat before.
+fn read_at(view: &View, at: Revision) -> Result<(Option<StoredState>, u64), ApiError> {
     let store = &**view.store();
     let state = record::read(store, Some(at))?;
     let heartbeat = store.get(HEARTBEAT_KEY, Some(at))?;
     let time = heartbeat.as_ref().map(decode_time).transpose();
     let time = time.map_err(ReadError::from)?;
+    Ok((state, time.map_or(0, |time| time.physical())))
+}
+
+fn read_lease_at(view: &View, group: GroupId, at: Revision) -> Result<LeaseDetails, ApiError> {
+    let (state, time) = read_at(view, at)?;
     let (revision, lease) = state
         .and_then(|state| state.lease(group))
         .ok_or_else(|| ApiError::not_found(format!("{group} had no lease at revision {at}")))?;
-    let time = time.map_or(0, |time| time.physical());
     Ok(LeaseDetails::new(revision, time, lease))
 }
 

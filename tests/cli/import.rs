@@ -1,0 +1,343 @@
+//! `leasehold import`.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::process::Stdio;
+
+use leasehold::cluster::message::PackedAssignments;
+use leasehold::codec::{Format, encode, record::decode_record};
+use leasehold::daemon::imported::ImportedCluster;
+use leasehold::daemon::recovery::ClusterMetadata;
+use leasehold::metastorage::store::Metastorage;
+use leasehold::model::batch::LeaseBatch;
+use leasehold::model::hlc::HybridTimestamp;
+use leasehold::model::ids::{Incarnation, NodeId};
+use leasehold::model::lease::Lease;
+use leasehold::model::topology::{Assignment, Replica};
+use leasehold::placement::record::BATCH_KEY;
+use serde_json::{Value, json};
+use tempfile::{TempDir, tempdir};
+
+use crate::backup::{command, failure_of, file_names, open, output, stdout_of};
+use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
+
+const LEASES: &str = "placementdriver.leases";
+const DATA: &str = "leasehold-data";
+
+fn test_data(name: &str) -> Vec<u8> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    fs::read(root.join("tests/data/metastorage").join(name)).unwrap()
+}
+
+fn genuine_dump(name: &str) -> String {
+    String::from_utf8(test_data(&format!("{name}.ldb.txt"))).unwrap()
+}
+
+/// A new directory with the file `dump`.
+fn with_dump(dump: &str) -> TempDir {
+    let folder = tempdir().unwrap();
+    fs::write(folder.path().join("dump"), dump).unwrap();
+    folder
+}
+
+fn json_of(folder: &Path, arguments: &str) -> Value {
+    let arguments: Vec<_> = arguments.split(' ').chain(["--json"]).collect();
+    serde_json::from_str(&stdout_of(folder, &arguments)).unwrap()
+}
+
+fn column(rows: &Value, name: &str) -> Value {
+    let rows = rows.as_array().unwrap().iter();
+    rows.map(|row| row[name].clone()).collect()
+}
+
+fn line(revision: u64, time: u64, key: &str, value: Option<&[u8]>) -> String {
+    let (key, flag) = (hex::encode_upper(key), u8::from(value.is_some()));
+    let value = hex::encode_upper(value.unwrap_or_default());
+    format!("0x{revision:016X}{key} ==> 0x{time:012X}0000{flag:02X}{value}\n")
+}
+
+/// The id of the holder is the start.
+fn lease(group: &str, holder: &str, start: u64, expiration: u64) -> Lease {
+    let (name, id) = (holder.into(), NodeId::from_halves(0, start));
+    let [start, end] = [start, expiration].map(|it| HybridTimestamp::new(it, 0).unwrap());
+    Lease::new(
+        group.parse().unwrap(),
+        &Incarnation { name, id },
+        start,
+        end,
+    )
+}
+
+fn batch(leases: &[Lease]) -> Vec<u8> {
+    encode(Format::CompactV2, &LeaseBatch::from_leases(leases).unwrap()).unwrap()
+}
+
+fn renewal(revision: u64, time: u64, expiration: u64) -> String {
+    let batch = batch(&[lease("table/1/0", "a", 1, expiration)]);
+    line(revision, time, LEASES, Some(&batch))
+}
+
+#[test]
+fn genuine_dumps_have_the_expected_leases_at_every_revision() {
+    for (name, batches) in [("head-tables", 30), ("3.0.0-tables", 29)] {
+        let dump = genuine_dump(name);
+        let folder = with_dump(&dump);
+        let path = folder.path();
+        let summary = json_of(path, "import dump");
+        assert_eq!(summary["batches"], batches);
+        assert_eq!(summary["warnings"], 0);
+        assert_eq!(summary["assignments"], 240);
+        assert_eq!(summary["lease_interval_ms"], 5000);
+        assert_eq!(json_of(path, "verify")["batches"], batches);
+
+        let expected = zstd::decode_all(&*test_data(&format!("{name}.expected.json.zst")));
+        let expected: Vec<Value> = serde_json::from_slice(&expected.unwrap()).unwrap();
+        let first = expected[0]["revision"].as_u64().unwrap();
+        for revision in first..=55 {
+            let is_stored = |it: &&Value| it["revision"].as_u64() <= Some(revision);
+            let expected = expected.iter().rfind(is_stored).unwrap();
+            let found = json_of(path, &format!("leases --revision {revision}"));
+            let leases = column(&found["leases"], "lease");
+            assert_eq!(found["revision"], expected["revision"]);
+            assert!(leases == expected["leases"], "{name} {revision}");
+            if expected["revision"] == revision {
+                assert_eq!(found["time"], expected["operation_timestamp"]["physical"]);
+            }
+        }
+        for (revision, why) in [(first - 1, "no batch"), (first - 2, "compacted")] {
+            let text = failure_of(path, &["leases", "--revision", &revision.to_string()], 1);
+            assert!(text.contains(why), "{text}");
+        }
+        let earlier = json_of(path, "leases --at 2026-03-02T09:00:29");
+        assert_eq!(earlier["revision"], 24);
+        assert_eq!(earlier["time"], 1_772_442_029_000_u64);
+
+        stdout_of(path, &["backup", "backup"]);
+        stdout_of(path, &["restore", "backup", "--data", "again"]);
+        assert_eq!(
+            json_of(path, "leases --data again"),
+            json_of(path, "leases")
+        );
+        let stored = open(&path.join(DATA))
+            .get(BATCH_KEY, None)
+            .unwrap()
+            .unwrap();
+        let payload = hex::encode_upper(decode_record(&stored.value).unwrap().payload);
+        assert!(dump.contains(&format!("01{payload}\n")));
+    }
+}
+
+#[test]
+fn running_instance_lists_the_leases_of_a_revision() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    // Two pages.
+    let run = ["run", "--listen=127.0.0.1:0", "--tables=401"];
+    stdout_of(path, &[&run[..], &["--speed=max", "--for=20s"]].concat());
+    let revision = &json_of(path, "sizes --last 2")["rows"][0]["revision"];
+    let query = format!("leases --revision {revision}");
+    let stored = json_of(path, &query);
+    assert_eq!(stored["leases"].as_array().unwrap().len(), 10_025);
+    let mut instance = RunningProcess(command(path, &run).stderr(Stdio::null()).spawn().unwrap());
+    wait_for_instance(&path.join(DATA), &mut instance.0);
+    assert!(json_of(path, &query) == stored);
+}
+
+#[test]
+fn other_spellings_of_a_dump_are_read() {
+    let dump = genuine_dump("head-tables");
+    let other = dump
+        .to_lowercase()
+        .replace("==>", ":")
+        .replace('\n', "\r\n");
+    let import = |dump: &str| json_of(with_dump(dump).path(), "import dump");
+    assert_eq!(import(&other), import(&dump));
+}
+
+#[test]
+fn damaged_line_is_named_and_can_be_skipped() {
+    let valid = renewal(6, 2000, 7000);
+    for (damaged, why) in [
+        ("Corruption: \x1b\n".to_owned(), "found `Corruption: \\x1b`"),
+        (valid.replace('\n', "0\n"), "odd number"),
+        (valid.replace('\n', "0G\n"), "not a hexadecimal digit"),
+        (valid.replace('\n', "00\n"), "the batch of revision 6"),
+        ("0x01 ==> 0x01\n".to_owned(), "start with a revision"),
+        ("0x0000000000000006 ==> 0x\n".to_owned(), "with a timestamp"),
+        (line(6, 1, "a", None).replace('\n', "00\n"), "tombstone has"),
+        (renewal(6, 0, 7000), "timestamp is invalid"),
+        (renewal(5, 2000, 7000), "twice"),
+        (renewal(4, 2000, 7000), "must ascend"),
+        (renewal(1 << 60, 2000, 7000), "revisions are missing"),
+        (renewal(u64::MAX, 2000, 7000), "start with a revision"),
+    ] {
+        let folder = with_dump(&[renewal(5, 1000, 6000), damaged, renewal(9, 3000, 8000)].concat());
+        let path = folder.path();
+        let error = failure_of(path, &["import", "dump"], 1);
+        assert_eq!(file_names(path), ["dump"]);
+        let (_, warning) = output(path, &["import", "dump", "--skip-damaged"]);
+        for text in [error, warning] {
+            assert!(
+                text.contains("dump, line 2: ") && text.contains(why),
+                "{text}"
+            );
+        }
+        assert_eq!(json_of(path, "verify")["batches"], 2);
+    }
+}
+
+#[test]
+fn unusable_input_leaves_nothing() {
+    let dump = genuine_dump("head-tables");
+    for (dump, files, code, why) in [
+        ("", &["-"][..], 1, "standard input: it is empty"),
+        ("key : value\n", &["dump"], 1, "ldb --hex scan"),
+        (&line(1, 1, "a", None), &["dump"], 1, "has no leases"),
+        // Without its last byte, the last batch is valid too.
+        (&dump[..dump.len() - 3], &["dump"], 1, "cut off"),
+        (
+            &format!("0x{}", "0".repeat(121 << 20)),
+            &["dump"],
+            1,
+            "line 1: the line is longer",
+        ),
+        (&dump, &["dump", "dump"], 2, "without other files"),
+        (&dump, &["."], 2, "is a directory"),
+        (&dump, &["dump", "--data", "."], 1, "choose an empty"),
+    ] {
+        let folder = with_dump(dump);
+        let text = failure_of(folder.path(), &[&["import"], files].concat(), code);
+        assert!(text.contains(why), "{text}");
+        assert_eq!(file_names(folder.path()), ["dump"]);
+    }
+}
+
+#[test]
+fn missing_last_revisions_are_a_warning() {
+    let dump = genuine_dump("head-tables");
+    let folder = with_dump(&dump[..dump.find("0x0000000000000030").unwrap()]);
+    let (output, text) = output(folder.path(), &["import", "dump"]);
+    let warning = "ends at revision 47, but the metastorage was at revision 55";
+    assert!(output.status.success() && text.contains(warning), "{text}");
+}
+
+#[test]
+fn history_may_have_gaps_slow_writes_clock_steps_and_tombstones() {
+    let dump = [
+        renewal(1 << 40, 1000, 9000),
+        renewal((1 << 40) + 1, 5020, 13_000),
+        renewal((1 << 40) + 20_000, 12_000, 17_000),
+        renewal((1 << 40) + 20_001, 11_000, 21_000),
+        line((1 << 40) + 20_002, 14_000, LEASES, None),
+        line((1 << 40) + 20_003, 15_000, "other", None),
+    ];
+    let folder = with_dump(&dump.concat());
+    let path = folder.path();
+    let summary = json_of(path, "import dump");
+    assert_eq!(summary["lease_interval_ms"], 8000);
+    assert_eq!(summary["warnings"], 1);
+    let rows = &json_of(path, "sizes")["rows"];
+    let causes = ["none", "renewal", "renewal", "renewal", "remove"];
+    assert_eq!(column(rows, "cause"), json!(causes));
+    assert_eq!(
+        column(rows, "time"),
+        json!([1000, 5020, 12_000, 12_000, 14_000])
+    );
+    let last = json_of(path, "leases");
+    assert_eq!(
+        (&last["leases"], &last["time"]),
+        (&json!([]), &json!(15_000))
+    );
+    assert_eq!(json_of(path, "verify")["batches"], 5);
+}
+
+#[test]
+fn cluster_is_derived_from_last_batch_and_latest_assignments() {
+    let mut leases = [
+        lease("table/7/0", "n10", 1, 9000),
+        lease("table/7/1", "n10", 3, 9000),
+        lease("zone/9/0", "n10", 2, 9000),
+    ];
+    leases[0].proposed_candidate = Some("n3".into());
+    let old = Some(&b"\x01\xef\xbe\x43\x02\x04old\x01"[..]);
+    let new = Some(&b"\x01\xef\xbe\x43\x03\x04n10\x01\x03n2\x00"[..]);
+    let dump = [
+        line(1, 1, "assignments.stable.7_part_0", old),
+        line(1, 1, "assignments.stable.7_part_1", old),
+        line(1, 1, "assignments.stable.8_part_0", old),
+        line(1, 1, "zone.assignments.stable.9_part_0", old),
+        line(2, 4000, LEASES, Some(&batch(&leases))),
+        line(3, 4001, "assignments.stable.7_part_0", None),
+        line(3, 4001, "assignments.stable.7_part_1", Some(b"other")),
+        line(3, 4001, "zone.assignments.stable.9_part_0", new),
+    ];
+    let folder = with_dump(&dump.concat());
+    let (_, text) = output(folder.path(), &["import", "dump"]);
+    assert!(
+        text.contains("line 7: the assignment of table/7/1"),
+        "{text}"
+    );
+    let store = open(&folder.path().join(DATA));
+    let metadata = ClusterMetadata::read(&store).unwrap().unwrap();
+    assert_eq!(
+        column(&json!(metadata.nodes), "name"),
+        json!(["n2", "n3", "n10"])
+    );
+    assert_eq!(metadata.nodes[2].id, leases[1].holder_id);
+    assert_eq!((metadata.last_table, metadata.replicas), (7, Some(1)));
+    assert_eq!(column(&json!(metadata.tables), "partitions"), json!([2, 1]));
+    let replica = |name: &str, is_voter| Replica {
+        name: name.into(),
+        is_voter,
+    };
+    let zone = Assignment {
+        stable: [replica("n10", true), replica("n2", false)].into(),
+        pending: [].into(),
+    };
+    let expected = ImportedCluster {
+        assignments: PackedAssignments::new(false, [(leases[2].group, Some(&zone))]),
+        lease_interval_ms: None,
+    };
+    assert_eq!(ImportedCluster::read(&store).unwrap(), Some(expected));
+}
+
+#[test]
+fn single_batches_are_just_renewed() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let formats = [Format::Naive, Format::CompactV1, Format::Columnar];
+    for (format, expiration) in formats.into_iter().zip([10_000, 12_500, 12_500]) {
+        let batch = LeaseBatch::from_leases(&[lease("table/1/0", "a", 1, expiration)]).unwrap();
+        fs::write(path.join(format.name()), encode(format, &batch).unwrap()).unwrap();
+    }
+    let summary = json_of(path, "import naive compact-v1 columnar");
+    assert_eq!(summary["lease_interval_ms"], Value::Null);
+    assert_eq!(summary["replicas"], 1);
+    let rows = &json_of(path, "sizes")["rows"];
+    assert_eq!(column(rows, "time"), json!([5000, 7500, 7500]));
+    assert_eq!(column(rows, "format"), json!(formats.map(Format::name)));
+    assert_eq!(json_of(path, "verify")["batches"], 3);
+}
+
+#[cfg(unix)]
+#[test]
+fn interrupted_import_leaves_no_store() {
+    for signal in ["INT", "KILL"] {
+        let folder = tempdir().unwrap();
+        let path = folder.path();
+        let import = command(path, &["import"]).stdin(Stdio::piped()).spawn();
+        let mut import = RunningProcess(import.unwrap());
+        let mut input = import.0.stdin.take().unwrap();
+        input
+            .write_all(genuine_dump("head-tables").as_bytes())
+            .unwrap();
+        wait_until("the directory", || path.join(DATA).exists());
+        send_signal(import.0.id(), signal);
+        let code = import.0.wait().unwrap().code();
+        match signal {
+            "INT" => assert_eq!((code, file_names(path).len()), (Some(130), 0)),
+            _ => assert!(failure_of(path, &["leases"], 1).contains("unfinished")),
+        }
+    }
+}
