@@ -1,6 +1,7 @@
 //! The daemon: runs a cluster in real time against a real store.
 //!
-//! * [`recovery`] opens the store and restores the cluster, with the [`cluster_settings`] that the store keeps;
+//! * [`recovery`] opens the store and restores the cluster, with the [`cluster_settings`] that the store keeps
+//!   and the replicas of an [`imported`] cluster;
 //! * [`event_loop`] runs it: store calls go through [`store_client`], results are shown by `view_updater`;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;

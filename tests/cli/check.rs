@@ -18,31 +18,34 @@ const SMALL: &str = "heal = '50s'\n[cluster]\ntables = 2\npartitions = 2\ndriver
                      [swarm]\nfrom = '10s'\nuntil = '45s'\nwithout = ['crash-store']\n";
 
 /// A folder with the scenario `small.toml`.
-fn folder() -> TempDir {
+pub fn folder() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("small.toml"), SMALL).unwrap();
     folder
 }
 
-fn leasehold(folder: &Path, arguments: &str) -> Output {
+pub fn leasehold(folder: &Path, arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-    command.current_dir(folder).args(arguments.split(' '));
+    // A `+` stands for a space within an argument.
+    command
+        .current_dir(folder)
+        .args(arguments.split(' ').map(|it| it.replace('+', " ")));
     command.output().unwrap()
 }
 
-fn text(bytes: &[u8]) -> String {
+pub fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
 /// The standard output of a command with an exit code.
-fn stdout_of(folder: &Path, code: i32, arguments: &str) -> String {
+pub fn stdout_of(folder: &Path, code: i32, arguments: &str) -> String {
     let output = leasehold(folder, arguments);
     let error = text(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{arguments}: {error}");
     text(&output.stdout)
 }
 
-fn json(folder: &Path, code: i32, arguments: &str) -> Value {
+pub fn json(folder: &Path, code: i32, arguments: &str) -> Value {
     serde_json::from_str(&stdout_of(folder, code, arguments)).unwrap()
 }
 

@@ -14,6 +14,8 @@ mod documents;
 #[cfg(all(unix, feature = "etcd"))]
 mod drivers;
 mod etcd;
+#[cfg(unix)]
+mod forecast;
 mod formats;
 mod hot;
 mod import;
@@ -22,6 +24,7 @@ mod manual;
 mod nodes;
 #[cfg(target_os = "linux")]
 mod overload;
+mod plan;
 mod queries;
 mod run;
 #[cfg(feature = "etcd")]
@@ -29,3 +32,4 @@ mod store_bench;
 #[path = "../support/mod.rs"]
 mod support;
 mod transcripts;
+mod what_if;

@@ -220,7 +220,10 @@ pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
             partitions => count(partitions.into()),
         })
         .right("not served", |(_, it)| count(it.affected.into()))
-        .right("for at most", |(_, it)| precise_duration(it.longest))
+        .right("for at most", |(_, it)| match it.longest {
+            ..1_000_000 => precise_duration(it.longest),
+            longest => format!("{:.1} s", longest as f64 / 1e6),
+        })
         .right("still at the end", |(_, it)| {
             count(it.unserved_at_end.into())
         })

@@ -103,7 +103,15 @@ impl Report<'_> {
                 percent(margin.unserved_percent)
             ),
         };
-        format!("{}In a simulated hour {result}.\n", sum.text())
+        let has_slow_tail =
+            self.trial.scenario.network.store_max_us() > self.trial.scenario.network.store_p99_us();
+        let reason = match margin.simulated_min_us {
+            None if margin.left_us >= 0 && has_slow_tail => {
+                "The store's slowest requests, above its p99, use up the margin.\n"
+            }
+            _ => "",
+        };
+        format!("{}In a simulated hour {result}.\n{reason}", sum.text())
     }
 
     fn cliffs(&self) -> String {
@@ -207,6 +215,17 @@ impl Report<'_> {
                 "Partitions without a majority get a lease here, but can't commit in a database.\n",
             );
         }
+        if !matches!(
+            self.failures.get(1),
+            Some(FailureCost {
+                failure: Failure::Nodes(_),
+                ..
+            })
+        ) {
+            notes.push_str(
+                "Each node counts as an availability zone; --availability-zone joins several.\n",
+            );
+        }
         let largest = format!("largest\n{kind} back");
         let header = [
             "FAILURES\ncrash of",
@@ -259,14 +278,16 @@ impl Report<'_> {
 
     fn limits(&self) -> String {
         let capacity = &self.storage.capacity;
+        let columns = if capacity.tables_per_day.is_some() {
+            "tables, date"
+        } else {
+            "tables"
+        };
         let request = format!(
-            "request of {}\ntables, date",
+            "request of {}\n{columns}",
             bytes(capacity.max_request_bytes as f64)
         );
-        let quota = format!(
-            "quota of {}\ntables, date",
-            bytes(capacity.quota_bytes as f64)
-        );
+        let quota = format!("quota of {}\n{columns}", bytes(capacity.quota_bytes as f64));
         let row = |it: &FormatCost| {
             vec![
                 format_name(it),

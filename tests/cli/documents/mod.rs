@@ -123,6 +123,7 @@ documents! {
     formats: "docs/FORMATS.md",
     http: "docs/HTTP.md",
     operations: "docs/OPERATIONS.md",
+    planning: "docs/PLANNING.md",
     simulation: "docs/SIMULATION.md",
     store: "docs/STORE.md",
 }

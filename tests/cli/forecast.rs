@@ -1,0 +1,200 @@
+//! The forecasts of `leasehold plan`, compared with `leasehold run` in real time on sled with a slow store.
+//!
+//! `cargo test --test cli forecast -- --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
+
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::daemon::view::Status;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::processes::start_run;
+use crate::support::{RunningProcess, eventually};
+
+const LATENCY_MS: i64 = 600;
+const TICK_MS: i64 = 500;
+const RENEWAL_MS: i64 = 2_500;
+
+/// The best and the worst moment of a failure are next to each other. Real faults keep this distance from the edge.
+const EDGE_DISTANCE_MS: i64 = 150;
+
+/// A busy machine adds delays that are not in the forecast. A wrong forecast is wrong in each attempt.
+const ATTEMPTS: usize = 4;
+
+fn tables() -> String {
+    std::env::var("LEASEHOLD_FORECAST_TABLES").unwrap_or("40".to_owned())
+}
+
+struct RealRun {
+    _process: RunningProcess,
+    url: String,
+    _data: TempDir,
+}
+
+impl RealRun {
+    /// Returns when all partitions are served.
+    fn start(flags: &str) -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let arguments = format!(
+            "run --log error --allow-faults --listen 127.0.0.1:0 --tables {} {flags} --data",
+            tables()
+        );
+        let (process, url, _) = start_run(command.args(arguments.split(' ')).arg(data.path()));
+        let run = Self {
+            _process: process,
+            url,
+            _data: data,
+        };
+        run.until(|status| status.groups > 0 && status.served == status.groups);
+        run
+    }
+
+    fn with_latency(latency_ms: i64, drivers: u32) -> Self {
+        Self::start(&format!(
+            "--store-faults latency={latency_ms}ms --drivers {drivers}"
+        ))
+    }
+
+    fn until(&self, condition: impl Fn(&Status) -> bool) -> Status {
+        eventually("the status changes", || {
+            let response = ureq::get(format!("{}/v1/status", self.url)).call();
+            let status: Status = response.unwrap().body_mut().read_json().unwrap();
+            Some(status).filter(&condition).ok_or("not yet")
+        })
+    }
+
+    /// Returns when this many more renewals are stored.
+    fn after_renewals(&self, count: u64) -> Status {
+        let before = self.until(|_| true).renewals;
+        self.until(|status| status.renewals >= before + count)
+    }
+
+    /// The outage after a fault that happens this long after the driver has begun a renewal, milliseconds.
+    fn outage(drivers: u32, fault: Value, after_renewal_ms: i64) -> i64 {
+        let run = Self::with_latency(LATENCY_MS, drivers);
+        run.after_renewals(2);
+        let wait = (after_renewal_ms - LATENCY_MS).rem_euclid(RENEWAL_MS);
+        thread::sleep(Duration::from_millis(wait as u64));
+        ureq::post(format!("{}/v1/operations", run.url))
+            .send(fault.to_string())
+            .unwrap();
+        run.after_renewals(2);
+        run.until(|status| {
+            status.served == status.groups && status.outage.is_none_or(|it| it.to.is_some())
+        })
+        .longest_outage_ms as i64
+    }
+}
+
+fn bytes_per_day() -> i64 {
+    let run = RealRun::start("--speed max");
+    let (first, last) = (run.after_renewals(1), run.after_renewals(640));
+    ((last.stored_bytes - first.stored_bytes) * 86_400_000 / (last.time - first.time)) as i64
+}
+
+#[test]
+fn forecasts_are_within_ten_percent_or_one_tick() {
+    let arguments = format!(
+        "plan --tables {} --store-latency {LATENCY_MS}ms --clock-skew 0s --age 0s",
+        tables()
+    );
+    let plan = crate::check::json(Path::new("."), 0, &format!("{arguments} --json"));
+    let number = |path: &str| plan.pointer(path).unwrap().as_i64().unwrap();
+    let millis = |path: &str| number(path) / 1_000;
+    let (store_cliff, pause_cliff) = (number("/cliffs/0/lapses_at"), number("/cliffs/1/lapses_at"));
+    let failure = |drivers, action: &str, path: &str, side: i64| {
+        let moment =
+            millis(&format!("/failures/{path}/after_renewal_us")) + side * EDGE_DISTANCE_MS;
+        RealRun::outage(drivers, json!({"do": action}), moment)
+    };
+    let outage = |path: &str| millis(&format!("/failures/{path}/unserved_us"));
+    let margin = |latency| {
+        let status = RealRun::with_latency(latency, 1).after_renewals(3);
+        status
+            .margin_ms
+            .filter(|_| status.outages == 0)
+            .unwrap_or(-RENEWAL_MS)
+    };
+    // Just beyond a cliff, the outage is as long as the distance from it.
+    let cliff = |value: i64, outage: i64| {
+        if outage > 0 {
+            value - outage
+        } else {
+            2 * value
+        }
+    };
+    let below_store_cliff = || store_cliff - TICK_MS + margin(store_cliff - TICK_MS);
+    let beyond_store_cliff = || {
+        // The next renewal waits for the reply, which is then a whole tick late.
+        let latency = store_cliff + TICK_MS / 2;
+        let outage = RealRun::with_latency(latency, 1)
+            .after_renewals(4)
+            .longest_outage_ms as i64;
+        cliff(latency, outage - TICK_MS)
+    };
+    let pause = || {
+        let pause = json!({"do": "pause-driver", "for": format!("{}ms", pause_cliff + TICK_MS)});
+        cliff(
+            pause_cliff + TICK_MS,
+            RealRun::outage(1, pause, -EDGE_DISTANCE_MS),
+        )
+    };
+    let cases: [(&str, i64, &(dyn Fn() -> i64 + Sync)); 9] = [
+        ("margin, ms", millis("/margin/simulated_min_us"), &|| {
+            margin(LATENCY_MS)
+        }),
+        (
+            "store cliff from below, ms",
+            store_cliff,
+            &below_store_cliff,
+        ),
+        (
+            "store cliff from above, ms",
+            store_cliff,
+            &beyond_store_cliff,
+        ),
+        ("pause cliff, ms", pause_cliff, &pause),
+        ("node crash at best, ms", outage("0/best"), &|| {
+            failure(1, "crash-node", "0/best", -1)
+        }),
+        ("node crash at worst, ms", outage("0/worst"), &|| {
+            failure(1, "crash-node", "0/worst", 1)
+        }),
+        ("driver with standby, ms", outage("1/worst"), &|| {
+            failure(2, "crash-driver", "1/worst", -1)
+        }),
+        ("only driver, ms", outage("2/worst"), &|| {
+            failure(1, "crash-driver", "2/worst", -1)
+        }),
+        (
+            "bytes per day",
+            number("/storage/formats/4/bytes_per_day"),
+            &bytes_per_day,
+        ),
+    ];
+    let is_close =
+        |forecast: i64, result: i64| (forecast - result).abs() <= (forecast / 10).max(TICK_MS);
+    let measure = |forecast, run: &dyn Fn() -> i64| {
+        let mut results = Vec::new();
+        while results.len() < ATTEMPTS && results.last().is_none_or(|it| !is_close(forecast, *it)) {
+            results.push(run());
+        }
+        results
+    };
+    let results = thread::scope(|scope| {
+        let threads = cases.map(|(_, forecast, run)| scope.spawn(move || measure(forecast, run)));
+        threads.map(|thread| thread.join().unwrap())
+    });
+    println!("{:<28}{:>10}{:>10}", "", "forecast", "result");
+    for ((name, forecast, _), results) in cases.iter().zip(&results) {
+        let results: String = results.iter().map(|it| format!("{it:>10}")).collect();
+        println!("{name:<28}{forecast:>10}{results}");
+    }
+    for ((name, forecast, _), results) in cases.iter().zip(&results) {
+        assert!(is_close(*forecast, *results.last().unwrap()), "{name}");
+    }
+}
