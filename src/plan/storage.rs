@@ -11,6 +11,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
+use crate::model::workload::SplitMix64;
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
 use crate::plan::trial::Trial;
@@ -236,7 +237,8 @@ impl RecordSizes {
     }
 }
 
-/// The leases after copies of the tables and zones were created, `spacing_ms` apart. Also returns their number.
+/// The leases after copies of the tables and zones were created, on average `spacing_ms` apart. Also returns
+/// their number.
 fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
     let mut leases: Vec<Lease> = batch.leases().collect();
     let objects: Vec<_> = batch
@@ -248,14 +250,12 @@ fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
         .map(|lease| lease.group.object())
         .max()
         .unwrap_or(0);
-    let (mut added, mut now) = (0, batch.common_expiration());
-    for rows in objects.iter().cycle() {
-        // Each is copied equally often, as they can differ in size.
-        if leases.len() >= batch.len() + ADDED_LEASES && added % objects.len() == 0 {
-            break;
-        }
-        added += 1;
-        now = now.plus_millis(spacing_ms as u64);
+    // Each is copied equally often, as they can differ in size.
+    let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
+    let (now, mut random) = (batch.common_expiration(), SplitMix64::new(1));
+    for (rows, number) in objects.iter().cycle().take(added).zip(1..) {
+        // Regular starts would take fewer bytes than those of a real cluster.
+        let created = now.plus_millis(random.below((added as f64 * spacing_ms) as u64 + 1));
         let first_start = rows
             .iter()
             .map(|row| row.start().physical())
@@ -263,9 +263,9 @@ fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
             .unwrap_or(0);
         leases.extend(rows.iter().map(|row| {
             let (group, start) = (row.group(), row.start());
-            let physical = now.physical() + (start.physical() - first_start);
+            let physical = created.physical() + (start.physical() - first_start);
             Lease {
-                group: GroupId::first_of(group.kind(), last_id.wrapping_add(added as i32))
+                group: GroupId::first_of(group.kind(), last_id.wrapping_add(number))
                     .with_partition(group.partition()),
                 start: HybridTimestamp::new(physical, start.logical()).unwrap_or(start),
                 ..batch.lease(row)

@@ -208,13 +208,11 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
 
     let now = state.time.physical();
     let max_age_ms = age.as_millis().min(now.into()) as u64;
-    let mut starts: Vec<_> = state
+    let starts: BTreeMap<_, _> = state
         .objects
         .keys()
-        .map(|_| now - random.below(max_age_ms + 1))
+        .map(|object| (object, now - random.below(max_age_ms + 1)))
         .collect();
-    starts.sort_unstable();
-    let starts: BTreeMap<_, _> = state.objects.keys().zip(starts).collect();
     let expiration = state.time.plus_millis(scenario.timings.lease_interval_ms);
     let leases = assignments.iter().filter_map(|(group, assignment)| {
         let stored = state.leases.get(*group).map(|row| state.leases.lease(row));

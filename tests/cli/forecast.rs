@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::processes::start_run;
-use crate::support::{RunningProcess, eventually};
+use crate::support::{RunningProcess, eventually, wait_until};
 
 const LATENCY_MS: i64 = 600;
 const TICK_MS: i64 = 500;
@@ -59,10 +59,14 @@ impl RealRun {
         ))
     }
 
+    fn get(&self, path: &str) -> Value {
+        let response = ureq::get(format!("{}/v1/{path}", self.url)).call();
+        response.unwrap().body_mut().read_json().unwrap()
+    }
+
     fn until(&self, condition: impl Fn(&Status) -> bool) -> Status {
         eventually("the status changes", || {
-            let response = ureq::get(format!("{}/v1/status", self.url)).call();
-            let status: Status = response.unwrap().body_mut().read_json().unwrap();
+            let status: Status = serde_json::from_value(self.get("status")).unwrap();
             Some(status).filter(&condition).ok_or("not yet")
         })
     }
@@ -76,7 +80,11 @@ impl RealRun {
     /// The outage after a fault that happens this long after the driver has begun a renewal, milliseconds.
     fn outage(drivers: u32, fault: Value, after_renewal_ms: i64) -> i64 {
         let run = Self::with_latency(LATENCY_MS, drivers);
-        run.after_renewals(2);
+        run.after_renewals(1);
+        // The status can be some time behind, a lease is not.
+        let lease = || run.get("leases/table/1/0")["lease"].take();
+        let before = lease();
+        wait_until("the lease is renewed", || lease() != before);
         let wait = (after_renewal_ms - LATENCY_MS).rem_euclid(RENEWAL_MS);
         thread::sleep(Duration::from_millis(wait as u64));
         ureq::post(format!("{}/v1/operations", run.url))
@@ -93,7 +101,8 @@ impl RealRun {
 fn bytes_per_day() -> i64 {
     let run = RealRun::start("--speed max");
     let (first, last) = (run.after_renewals(1), run.after_renewals(640));
-    ((last.stored_bytes - first.stored_bytes) * 86_400_000 / (last.time - first.time)) as i64
+    let bytes = |status: &Status| status.snapshot_bytes + status.delta_bytes;
+    ((bytes(&last) - bytes(&first)) * 86_400_000 / (last.time - first.time)) as i64
 }
 
 #[test]
@@ -131,9 +140,13 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
     let beyond_store_cliff = || {
         // The next renewal waits for the reply, which is then a whole tick late.
         let latency = store_cliff + TICK_MS / 2;
+        let has_repeated =
+            |it: &Status| it.outages >= 3 && it.outage.is_some_and(|it| it.to.is_some());
         let outage = RealRun::with_latency(latency, 1)
-            .after_renewals(4)
-            .longest_outage_ms as i64;
+            .until(has_repeated)
+            .outage
+            .unwrap()
+            .longest_ms as i64;
         cliff(latency, outage - TICK_MS)
     };
     let pause = || {
