@@ -94,7 +94,7 @@ impl<'a> Importer<'a> {
         let decoded = payload.decode(false).map_err(with_hint)?;
         self.revision += 1;
         let time = renewal_time(&decoded.batch).unwrap_or(self.history.time());
-        Ok(self.add_batch(time, payload.payload(), decoded)?)
+        (self.add_batch(time, payload.payload(), decoded)).map_err(write_error)
     }
 
     /// Imports a whole dump. It must be the only input.
@@ -120,7 +120,7 @@ impl<'a> Importer<'a> {
             }
             match self.add_line(&line) {
                 Ok(()) => {}
-                Err(LineError::Store(error)) => return Err(error.into()),
+                Err(LineError::Store(error)) => return Err(write_error(error)),
                 Err(LineError::Damaged(why)) if skip_damaged => {
                     self.counts.damaged_lines += 1;
                     self.warn(why);
@@ -141,7 +141,7 @@ impl<'a> Importer<'a> {
                  the newest leases may be missing"
             ));
         }
-        Ok(self.history.advance(last, self.time)?)
+        self.history.advance(last, self.time).map_err(write_error)
     }
 
     fn add_line(&mut self, line: &[u8]) -> Result<(), LineError> {
@@ -276,7 +276,8 @@ impl<'a> Importer<'a> {
         }
         let none = "the dump has no leases (key placementdriver.leases): dump metastorage/db of a \
                     node of the metastorage group. Ignite flushes it about once an hour";
-        let batches = self.history.finish()?.ok_or(none).context(&self.name)?;
+        let batches = self.history.finish().map_err(write_error)?;
+        let batches = batches.ok_or(none).context(&self.name)?;
         let dump = (self.counts.lines > 0).then_some(self.counts);
         (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
         let (metadata, objects) = metadata::derive(&batches.leases, &self.assignments);
@@ -313,6 +314,12 @@ impl<'a> Importer<'a> {
             dump,
         })
     }
+}
+
+fn write_error(error: StoreError) -> CommandError {
+    CommandError::Failed(format!(
+        "{error}. Nothing was imported: free some space, or choose another disk with --data"
+    ))
 }
 
 /// A time at which all leases have started, and most accepted ones are just renewed for the default
