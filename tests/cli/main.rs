@@ -26,6 +26,7 @@ mod queries;
 mod run;
 #[cfg(feature = "etcd")]
 mod store_bench;
+mod store_bench_sled;
 #[path = "../support/mod.rs"]
 mod support;
 mod transcripts;

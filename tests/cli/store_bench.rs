@@ -50,6 +50,11 @@ fn all_methods_are_measured_and_leave_no_data() {
     assert_eq!(report["puts_per_transaction"], 100);
     let runs = report["runs"].as_array().unwrap();
     assert_eq!(runs.len(), 2);
+    let median = runs[1]["ways"][3]["renewal"]["median_ms"].as_f64().unwrap();
+    assert_eq!(
+        report["write_latency_us"]["p50"],
+        (median * 1e3).round() as u64
+    );
     for (run, leases, transactions) in [(&runs[0], 50, 1), (&runs[1], 210, 3)] {
         assert_eq!(run["leases"], leases);
         // Name, number of renewals, requests per renewal.

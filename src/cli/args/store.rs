@@ -39,19 +39,27 @@ pub(crate) struct EtcdSource {
     etcd: EtcdArgs,
 }
 
-/// The etcd that `leasehold store-bench` measures.
+/// The store that `leasehold store-bench` measures.
 #[derive(Debug, Args)]
-pub(crate) struct EtcdTarget {
-    /// The etcd and an unused key prefix: etcd://HOST:PORT[,HOST:PORT…]/PREFIX
-    #[arg(long, value_name = "ADDRESS")]
-    store: EtcdAddress,
+pub(crate) struct BenchTarget {
+    /// sled, or an etcd and an unused key prefix: etcd://HOST:PORT[,HOST:PORT…]/PREFIX
+    #[arg(long, value_name = "STORE")]
+    store: StoreChoice,
     #[command(flatten)]
     etcd: EtcdArgs,
 }
 
-impl EtcdTarget {
-    pub(crate) fn options(&self) -> Result<EtcdOptions, CommandError> {
-        self.etcd.options(&self.store)
+impl BenchTarget {
+    /// `None` for sled.
+    pub(crate) fn etcd_options(&self) -> Result<Option<EtcdOptions>, CommandError> {
+        match &self.store {
+            StoreChoice::Etcd(address) => self.etcd.options(address).map(Some),
+            StoreChoice::Sled => self.etcd.reject_if_given().map(|()| None),
+            StoreChoice::Memory => Err(CommandError::Usage(
+                "--store memory can't be measured: choose sled or etcd://HOST:PORT/PREFIX"
+                    .to_owned(),
+            )),
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use crate::cli::output::{
     CommandError, Table, bytes, count, counted, decimal, print, print_json, short_duration,
 };
 use crate::cli::store_bench::OutputFormat;
-use crate::cli::store_bench::session::{Abort, COMMIT_INTERVAL, Session, pause};
+use crate::cli::store_bench::batch::DEFAULT_STRATEGY;
+use crate::cli::store_bench::measurement::{Abort, WriteLatency, millis};
+use crate::cli::store_bench::session::{COMMIT_INTERVAL, Session, pause};
 use crate::model::workload::RENEWAL_INTERVAL_MS;
 
 pub(crate) struct StrategyResult {
@@ -72,7 +74,11 @@ impl Report {
             let ways: Vec<_> = results.iter().map(strategy_json).collect();
             json!({"leases": leases, "ways": ways})
         });
+        let largest = self.runs.iter().max_by_key(|(leases, _)| leases);
+        let default = largest.and_then(|(_, all)| all.iter().find(|it| it.id == DEFAULT_STRATEGY));
+        let cost = default.and_then(|result| result.cost.as_ref().ok());
         json!({
+            "write_latency_us": cost.map(|cost| cost.latency),
             "complete": self.is_complete,
             "interval_ms": RENEWAL_INTERVAL_MS,
             "puts_per_transaction": self.max_txn_ops,
@@ -91,13 +97,13 @@ fn strategy_json(result: &StrategyResult) -> Value {
     json!({
         "way": result.id,
         "renewals": cost.renewals,
-        "keeps_up": cost.keeps_up,
+        "keeps_up": cost.latency.keeps_up,
         "renewal": {
             "requests": cost.requests,
             "sent_bytes": cost.sent_bytes,
             "received_bytes": cost.received_bytes,
-            "median_ms": cost.median_ms,
-            "p99_ms": cost.p99_ms,
+            "median_ms": millis(cost.latency.p50),
+            "p99_ms": millis(cost.latency.p99),
             "etcd_cpu_ms": cpu,
             "database_bytes": grown,
         },
@@ -152,8 +158,11 @@ fn table(results: &[StrategyResult], wide: bool) -> Table<'_, StrategyResult> {
         .only_if(wide)
         .right("bytes\nreceived", cell(|cost| whole(cost.received_bytes)))
         .only_if(wide)
-        .right("median\nms", cell(|cost| decimal(cost.median_ms, 2)))
-        .right("p99\nms", cell(|cost| decimal(cost.p99_ms, 2)))
+        .right(
+            "median\nms",
+            cell(|cost| decimal(millis(cost.latency.p50), 2)),
+        )
+        .right("p99\nms", cell(|cost| decimal(millis(cost.latency.p99), 2)))
         .only_if(wide)
         .right(
             "etcd's\nCPU ms",
@@ -164,7 +173,7 @@ fn table(results: &[StrategyResult], wide: bool) -> Table<'_, StrategyResult> {
         .only_if(wide)
         .right(
             "keeps\nup",
-            cell(|cost| if cost.keeps_up { "yes" } else { "no" }.to_owned()),
+            cell(|cost| if cost.latency.keeps_up { "yes" } else { "no" }.to_owned()),
         )
         .right(
             "per day:\ntraffic",
@@ -235,10 +244,7 @@ pub(crate) struct RenewalCost {
     requests: f64,
     sent_bytes: f64,
     received_bytes: f64,
-    median_ms: f64,
-    p99_ms: f64,
-    /// Whether the mean duration of a renewal is less than the renewal interval.
-    keeps_up: bool,
+    latency: WriteLatency,
     /// CPU time of etcd, or why it is unknown.
     cpu_ms: Result<f64, String>,
     /// The smallest measurable CPU time.
@@ -255,26 +261,18 @@ impl RenewalCost {
         before: ResourceUsage,
         after: ResourceUsage,
     ) -> Self {
-        times.sort_unstable();
+        let latency = WriteLatency::of(&mut times);
         let mean = |total: f64| total / times.len().max(1) as f64;
-        let percentile_ms = |fraction: f64| {
-            let rank = (fraction * times.len() as f64).ceil() as usize;
-            let time = times.get(rank.saturating_sub(1));
-            time.map_or(0.0, |time| time.as_secs_f64() * 1e3)
-        };
         let cpu_seconds = before
             .cpu_seconds
             .and_then(|before| Ok(after.cpu_seconds? - before));
         let grown = after.database_bytes.checked_sub(before.database_bytes);
-        let total_seconds = times.iter().sum::<Duration>().as_secs_f64();
         Self {
             renewals: times.len(),
             requests: mean(requests as f64),
             sent_bytes: mean((after.sent - before.sent) as f64),
             received_bytes: mean((after.received - before.received) as f64),
-            median_ms: percentile_ms(0.5),
-            p99_ms: percentile_ms(0.99),
-            keeps_up: mean(total_seconds * 1e3) < RENEWAL_INTERVAL_MS as f64,
+            latency,
             cpu_ms: cpu_seconds.map(|seconds| mean(seconds * 1e3)),
             cpu_resolution_ms: mean(CPU_RESOLUTION_SECONDS * 1e3),
             database_bytes: grown
@@ -331,10 +329,13 @@ mod tests {
         let cost = RenewalCost::new(times, 400, before, after);
         assert_eq!((cost.renewals, cost.requests), (200, 2.0));
         assert_eq!((cost.sent_bytes, cost.received_bytes), (20.0, 1.0));
-        assert_eq!((cost.median_ms, cost.p99_ms), (100.0, 198.0));
+        assert_eq!(
+            (millis(cost.latency.p50), millis(cost.latency.p99)),
+            (100.0, 198.0)
+        );
         assert_eq!(cost.cpu_ms, Ok(10.0));
         assert!(cost.database_bytes.is_err(), "it has shrunk");
-        assert!(cost.keeps_up);
+        assert!(cost.latency.keeps_up);
     }
 
     #[test]
@@ -342,8 +343,8 @@ mod tests {
         let times = [1, 1, 6].map(Duration::from_secs).to_vec();
         let unchanged = || usage(0, 0.0, 0);
         let cost = RenewalCost::new(times, 3, unchanged(), unchanged());
-        assert!(!cost.keeps_up);
-        assert_eq!(cost.p99_ms, 6000.0);
+        assert!(!cost.latency.keeps_up);
+        assert_eq!(millis(cost.latency.p99), 6000.0);
     }
 
     #[test]

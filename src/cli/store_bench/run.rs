@@ -1,30 +1,21 @@
-//! Measures each strategy with each number of leases.
-
-use std::time::Duration;
+//! Measures each strategy with each number of leases on etcd.
 
 use crate::cli::live;
 use crate::cli::output::{CommandError, counted, print_message, warn};
 use crate::cli::store_bench::OutputFormat;
+use crate::cli::store_bench::batch::{BatchStrategy, make_batch};
+use crate::cli::store_bench::measurement::{Abort, RunLength, StopSignal, now};
 use crate::cli::store_bench::report::{RenewalCost, Report, ResourceUsage, StrategyResult};
-use crate::cli::store_bench::session::{Abort, Session, StopSignal, now};
-use crate::cli::store_bench::strategies::{
-    BatchStrategy, EtcdLeaseStrategy, KeyStrategy, LeaseScope, Strategy,
-};
-use crate::codec::Format;
+use crate::cli::store_bench::session::Session;
+use crate::cli::store_bench::strategies::{EtcdLeaseStrategy, KeyStrategy, LeaseScope, Strategy};
 use crate::metastorage::etcd_options::EtcdOptions;
-use crate::model::batch::LeaseBatch;
-use crate::model::workload::Workload;
-
-/// Ends a fast strategy early. etcd keeps all written data until it is compacted.
-const MAX_SENT_BYTES: u64 = 8 << 20;
 
 /// Measures all strategies with each number of leases. Prints the report, also a partial one after a
-/// failure. `min_renewals` and `min_time` are per strategy.
+/// failure.
 pub(crate) fn run(
     options: EtcdOptions,
     leases: &[u32],
-    min_renewals: usize,
-    min_time: Duration,
+    length: RunLength,
     format: OutputFormat,
 ) -> Result<(), CommandError> {
     let (runtime, signals) = live::start_runtime(2)?;
@@ -34,8 +25,7 @@ pub(crate) fn run(
         let mut bench = Bench {
             session,
             report,
-            min_renewals,
-            min_time,
+            length,
         };
         let result = bench.measure_all(leases).await;
         let Bench {
@@ -59,20 +49,10 @@ pub(crate) fn run(
     })
 }
 
-impl From<Abort> for CommandError {
-    fn from(abort: Abort) -> Self {
-        match abort {
-            Abort::Stopped(signal) => Self::Stopped(signal),
-            Abort::Failed(why) | Abort::Unsupported(why) => Self::Failed(why),
-        }
-    }
-}
-
 struct Bench {
     session: Session,
     report: Report,
-    min_renewals: usize,
-    min_time: Duration,
+    length: RunLength,
 }
 
 impl Bench {
@@ -80,12 +60,9 @@ impl Bench {
         for leases in numbers_of_leases {
             self.report.start_run(*leases);
             let batch = make_batch(*leases as usize);
-            for format in [Format::Naive, Format::CompactV2, Format::Columnar] {
-                let full = BatchStrategy::full(batch.clone(), format);
-                self.measure(*leases, full).await?;
+            for strategy in BatchStrategy::all(&batch) {
+                self.measure(*leases, strategy).await?;
             }
-            let deltas = BatchStrategy::deltas(batch.clone());
-            self.measure(*leases, deltas).await?;
             self.measure(*leases, KeyStrategy::new(batch.clone()))
                 .await?;
             for scope in [LeaseScope::Partition, LeaseScope::Holder] {
@@ -122,7 +99,7 @@ impl Bench {
         strategy.prepare(session).await?;
         let before = ResourceUsage::before(session).await?;
         let sent_before = session.raw_etcd.traffic().sent();
-        let min_renewals = self.min_renewals;
+        let min_renewals = self.length.min_renewals;
         let (mut times, mut requests) = (Vec::new(), 0);
         let begin = now();
         loop {
@@ -132,41 +109,13 @@ impl Bench {
             times.push(renewal.elapsed());
             session.show_position("renewal", times.len(), times.len().max(min_renewals));
             let sent = session.raw_etcd.traffic().sent() - sent_before;
-            let is_enough = begin.elapsed() >= self.min_time || sent >= MAX_SENT_BYTES;
-            if times.len() >= min_renewals
-                && is_enough
-                && times.len().is_multiple_of(strategy.renewals_per_cycle())
-            {
+            let cycle = strategy.renewals_per_cycle();
+            if self.length.is_reached(times.len(), cycle, begin, sent) {
                 break;
             }
         }
         let after = ResourceUsage::after(session).await?;
         strategy.check(session).await?;
         Ok(RenewalCost::new(times, requests, before, after))
-    }
-}
-
-/// A batch with `count` leases of the workload `steady`.
-fn make_batch(count: usize) -> LeaseBatch {
-    let mut batch = Workload::Steady.with_tables(count.div_ceil(25) as u32);
-    let surplus = batch
-        .rows()
-        .iter()
-        .skip(count)
-        .map(|row| (row.group(), None));
-    let surplus = surplus.collect();
-    batch.apply(&surplus);
-    batch
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn make_batch_has_requested_size() {
-        for count in [1, 25, 50, 60, 1000] {
-            assert_eq!(make_batch(count).len(), count);
-        }
     }
 }

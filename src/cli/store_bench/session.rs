@@ -1,16 +1,15 @@
 //! The connection to the measured etcd, and the parts that all strategies share.
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_client::{Client, DeleteOptions, GetOptions, KeyValue, Txn, TxnOp};
 use indicatif::ProgressBar;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::cli::live;
-use crate::cli::output::{count, print_message};
-use crate::cli::signals::{EndSignal, Signals};
+use crate::cli::output::count;
+use crate::cli::store_bench::measurement::{Abort, StopSignal};
 use crate::metastorage::etcd::{EtcdStore, RawEtcd};
 use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::store::{StoreError, prefix_end};
@@ -199,64 +198,6 @@ impl Session {
 #[allow(clippy::disallowed_methods, reason = "waits for etcd")]
 pub(crate) async fn pause(time: Duration) {
     tokio::time::sleep(time).await;
-}
-
-#[allow(clippy::disallowed_methods, reason = "this command measures time")]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
-
-/// Why a strategy was not measured completely.
-#[derive(Debug)]
-pub(crate) enum Abort {
-    /// This etcd does not support the strategy. The others can still be measured.
-    Unsupported(String),
-    /// No strategy can be measured any more.
-    Failed(String),
-    /// By a signal.
-    Stopped(EndSignal),
-}
-
-impl From<StoreError> for Abort {
-    fn from(error: StoreError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
-impl From<JoinError> for Abort {
-    fn from(error: JoinError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
-/// Set by the first signal. All tasks check it before each request, so that no write is in flight
-/// when the data is removed.
-#[derive(Clone, Default)]
-pub(crate) struct StopSignal(Arc<OnceLock<EndSignal>>);
-
-impl StopSignal {
-    /// Stops at the first signal. The second one ends the process without removing the data.
-    pub fn on_signals(mut signals: Signals) -> Self {
-        let stop = Self::default();
-        let set = stop.clone();
-        tokio::spawn(async move {
-            let signal = signals.wait().await;
-            let _ = set.0.set(signal);
-            print_message(&format!("{signal}: removing all written keys"));
-            let signal = signals.wait().await;
-            print_message("ended before all written keys were removed");
-            signal.exit()
-        });
-        stop
-    }
-
-    /// Fails after a signal.
-    pub fn check(&self) -> Result<(), Abort> {
-        match self.0.get() {
-            Some(signal) => Err(Abort::Stopped(*signal)),
-            None => Ok(()),
-        }
-    }
 }
 
 /// Runs `work` for each item, at most `max_concurrent` at the same time.

@@ -10,20 +10,14 @@ use etcd_client::{
 };
 use rand::TryRng;
 use rand::rngs::SysRng;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, block_in_place};
 
-use crate::cli::store_bench::session::{
-    Abort, MAX_REQUESTS_IN_FLIGHT, Session, StopSignal, for_each, now,
-};
-use crate::codec::delta::DeltaLog;
-use crate::codec::{self, Format, naive_size};
+use crate::cli::store_bench::batch::{BatchStrategy, advance_expiration};
+use crate::cli::store_bench::measurement::{Abort, StopSignal, now};
+use crate::cli::store_bench::session::{MAX_REQUESTS_IN_FLIGHT, Session, for_each};
+use crate::codec::{self, Format};
 use crate::metastorage::etcd::RawEtcd;
-use crate::metastorage::store::Revision;
 use crate::model::batch::{LeaseBatch, Row};
-use crate::model::topology::ReaderVersion;
-use crate::model::workload::RENEWAL_INTERVAL_MS;
-use crate::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
-use crate::placement::record;
 
 /// A way to store lease renewals.
 pub(crate) trait Strategy {
@@ -45,149 +39,27 @@ pub(crate) trait Strategy {
     async fn check(&mut self, session: &Session) -> Result<(), Abort>;
 }
 
-/// The default of `leasehold run --snapshot-every`.
-const SNAPSHOT_EVERY: usize = 64;
-
-/// All leases in one batch, as `leasehold run` stores them.
-pub(crate) struct BatchStrategy {
-    format: Format,
-    /// Whether to write deltas between the snapshots.
-    deltas: bool,
-    batch: LeaseBatch,
-    delta_log: DeltaLog,
-    epoch: Revision,
-    naive_bytes: u64,
-    /// Renewals since the first batch.
-    renewals: usize,
-}
-
-impl BatchStrategy {
-    /// Stores each batch as a full record.
-    pub fn full(batch: LeaseBatch, format: Format) -> Self {
-        Self {
-            format,
-            deltas: false,
-            delta_log: DeltaLog::default(),
-            epoch: 0,
-            naive_bytes: naive_size(&batch) as u64,
-            batch,
-            renewals: 0,
-        }
-    }
-
-    /// Stores snapshots and deltas.
-    pub fn deltas(batch: LeaseBatch) -> Self {
-        Self {
-            deltas: true,
-            ..Self::full(batch, Format::Columnar)
-        }
-    }
-
-    fn next_write(&self) -> BatchWrite {
-        BatchWrite {
-            epoch: self.epoch,
-            delta_log: self.delta_log.clone(),
-            batch: self.batch.clone(),
-            changed: Vec::new(),
-            record_kind: match self.deltas {
-                false => RecordKind::Full,
-                true if self.renewals.is_multiple_of(SNAPSHOT_EVERY) => RecordKind::Snapshot,
-                true => RecordKind::Delta,
-            },
-            format: self.format,
-            substitute: self.format,
-            // Advances with each renewal.
-            time: self.batch.common_expiration(),
-            cause: Cause {
-                renewal: true,
-                ..Cause::default()
-            },
-            naive_bytes: self.naive_bytes,
-        }
-    }
-
-    fn write_batch(&mut self, session: &Session) -> Result<(), Abort> {
-        let request = StoreRequest::Write(Box::new(self.next_write()));
-        match send_request(session, request)? {
-            StoreReply::Written { delta_log, .. } => {
-                self.batch = delta_log.batch().clone();
-                self.delta_log = delta_log;
-                Ok(())
-            }
-            reply => Err(unexpected_reply(reply)),
-        }
-    }
-}
-
 impl Strategy for BatchStrategy {
     fn names(&self) -> (String, String) {
-        let format = self.format;
-        match self.deltas {
-            true => (
-                "batch-delta".to_owned(),
-                "one batch, layout delta".to_owned(),
-            ),
-            false => (format!("batch-{format}"), format!("one batch, {format}")),
-        }
+        self.id_and_name()
     }
 
     fn renewals_per_cycle(&self) -> usize {
-        if self.deltas { SNAPSHOT_EVERY } else { 1 }
+        self.renewals_per_snapshot()
     }
 
     async fn prepare(&mut self, session: &mut Session) -> Result<(), Abort> {
-        let take_epoch = StoreRequest::TakeEpoch {
-            expected_epoch: 0,
-            heartbeat: 0,
-            time: self.batch.common_expiration(),
-        };
-        match send_request(session, take_epoch)? {
-            StoreReply::Committed(revision) => self.epoch = revision,
-            reply => return Err(unexpected_reply(reply)),
-        }
-        self.write_batch(session)
+        session.stop.check()?;
+        block_in_place(|| self.write_first(&session.store))
     }
 
     async fn renew(&mut self, session: &Session) -> Result<u64, Abort> {
-        self.renewals += 1;
-        advance_expiration(&mut self.batch);
-        self.write_batch(session)?;
-        Ok(1)
+        block_in_place(|| self.write_renewal(&session.store)).map(|_| 1)
     }
 
     async fn check(&mut self, session: &Session) -> Result<(), Abort> {
-        let read = tokio::task::block_in_place(|| record::read(&session.store, None));
-        let state = read.map_err(|error| Abort::Failed(error.to_string()))?;
-        match state {
-            Some(state) if *state.delta_log.batch() == self.batch => Ok(()),
-            _ => Err(Abort::Failed(
-                "the batch in etcd differs from the last renewal".to_owned(),
-            )),
-        }
+        block_in_place(|| self.read_back(&session.store))
     }
-}
-
-/// Moves the common expiration forward by one renewal interval.
-fn advance_expiration(batch: &mut LeaseBatch) {
-    let expiration = batch.common_expiration();
-    batch.set_common_expiration(expiration.plus_millis(RENEWAL_INTERVAL_MS));
-}
-
-fn send_request(session: &Session, request: StoreRequest) -> Result<StoreReply, Abort> {
-    session.stop.check()?;
-    let execute =
-        || record::execute_request(&session.store, ReaderVersion::default(), request, None);
-    Ok(tokio::task::block_in_place(execute))
-}
-
-fn unexpected_reply(reply: StoreReply) -> Abort {
-    Abort::Failed(match reply {
-        // For example, the batch is above the request limit of this etcd.
-        StoreReply::Unencodable(why) => return Abort::Unsupported(why),
-        StoreReply::Unavailable(why) | StoreReply::Unreadable(why) => why,
-        StoreReply::Unknown(why) => format!("a write was not confirmed: {why}"),
-        _ => "another process writes to the same keys".to_owned(),
-    })
 }
 
 const MAX_TRANSACTIONS_IN_FLIGHT: usize = 16;
