@@ -24,8 +24,7 @@ pub(crate) fn load(
 ) -> Result<(), CommandError> {
     let store = open_directory(data, LOCK_TIMEOUT)?;
     if !load_initial_state(&*store, scenario)? {
-        let why =
-            "no leases are stored: fill the directory with `leasehold import` or `leasehold run`";
+        let why = "its latest revision has no leases: create a directory with `leasehold import` or `leasehold run`";
         return Err(CommandError::with_context(data.display(), why));
     }
     if let Some(imported) = ImportedCluster::read(&*store)? {

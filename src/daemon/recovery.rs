@@ -317,9 +317,11 @@ pub fn load_initial_state(
     scenario: &mut Scenario,
 ) -> Result<bool, DaemonError> {
     let data = StoredData::read(store)?;
-    let (Some(metadata), Some(leases), Some(time)) =
-        (ClusterMetadata::read(store)?, data.leases(), data.time)
-    else {
+    let (Some(metadata), Some(leases), Some(time)) = (
+        ClusterMetadata::read(store)?,
+        data.leases().filter(|leases| !leases.is_empty()),
+        data.time,
+    ) else {
         return Ok(false);
     };
     let stored = metadata.to_cluster(store, scenario)?;

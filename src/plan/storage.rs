@@ -11,7 +11,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::model::workload::SplitMix64;
+use crate::model::workload::{RENEWAL_INTERVAL_MS, SplitMix64};
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
 use crate::plan::trial::Trial;
@@ -21,6 +21,9 @@ pub const DAY_MS: f64 = 86_400_000.0;
 
 /// Days of a month.
 const MONTH_DAYS: f64 = 30.0;
+
+/// Leases are not assumed to get older than ten years.
+const MAX_AGE_DAYS: f64 = 3_650.0;
 
 /// Number of leases that are added to measure the size of a further table.
 const ADDED_LEASES: usize = 100_000;
@@ -64,7 +67,7 @@ pub struct FormatCost {
     pub layout: Layout,
     /// Whether the cluster uses both.
     pub is_chosen: bool,
-    /// Mean of snapshots and deltas.
+    /// Mean of snapshots and deltas, now.
     pub bytes_per_renewal: u64,
     /// In 24 hours.
     pub bytes_per_day: u64,
@@ -106,9 +109,10 @@ impl StorageForecast {
 
         let cost = |storage: StorageFormat| {
             let (now, later) = (
-                RecordSizes::of(leases, storage)?,
-                RecordSizes::of(&grown, storage)?,
+                RecordSizes::of(leases, storage, 0.0)?,
+                RecordSizes::of(&grown, storage, 0.0)?,
             );
+            let written_in = |days| written_bytes(trial, storage, days);
             // The history also has the snapshot that its oldest delta applies to.
             let history = |sizes: RecordSizes, days: f64| {
                 sizes.mean * per_day * days.min(retain) + sizes.snapshot
@@ -140,9 +144,9 @@ impl StorageForecast {
                 },
                 is_chosen: storage == chosen(trial),
                 bytes_per_renewal: now.mean.round() as u64,
-                bytes_per_day: (now.mean * per_day) as u64,
-                bytes_per_month: (now.mean * per_day * MONTH_DAYS) as u64,
-                bytes_retained: history(now, retain) as u64,
+                bytes_per_day: written_in(1.0)?,
+                bytes_per_month: written_in(MONTH_DAYS)?,
+                bytes_retained: written_in(retain)?.saturating_add(now.snapshot as u64),
                 request_limit: crossing(capacity.max_request_bytes, &|sizes, _| {
                     sizes.snapshot + overhead
                 }),
@@ -180,8 +184,14 @@ impl StorageForecast {
 
 /// Size of a day's records in the cluster's format and layout. `None` if the format can't store the leases.
 pub(super) fn bytes_per_day(trial: &Trial) -> Option<u64> {
-    let sizes = RecordSizes::of(&trial.state.leases, chosen(trial))?;
-    Some((sizes.mean * renewals_per_day(trial)) as u64)
+    written_bytes(trial, chosen(trial), 1.0)
+}
+
+/// Size of the records of the next days, from that in the middle of this time: the compact formats store the age of
+/// each lease, which takes more bytes as it grows.
+fn written_bytes(trial: &Trial, storage: StorageFormat, days: f64) -> Option<u64> {
+    let sizes = RecordSizes::of(&trial.state.leases, storage, days.min(MAX_AGE_DAYS) / 2.0)?;
+    Some((sizes.mean * renewals_per_day(trial) * days) as u64)
 }
 
 fn chosen(trial: &Trial) -> StorageFormat {
@@ -219,12 +229,18 @@ struct RecordSizes {
 }
 
 impl RecordSizes {
-    fn of(leases: &LeaseBatch, storage: StorageFormat) -> Option<Self> {
-        let leases = leases.clone().normalized();
+    /// The sizes after the leases have been renewed for some days.
+    fn of(leases: &LeaseBatch, storage: StorageFormat, days: f64) -> Option<Self> {
+        let mut leases = leases.clone().normalized();
+        leases.set_common_expiration(
+            leases
+                .common_expiration()
+                .plus_millis((days * DAY_MS) as u64),
+        );
         let snapshot = (codec::encode(storage.format, &leases).ok()?.len()
             + record::header_size(storage.format)) as f64;
         let mut renewed = leases.clone();
-        renewed.set_common_expiration(leases.common_expiration().plus_millis(2_500));
+        renewed.set_common_expiration(leases.common_expiration().plus_millis(RENEWAL_INTERVAL_MS));
         // A revision of a store that has run for some days.
         let (_, delta) = DeltaLog::new(1_000_000, leases)
             .make_delta(renewed, &[])

@@ -122,10 +122,12 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
     };
     let outage = |path: &str| millis(&format!("/failures/{path}/unserved_us"));
     let margin = |latency| {
-        let status = RealRun::with_latency(latency, 1).after_renewals(3);
+        let run = RealRun::with_latency(latency, 1);
+        // The first renewal waits for the batch with the accepted leases.
+        let (steady, status) = (run.after_renewals(2), run.after_renewals(2));
         status
             .margin_ms
-            .filter(|_| status.outages == 0)
+            .filter(|_| status.outages == steady.outages)
             .unwrap_or(-RENEWAL_MS)
     };
     // Just beyond a cliff, the outage is as long as the distance from it.

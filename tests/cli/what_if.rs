@@ -141,6 +141,27 @@ fn slow_start_of_the_driver_costs_no_imported_lease() {
 }
 
 #[test]
+fn forecast_of_a_day_allows_for_leases_that_get_older() {
+    let folder = ignite();
+    fs::write(folder.path().join("day.toml"), "duration = '24h'").unwrap();
+    let run = |command: &str| {
+        json(
+            folder.path(),
+            0,
+            &format!("{command} day.toml --data mine --json"),
+        )
+    };
+    let forecast = run("plan")["storage"]["formats"][1]["bytes_per_day"]
+        .as_u64()
+        .unwrap();
+    let written = run("check")["measures"]["written_bytes"].as_u64().unwrap();
+    assert!(
+        forecast.abs_diff(written) < written / 50,
+        "{forecast} {written}"
+    );
+}
+
+#[test]
 fn expectations_decide_the_exit_code() {
     let crash = "operation = [{ at = '11s', do = 'crash-node' }]";
     // Late renewals and partitions that are never served must not pass for lack of values.

@@ -36,7 +36,7 @@ const SURROUNDINGS: &str = "Store, network and clocks";
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
 
-/// Maximum number of partitions in all simulations that run at the same time. Each takes about 2 kB of memory.
+/// Maximum number of partitions in all simulations that run at the same time. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
 
 /// Interval of progress lines if standard error is not a terminal.

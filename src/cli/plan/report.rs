@@ -262,9 +262,9 @@ impl Report<'_> {
             table(
                 &[
                     "BYTES\n* is in use",
-                    "per\nrenewal",
-                    "per\nday",
-                    "per\n30 days",
+                    "renewal,\nnow",
+                    "next\nday",
+                    "next\n30 days",
                     &retained
                 ],
                 storage.formats.iter().map(row)
