@@ -41,7 +41,7 @@ pub(crate) fn run(
     let (runtime, signals) = live::start_runtime(1)?;
     let stop = runtime.block_on(async { StopSignal::on_signals(signals) });
     let progress = live::progress_bar("{wide_msg}");
-    let status_line = StatusLineGuard::new(&progress);
+    let _status_line = StatusLineGuard::new(&progress);
     let mut results = Vec::new();
     for &leases in numbers_of_leases {
         for strategy in BatchStrategy::all(&make_batch(leases as usize)) {
@@ -63,7 +63,7 @@ pub(crate) fn run(
             });
         }
     }
-    drop(status_line);
+    progress.finish_and_clear();
     match format {
         OutputFormat::Json => print_json(&to_json(&results)),
         OutputFormat::Table { wide } => print(&to_text(&results, wide)),
