@@ -17,8 +17,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::cli::output::{
-    self, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, count, counted,
-    decimal, fraction_of_naive, is_json, print_message,
+    self, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, clear_status_line,
+    count, counted, decimal, fraction_of_naive, is_json, print_message,
 };
 use crate::cli::signals::Signals;
 use crate::daemon::view::Status;
@@ -254,6 +254,7 @@ pub(crate) fn exit_on_signal() -> Result<(), CommandError> {
 pub(crate) fn abort_on_signal() -> Result<(), CommandError> {
     handle_signals(|mut signals| async move {
         let signal = signals.wait().await;
+        clear_status_line();
         print_message(&signal.to_string());
         signal.exit()
     })

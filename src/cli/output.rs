@@ -112,7 +112,14 @@ impl StatusLineGuard {
 
 impl Drop for StatusLineGuard {
     fn drop(&mut self) {
-        *status_line() = None;
+        clear_status_line();
+    }
+}
+
+/// Removes the status line from the terminal.
+pub(crate) fn clear_status_line() {
+    if let Some(bar) = status_line().take() {
+        bar.finish_and_clear();
     }
 }
 

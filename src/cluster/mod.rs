@@ -265,13 +265,14 @@ impl Cluster {
     }
 
     /// Takes note of the leases that were stored before the start. If one has expired, no node has served its group
-    /// since then.
-    pub fn on_stored_leases(&mut self, batch: &LeaseBatch) {
+    /// since then. Time before `count_from` does not count.
+    pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: Micros) {
         let common = batch.common_expiration();
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
             let expired_at = row.expiration(common).physical() * MICROS_PER_MILLI;
             if expired_at < self.now() && self.catalog.contains(row.group()) {
-                self.serving.interrupt(row.group(), expired_at);
+                self.serving
+                    .interrupt(row.group(), expired_at.max(count_from));
             }
         }
     }
@@ -281,7 +282,7 @@ impl Cluster {
         let Some(batch) = self.store.on_watch(event) else {
             return;
         };
-        self.on_stored_leases(&batch.update.batch);
+        self.on_stored_leases(&batch.update.batch, self.now());
         self.forward_stored_leases(&batch);
         for (index, node) in self.nodes.iter().enumerate() {
             if let (Some(id), false) = (node.id(), node.uses_push()) {

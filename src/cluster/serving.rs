@@ -26,6 +26,8 @@ pub struct ServingState {
     unserved: BTreeMap<GroupId, Unserved>,
     /// Number of unserved groups that a node has served before.
     interrupted: usize,
+    /// Number of times that a prolongable lease has expired on the clock of its running holder.
+    expiries: u64,
     /// Cluster time of the last update.
     updated_at: Micros,
     /// The present outage, if there is one. `longest` does not include groups that are still unserved.
@@ -150,6 +152,11 @@ impl ServingState {
         self.unserved.iter().map(|(group, since)| (*group, *since))
     }
 
+    /// Number of times that a running node has stopped serving a group because no renewal had arrived.
+    pub fn expiries(&self) -> u64 {
+        self.expiries
+    }
+
     /// Number of groups that no node serves.
     pub fn unserved_count(&self) -> usize {
         self.unserved.len()
@@ -260,7 +267,11 @@ impl ServingState {
             if !is_same || passes_expiration {
                 let valid = known.valid();
                 let ended = valid.filter(|(_, expiration)| !is_same || *expiration <= physical);
-                stopped.extend(ended.map(stop));
+                for (group, expiration) in ended {
+                    let is_prolongable = known.batch.get(group).is_some_and(Row::is_prolongable);
+                    self.expiries += u64::from(is_same && is_prolongable && exists(group));
+                    stopped.push(stop((group, expiration)));
+                }
             }
             let previous_common = known.batch.common_expiration().physical();
             let changes = match &node {

@@ -446,7 +446,7 @@ impl StoredData {
                 reread_reason: None,
             };
             cluster.schedule_watch_event(cluster.started_at(), &event);
-            cluster.on_stored_leases(batch);
+            cluster.on_stored_leases(batch, 0);
             stored_update = Some(update);
         }
         RecoveredCluster {

@@ -152,6 +152,13 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether some of the current voters are up, but not more than half.
+    pub fn has_only_minority(&self, is_up: impl Fn(&NodeName) -> bool) -> bool {
+        let voters = self.stable.iter().filter(|replica| replica.is_voter);
+        let up = voters.clone().filter(|voter| is_up(&voter.name)).count();
+        up > 0 && 2 * up <= voters.count()
+    }
+
     /// Voting replicas without a rebalance.
     pub fn stable(names: impl IntoIterator<Item = NodeName>) -> Self {
         let voter = |name| Replica {

@@ -202,7 +202,9 @@ impl RenewalPlanner<'_> {
         let has_reachable_successor = health.is_unreachable(lease.holder_id)
             && (self.choose_holder(group, assignment, None))
                 .is_some_and(|best| best.id != lease.holder_id);
-        let is_valid = !self.is_expired(row)
+        // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
+        let is_valid = lease.prolongable
+            && !self.is_expired(row)
             && !health.has_wrong_clock(lease.holder_id)
             && !has_reachable_successor
             && (self.leases).is_holder_candidate(row, assignment, &self.view.topology);

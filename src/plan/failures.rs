@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::{Action, Operation};
 use crate::model::ids::{GroupKind, NodeName};
-use crate::model::topology::Assignment;
+
 use crate::plan::trial::{EndedOutages, Trial, operation};
 use crate::sim::SimulationError;
 use crate::sim::check::liveness_bound;
@@ -82,30 +82,20 @@ impl Failure {
     /// If a simulation fails.
     pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
         let (best, worst) = self.find_moments(trial)?;
+        let is_up =
+            |name: &NodeName| !matches!(self, Self::Nodes(crashed) if crashed.contains(name));
         let assignments = trial.state.assignments.values();
         Ok(FailureCost {
             failure: self.clone(),
             best: self.impact(trial, best)?,
             worst: self.impact(trial, worst)?,
-            without_majority: assignments.filter(|it| self.leaves_minority(it)).count(),
+            without_majority: assignments.filter(|it| it.has_only_minority(is_up)).count(),
         })
     }
 
     /// Only the worst case of [`cost`](Self::cost).
     pub(super) fn worst_impact(&self, trial: &Trial) -> Result<Impact, SimulationError> {
         self.impact(trial, self.find_moments(trial)?.1)
-    }
-
-    fn leaves_minority(&self, assignment: &Assignment) -> bool {
-        let Self::Nodes(crashed) = self else {
-            return false;
-        };
-        let voters = assignment.stable.iter().filter(|replica| replica.is_voter);
-        let left = voters
-            .clone()
-            .filter(|voter| !crashed.contains(&voter.name))
-            .count();
-        left > 0 && 2 * left <= voters.count()
     }
 
     /// The best and the worst time after a renewal, to the millisecond.

@@ -32,6 +32,8 @@ pub struct Trial {
     pub scenario: Scenario,
     /// Tables, replicas and leases.
     pub state: Arc<InitialState>,
+    /// Whether the replicas are those of a stored cluster. Otherwise they are drawn.
+    pub has_known_replicas: bool,
     /// How far the clocks of the nodes are ahead, if less than the timings allow.
     clock_skew_ms: Option<u64>,
 }
@@ -41,6 +43,10 @@ impl Trial {
     pub fn new(scenario: &Scenario, clock_skew_ms: Option<u64>, age: Duration) -> Self {
         Self {
             state: Arc::new(steady_state(scenario, age)),
+            has_known_replicas: scenario
+                .initial_state
+                .as_ref()
+                .is_some_and(|it| !it.assignments.is_empty()),
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
                 seed: scenario.seed,

@@ -53,8 +53,9 @@ pub struct RunMetrics {
     pub false_expiries: u64,
     /// Number of times that the common expiration passed before a renewal was stored.
     pub missed_renewals: u64,
-    /// Number of leases that expired while their holder was up: `false_expiries`, and those that a late renewal made
-    /// valid again.
+    /// Number of groups that have a live voter at the end, but no majority. The simulation has no consensus and serves them.
+    pub without_majority: u64,
+    /// Number of times that a running node stopped serving a group because no renewal had arrived.
     pub expiries: u64,
     /// Number of accepted leases whose holder is another node than that of the group's previous one.
     pub holder_changes: u64,
@@ -108,6 +109,7 @@ impl RunMetrics {
         self.false_expiries += other.false_expiries;
         self.missed_renewals += other.missed_renewals;
         self.expiries += other.expiries;
+        self.without_majority += other.without_majority;
         self.holder_changes += other.holder_changes;
         self.never_served.add(&other.never_served);
         for (object, other) in &other.object_outages {
@@ -156,6 +158,14 @@ impl MetricsCollector {
         self.count_missed_renewal(cluster, &watched_leases(cluster));
         self.load_window.finish(&mut self.metrics);
         self.metrics.unserved_requests = cluster.unserved_requests();
+        self.metrics.expiries = cluster.serving().expiries();
+        let (catalog, is_up) = (cluster.catalog(), |name: &NodeName| {
+            cluster.topology().id_of(name).is_some()
+        });
+        let groups = catalog
+            .groups()
+            .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
+        self.metrics.without_majority = groups.count() as u64;
         self.metrics.traffic = cluster.message_counts();
         self.metrics
     }
@@ -205,7 +215,7 @@ impl MetricsCollector {
         outage
     }
 
-    /// Counts the leases of live holders if their common expiration has passed.
+    /// Counts a missed renewal if the common expiration has passed for a lease of a live holder.
     fn count_missed_renewal(&mut self, cluster: &Cluster, batch: &LeaseBatch) {
         let common = batch.common_expiration();
         if to_micros(common) > cluster.now()
@@ -213,7 +223,7 @@ impl MetricsCollector {
         {
             return;
         }
-        let expired = batch.rows().iter().filter(|row| {
+        let is_missed = batch.rows().iter().any(|row| {
             let (holder, _) = batch.dictionary().node(row.holder());
             row.is_accepted()
                 && row.is_prolongable()
@@ -221,9 +231,7 @@ impl MetricsCollector {
                 && cluster.nodes().iter().any(|node| node.id() == Some(holder))
                 && cluster.catalog().contains(row.group())
         });
-        let expired = expired.count() as u64;
-        self.metrics.expiries += expired;
-        self.metrics.missed_renewals += u64::from(expired > 0);
+        self.metrics.missed_renewals += u64::from(is_missed);
     }
 
     fn count_holder_change(&mut self, LeaseChange { old, new }: &LeaseChange) {
@@ -264,7 +272,6 @@ impl MetricsCollector {
                 && cluster.catalog().contains(old.group)
             {
                 self.metrics.false_expiries += 1;
-                self.metrics.expiries += u64::from(self.missed_expiration != Some(old.expiration));
             }
         }
     }

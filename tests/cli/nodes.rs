@@ -110,9 +110,10 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
 fn node_serves_until_its_leases_expire_or_a_second_signal() {
     let mut instance = Instance::start(&[]);
     let mut node = Node::start(&instance, "node1", &[]);
-    let mut other = Node::start(&instance, "node2", &[]);
     instance.until_held();
     node.until("it serves", serves);
+    // If it joined first, it could get all leases.
+    let mut other = Node::start(&instance, "node2", &[]);
     let skipped = node.lines().len();
     node.signal("INT");
     let (code, printed) = node.wait();

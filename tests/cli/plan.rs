@@ -189,7 +189,7 @@ fn wrong_flags_are_usage_errors() {
         ("--tables 0", "0 partitions"),
         ("--tables 100000", "2,500,000 partitions"),
         ("--clock-skew 1s", "two nodes can serve"),
-        ("--store-latency 1000y", "store_us"),
+        ("--store-latency 1000y", "at most 15s"),
         ("--store-latency small.toml", "store-bench"),
         ("--availability-zone node1,east", "no node `east`"),
         ("--tables-per-day nan", "a number"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use leasehold::Lease;
+use leasehold::{Format, Lease, LeaseBatch, encode};
 use tempfile::TempDir;
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
@@ -101,7 +101,7 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
         |code, flags: &str| stdout_of(folder.path(), code, &format!("check --data mine {flags}"));
     let trace = run(
         0,
-        "--do partition+from+node-3+for+9s --for 30s --replay 1 --trace --node node-3",
+        "--do partition+node-3+for+9s --for 30s --replay 1 --trace --node node-3",
     );
     assert!(
         trace.contains(" node-3    EXPIRED") && !trace.contains("node3"),
@@ -123,6 +123,35 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
         run(0, "saved.toml --replay 4").lines().nth(2),
         first.lines().nth(2)
     );
+}
+
+#[test]
+fn leases_in_every_state_can_be_continued() {
+    let mut all = leases(ignite().path());
+    all.truncate(64);
+    // Each combination of these occurs twice. The other half stays as it is, and determines the time.
+    for (bits, lease) in all.iter_mut().take(32).enumerate() {
+        (lease.accepted, lease.prolongable) = (bits & 1 == 0, bits & 2 == 0);
+        lease.proposed_candidate = (bits & 4 != 0).then(|| "node-3".into());
+        if bits & 8 != 0 {
+            lease.expiration = lease.start.plus_millis(1);
+        }
+    }
+    let folder =
+        imported(&encode(Format::CompactV2, &LeaseBatch::from_leases(&all).unwrap()).unwrap());
+    stdout_of(folder.path(), 0, "check small.toml --data mine --seeds 20");
+    let measures = &json(
+        folder.path(),
+        0,
+        "check steady --data mine --for 20s --json",
+    )["measures"];
+    assert_eq!(measures["unserved_at_end"], 0);
+    assert!(
+        measures["unserved_us"]["max"].as_u64().unwrap() < 2_000_000,
+        "{measures}"
+    );
+    stdout_of(folder.path(), 0, RUN);
+    stdout_of(folder.path(), 0, "verify --data mine");
 }
 
 #[test]
@@ -167,6 +196,7 @@ fn expectations_decide_the_exit_code() {
     // Late renewals and partitions that are never served must not pass for lack of values.
     let late = "operation = [{ at = '10s', do = 'slow-store', delay = '3s', for = '2s' }]";
     let no_driver = "operation = [{ at = '10s', do = 'crash-driver', down = '1h' }]";
+    let lag = "operation = [{ at = '10s', do = 'cut-watch', target = 'nodes', for = '9s' }]";
     let never = "network.store_us = 9000000";
     let folder = folder();
     for (scenario, expectation, error) in [
@@ -185,6 +215,7 @@ fn expectations_decide_the_exit_code() {
         (late, "'margin', at_least = '1ms'", "margin (min) is 0 µs"),
         (late, "'margin', at_least = '2s', percentile = 50", ""),
         (late, "'expiries', at_most = 0", "expiries (max) is 25,"),
+        (lag, "'expiries', at_most = 0", "is 25,"),
         (no_driver, "'margin', at_least = '1ms'", "is 0 µs"),
         (no_driver, "'expiries', at_most = 0", "is 25,"),
         (never, "'unserved', at_most = '30s'", "unserved (max)"),

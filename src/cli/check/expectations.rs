@@ -1,7 +1,8 @@
 //! The results of a scenario's expectations as a table and as an error.
 
-use crate::cli::output::{CommandError, Table, bytes, count, precise_duration};
-use crate::cluster::scenario::{Limit, Unit};
+use crate::cli::output::{CommandError, Table, bytes, count, precise_duration, warn};
+use crate::cluster::scenario::{Limit, Measure, Unit};
+use crate::sim::campaign::Summary;
 use crate::sim::expectations::ExpectationResult;
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
@@ -36,6 +37,26 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
     match unmet.is_empty() {
         true => Ok(()),
         false => Err(CommandError::Failed(unmet.join("\n       "))),
+    }
+}
+
+/// Warns of expectations that are met, but may say less than was intended.
+pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &Summary) {
+    for result in results.iter().filter(|it| it.is_met) {
+        let (name, rest) = (name(result), 100.0 - result.percentile);
+        match (result.measure, result.limit) {
+            (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
+                warn(format!(
+                    "{name}: a run ended during an outage, which counts only until then"
+                ));
+            }
+            (Measure::Margin, Limit::AtLeast(_)) if rest < 50.0 => {
+                warn(format!(
+                    "{name} allows most margins to be lower: did you mean percentile = {rest:.1}?"
+                ));
+            }
+            _ => {}
+        }
     }
 }
 

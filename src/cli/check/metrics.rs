@@ -80,8 +80,13 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
 }
 
 /// Counts that are 0 in a cluster without faults.
-fn fault_counts(measures: &RunMetrics) -> [Count; 11] {
+fn fault_counts(measures: &RunMetrics) -> [Count; 12] {
     [
+        (
+            "partitions without a majority at the end",
+            "without_majority",
+            measures.without_majority,
+        ),
         (
             "partitions not served at the end",
             "unserved_at_end",
@@ -98,7 +103,7 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 11] {
             measures.false_expiries,
         ),
         (
-            "the same, with those that were renewed too late",
+            "leases that expired on a running holder",
             "expiries",
             measures.expiries,
         ),
@@ -187,6 +192,11 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
 pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
     let mut objects: Vec<_> = measures.object_outages.iter().collect();
     let mut text = String::new();
+    if measures.without_majority > 0 {
+        text.push_str(
+            "Some partitions have no majority at the end: in a database they can't commit.\n",
+        );
+    }
     for kind in [GroupKind::Table, GroupKind::Zone] {
         let ids: Vec<_> = objects
             .iter()

@@ -65,7 +65,7 @@ pub(crate) struct Check {
     /// Begin with the nodes, tables and leases of this data directory. It is not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
     data: Option<PathBuf>,
-    /// Add an operation: an action, then its node and its settings as in a scenario file. It happens
+    /// Add an operation: an action, then its process and its settings as in a scenario file. It happens
     /// when the partitions are served, unless it has `at`. Can be repeated
     #[arg(long = "do", value_name = "OPERATION")]
     operations: Vec<String>,
@@ -216,6 +216,16 @@ impl Check {
                 output::short_duration(operation.at)
             ));
         }
+        let bound = scenario.clock_bound_ms();
+        if scenario
+            .operations
+            .iter()
+            .any(|it| it.step_ms.is_some_and(|step| step.unsigned_abs() > bound))
+        {
+            warn(format!(
+                "clocks stay within {bound} ms: for a larger step, set `bound_ms` in [clocks] of a scenario"
+            ));
+        }
         Ok(scenario)
     }
 
@@ -324,6 +334,7 @@ impl Check {
         summary: &Summary,
         violation: Option<&ViolationReport>,
     ) -> Result<(), CommandError> {
+        expectations::warn_of_weak_results(&info.expectations, summary);
         match self.json {
             true => output::print_json(&report::to_json(info, summary, violation)),
             false => output::print(&report::to_text(info, summary, violation)),

@@ -10,10 +10,12 @@ use crate::cli::import::history::History;
 use crate::cli::import::metadata;
 use crate::cli::import::summary::{DumpCounts, Summary};
 use crate::cli::input::{Payload, read_limited};
-use crate::cli::output::{self, CommandError, Context, count};
+use crate::cli::output::{self, CommandError, Context, count, counted};
 use crate::cluster::message::PackedAssignments;
+use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
 use crate::daemon::imported::{IMPORTED_KEY, ImportedCluster};
+use crate::daemon::recovery::load_initial_state;
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Metastorage, Op, Revision, StoreError, Transaction};
 use crate::model::batch::{LeaseBatch, Row};
@@ -293,6 +295,17 @@ impl<'a> Importer<'a> {
             success: vec![Op::Put(IMPORTED_KEY.into(), value.into())],
             ..Transaction::default()
         })?;
+        let partitions: u64 = objects.values().copied().map(u64::from).sum();
+        let gaps = (partitions > batches.last.leases).then(|| {
+format!("{} below the highest one of their table or zone had no lease: simulations add them", counted(partitions - batches.last.leases, "partition"))
+});
+        let unusable = check_simulation(self.store)
+            .err()
+            .map(|why| format!("the history can be read, but not simulated: {why}"));
+        for warning in gaps.into_iter().chain(unusable) {
+            self.warnings += 1;
+            output::warn(warning);
+        }
         let count_of = |kind| objects.keys().filter(|(it, _)| *it == kind).count() as u64;
         Ok(Summary {
             data,
@@ -313,6 +326,15 @@ impl<'a> Importer<'a> {
             warnings: self.warnings,
             dump,
         })
+    }
+}
+
+/// Fails if `run`, `check` and `plan` can't continue from the imported cluster.
+fn check_simulation(store: &SledStore) -> Result<(), String> {
+    let mut scenario = Scenario::default();
+    match load_initial_state(store, &mut scenario).map_err(|error| error.to_string())? {
+        true => scenario.validate().map_err(|error| error.to_string()),
+        false => Err("the last batch has no leases".to_owned()),
     }
 }
 

@@ -21,7 +21,7 @@ use crate::cli::plan::report::Report;
 use crate::cli::plan::store_latency::StoreLatency;
 use crate::cli::{live, scenarios, stored_cluster};
 use crate::cluster::context::{MICROS_PER_MILLI, micros};
-use crate::cluster::scenario::{Layout, Scenario, parse_bytes};
+use crate::cluster::scenario::{Layout, MAX_DELAY_US, Scenario, parse_bytes};
 use crate::codec::Format;
 use crate::daemon::clock::{monotonic, wall_clock};
 use crate::plan::cliffs::{Cause, lapses_without_fault};
@@ -162,6 +162,17 @@ impl Plan {
         if let Some(delay) = self.network_delay.map(micros) {
             (network.min_us, network.max_us) = (delay, delay);
         }
+        for (flag, time) in [
+            ("--store-latency", network.store_max_us()),
+            ("--network-delay", network.max_us),
+        ] {
+            if time > MAX_DELAY_US {
+                return Err(CommandError::Usage(format!(
+                    "{flag} can be at most {}",
+                    report::short_time(MAX_DELAY_US)
+                )));
+            }
+        }
         scenario
             .validate()
             .map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -188,6 +199,7 @@ impl Plan {
         }
         let mut failures = self.failures(&trial.scenario)?;
         failures.insert(0, Failure::of_busiest_node(trial));
+        failures.dedup();
         if lapses_without_fault(trial).context("simulation")? {
             failures.clear();
         }
@@ -198,6 +210,7 @@ impl Plan {
         };
         let report = Report {
             trial,
+            has_given_zones: !self.availability_zone.is_empty(),
             now_ms: match self.data {
                 Some(_) => trial.state.time.physical(),
                 None => wall_clock() / MICROS_PER_MILLI,
@@ -313,7 +326,6 @@ fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sy
         }
         work();
     });
-    bar.finish_and_clear();
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {

@@ -27,6 +27,8 @@ pub(crate) struct Report<'a> {
     pub trial: &'a Trial,
     /// Time of the cluster's state, milliseconds since the Unix epoch.
     pub now_ms: u64,
+    /// Whether the user has named the availability zones.
+    pub has_given_zones: bool,
     pub margin: Margin,
     pub cliffs: Vec<Cliff>,
     /// Empty if leases lapse without a failure.
@@ -132,7 +134,7 @@ impl Report<'_> {
                 _ => seconds(value * MICROS_PER_MILLI),
             };
             let cliff = match cliff.lapses_at {
-                Some(0) => "any value".to_owned(),
+                Some(0) => "lapses even at 0".to_owned(),
                 Some(cliff) => value(cliff),
                 None => format!("none up to {}", value(cliff.searched_up_to)),
             };
@@ -141,7 +143,7 @@ impl Report<'_> {
         table(
             &["CLIFFS", "assumed", "first lease lapses at"],
             self.cliffs.iter().map(row),
-        )
+        ) + "A clock skew above max-skew is unsafe, even if no lease lapses.\n"
     }
 
     fn failures(&self) -> String {
@@ -215,28 +217,36 @@ impl Report<'_> {
                 "Partitions without a majority get a lease here, but can't commit in a database.\n",
             );
         }
-        if !matches!(
-            self.failures.get(1),
-            Some(FailureCost {
-                failure: Failure::Nodes(_),
-                ..
-            })
-        ) {
-            notes.push_str(
-                "Each node counts as an availability zone; --availability-zone joins several.\n",
+        let cluster = self.trial.scenario.cluster;
+        if !self.has_given_zones {
+            let zone = if cluster.nodes > 3 {
+                "every third node"
+            } else {
+                "one node"
+            };
+            let _ = writeln!(
+                notes,
+                "Assumed: an availability zone has {zone} (see --availability-zone)."
             );
         }
-        let largest = format!("largest\n{kind} back");
+        if !self.trial.has_known_replicas && cluster.replicas < cluster.nodes {
+            let replicas = counted(cluster.replicas.into(), "replica");
+            let _ = writeln!(
+                notes,
+                "Assumed: {replicas} per partition, placed regardless of availability zones."
+            );
+        }
+        let largest = format!("{kind} {id}\nback after");
         let header = [
             "FAILURES\ncrash of",
             "partitions\nnot served",
-            "for, at\nbest",
-            "at\nworst",
+            "outage\nat best",
+            "outage\nat worst",
             "all back\nafter",
             &largest,
         ];
         format!(
-            "{}The largest is {kind} {id}. The first node is that with the most leases.\n{notes}",
+            "{}Shown are the node with the most leases and the largest {kind}.\n{notes}",
             table(&header, rows)
         )
     }
@@ -297,7 +307,7 @@ impl Report<'_> {
         };
         let growth = match capacity.tables_per_day {
             Some(rate) => format!(
-                "Dates are for {rate} new tables a day from {} on.",
+                "Dates count from {}. New tables per day: {rate}.",
                 date(self.now_ms)
             ),
             None => "For dates, add --tables-per-day N.".to_owned(),

@@ -90,7 +90,7 @@ pub enum Measure {
     BytesPerDay,
     /// Number of leases of each run that went to another node.
     Moves,
-    /// Number of leases of each run that expired while their holder was up.
+    /// Number of leases of each run that expired on a running holder.
     Expiries,
 }
 

@@ -25,8 +25,8 @@ pub use crate::cluster::scenario::initial_state::InitialState;
 pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm};
 pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
 pub use crate::cluster::scenario::settings::{
-    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
-    ScenarioError, StoreSettings, nearest_name,
+    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_DELAY_US, MAX_GROUPS,
+    NetworkSettings, ScenarioError, StoreSettings, nearest_name,
 };
 
 /// Maximum offset of a clock, milliseconds: one hour.
@@ -184,6 +184,13 @@ impl Scenario {
                     "node_names: {name:?} is empty, has a control character, or occurs twice"
                 ));
             }
+        }
+        let (mut ids, mut seen) = (
+            self.initial_state.iter().flat_map(|state| &state.node_ids),
+            BTreeSet::new(),
+        );
+        if let Some(id) = ids.find(|id| !seen.insert(**id)) {
+            return invalid(format!("several nodes have the id {id}"));
         }
         for (expectation, number) in self.expectations.iter().zip(1..) {
             if let Err(reason) = expectation.limits() {

@@ -243,11 +243,13 @@ impl FromStr for Operation {
         let action = Action::ALL
             .iter()
             .find(|it| words.first() == Some(&it.name()));
-        if action.is_none_or(|it| it.settings().contains(&"node"))
+        // The name of the first setting can be left out if that is a process.
+        let first = action.map_or(Some(&"node"), |action| action.settings().first());
+        if let Some(name @ (&"node" | &"target" | &"from")) = first
             && !words.is_empty()
             && words.len() % 2 == 0
         {
-            words.insert(1, "node");
+            words.insert(1, name);
         }
         words.splice(..0, ["at", "0s", "do"]);
         let mut table = toml::Table::new();

@@ -26,7 +26,7 @@ pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
 const MAX_SNAPSHOT_EVERY: u32 = 1_024;
 
 /// Maximum delay of a message or of a store request, microseconds.
-const MAX_DELAY_US: u64 = 15_000_000;
+pub const MAX_DELAY_US: u64 = 15_000_000;
 
 /// Maximum time-out of a store request, milliseconds.
 const MAX_TIMEOUT_MS: u64 = 600_000;
