@@ -53,7 +53,8 @@ pub struct RunMetrics {
     pub false_expiries: u64,
     /// Number of times that the common expiration passed before a renewal was stored.
     pub missed_renewals: u64,
-    /// Number of groups that have a live voter at the end, but no majority. The simulation has no consensus and serves them.
+    /// Number of groups that have a live voter at the end, but no majority. The simulation has no consensus and
+    /// serves them.
     pub without_majority: u64,
     /// Number of times that a running node stopped serving a group because no renewal had arrived.
     pub expiries: u64,

@@ -100,7 +100,7 @@ impl RealRun {
 
 fn bytes_per_day() -> i64 {
     let run = RealRun::start("--speed max");
-    let (first, last) = (run.after_renewals(1), run.after_renewals(640));
+    let [first, .., last] = [1, 160, 160, 160, 160].map(|count| run.after_renewals(count));
     let bytes = |status: &Status| status.snapshot_bytes + status.delta_bytes;
     ((bytes(&last) - bytes(&first)) * 86_400_000 / (last.time - first.time)) as i64
 }

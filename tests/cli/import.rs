@@ -236,7 +236,8 @@ fn history_may_have_gaps_slow_writes_clock_steps_and_tombstones() {
     let path = folder.path();
     let summary = json_of(path, "import dump");
     assert_eq!(summary["lease_interval_ms"], 8000);
-    assert_eq!(summary["warnings"], 1);
+    // The clock step, and the empty last batch.
+    assert_eq!(summary["warnings"], 2);
     let rows = &json_of(path, "sizes")["rows"];
     let causes = ["none", "renewal", "renewal", "renewal", "remove"];
     assert_eq!(column(rows, "cause"), json!(causes));

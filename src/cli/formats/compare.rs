@@ -48,7 +48,8 @@ pub(crate) struct Compare {
     file: Option<PathBuf>,
     /// Data directory whose latest leases are the batch
     #[arg(long, value_name = "DIR",
-          conflicts_with_all = ["file", "workload", "tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
+          conflicts_with_all = ["file", "workload", "tables", "partitions", "nodes", "replicas", "drivers",
+                                "age", "churn"])]
     data: Option<PathBuf>,
     /// Named workload. Synthetic: reference, steady, churn, failover, large. From a simulated
     /// cluster: pauses, forty-nodes, table-churn, restart-storm, creations, zones

@@ -297,8 +297,9 @@ impl<'a> Importer<'a> {
         })?;
         let partitions: u64 = objects.values().copied().map(u64::from).sum();
         let gaps = (partitions > batches.last.leases).then(|| {
-format!("{} below the highest one of their table or zone had no lease: simulations add them", counted(partitions - batches.last.leases, "partition"))
-});
+            let missing = counted(partitions - batches.last.leases, "partition");
+            format!("the last batch has gaps of {missing}: simulations give them leases")
+        });
         let unusable = check_simulation(self.store)
             .err()
             .map(|why| format!("the history can be read, but not simulated: {why}"));

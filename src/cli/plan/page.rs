@@ -151,7 +151,8 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
             describe(cell)
         );
     }
-    svg + "<text x='50%' y='100%' dy='42'>outage after a node crashes</text><text class='size' x='-8' y='-8'>per day</text></svg>"
+    svg + "<text x='50%' y='100%' dy='42'>outage after a node crashes</text>\
+           <text class='size' x='-8' y='-8'>per day</text></svg>"
 }
 
 /// At most six round values from 0 to `max`.
