@@ -19,7 +19,7 @@ use crate::cli::output::{CommandError, Context, counted, print_message, short_du
 use crate::cli::query::ensure_restored;
 use crate::cli::scenarios;
 use crate::cli::signals::Signals;
-use crate::cli::stored_cluster::use_imported_interval;
+use crate::cli::stored_cluster::imported_interval;
 use crate::cluster::message::ClusterInfo;
 use crate::cluster::scenario::{Layout, ProcessNames, Scenario, ScenarioError};
 use crate::codec::Format;
@@ -157,12 +157,11 @@ impl Run {
         let mut context = self.prepare(live)?;
         let imported = ImportedCluster::read(&*context.store.store)?;
         if let Some(imported) = &imported {
-            let mut timings = file_timings;
-            use_imported_interval(imported, &mut timings, &text);
-            if timings != file_timings {
-                self.cluster.apply_timings(&mut timings)?;
-                scenario.timings = timings;
-            }
+            let flags = self
+                .cluster
+                .or_lease_interval(imported_interval(imported, &text));
+            scenario.timings = file_timings;
+            flags.apply_timings(&mut scenario.timings)?;
         }
         let run_for = self.run_for.or(scenario.duration);
         let mut overrides = Overrides {

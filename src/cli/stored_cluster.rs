@@ -1,6 +1,7 @@
 //! The cluster of a data directory as the start of a scenario, for `--data` of `check`, `plan` and `compare`.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::cli::live;
 use crate::cli::output::{CommandError, Context, warn};
@@ -13,23 +14,21 @@ use crate::metastorage::store::Metastorage;
 use crate::model::timings::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS, Timings};
 use crate::placement::record::{BATCH_KEY, SizeRow, size_range};
 
-/// Replaces the cluster of a scenario by that of a data directory, which is not changed. Format, layout and an
-/// imported lease interval are replaced unless `scenario_text`, the scenario's file, sets them.
+/// Replaces the cluster of a scenario by that of a data directory, which is not changed. Format and layout are
+/// replaced unless `scenario_text`, the scenario's file, sets them. Returns the [`imported_interval`].
 ///
 /// Afterwards the caller must handle signals.
 pub(crate) fn load(
     data: &Path,
     scenario: &mut Scenario,
     scenario_text: &str,
-) -> Result<(), CommandError> {
+) -> Result<Option<Duration>, CommandError> {
     let store = open_directory(data, LOCK_TIMEOUT)?;
     if !load_initial_state(&*store, scenario)? {
         let why = "its latest revision has no leases: create a directory with `leasehold import` or `leasehold run`";
         return Err(CommandError::with_context(data.display(), why));
     }
-    if let Some(imported) = ImportedCluster::read(&*store)? {
-        use_imported_interval(&imported, &mut scenario.timings, scenario_text);
-    }
+    let imported = ImportedCluster::read(&*store)?;
     if !is_set(scenario_text, "store", "format")
         && let Some(snapshot) = store.get(BATCH_KEY, None)?
     {
@@ -42,26 +41,28 @@ pub(crate) fn load(
     }
     drop(store);
     live::forget_temporary_files();
-    Ok(())
+    Ok(imported.and_then(|imported| imported_interval(&imported, scenario_text)))
 }
 
-/// Sets the lease interval of an imported cluster, unless the scenario's file has one.
-pub(crate) fn use_imported_interval(
+/// The lease interval of an imported cluster, as a default for `--lease-interval`. `None` if it is the usual one, or if
+/// the scenario's file has its own.
+pub(crate) fn imported_interval(
     imported: &ImportedCluster,
-    timings: &mut Timings,
     scenario_text: &str,
-) {
-    let interval = imported.lease_interval_ms;
-    match interval.filter(|_| !is_set(scenario_text, "timings", "lease_interval_ms")) {
-        None => {}
-        // `ClusterArgs::apply` fits the other timings to it.
-        Some(interval @ MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS) => {
-            timings.lease_interval_ms = interval
-        }
-        Some(interval) => warn(format_args!(
-            "the imported lease interval of {interval} ms is not supported, and is ignored"
-        )),
+) -> Option<Duration> {
+    let interval = imported.lease_interval_ms?;
+    if interval == Timings::default().lease_interval_ms
+        || is_set(scenario_text, "timings", "lease_interval_ms")
+    {
+        return None;
     }
+    if !(MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(&interval) {
+        warn(format_args!(
+            "the imported lease interval of {interval} ms is not supported, and is ignored"
+        ));
+        return None;
+    }
+    Some(Duration::from_millis(interval))
 }
 
 /// The layout of the last batches.

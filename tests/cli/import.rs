@@ -223,6 +223,17 @@ fn missing_last_revisions_are_a_warning() {
 }
 
 #[test]
+fn imported_lease_interval_is_the_default_of_the_flag() {
+    let folder = with_dump(&[renewal(1, 1000, 5000), renewal(2, 3000, 7000)].concat());
+    json_of(folder.path(), "import dump --data mine");
+    for (flags, interval, tick) in [("", 4000, 400), (" --lease-interval 9s", 9000, 500)] {
+        let plan = json_of(folder.path(), &format!("plan --data mine{flags}"));
+        assert_eq!(plan["settings"]["timings"]["lease_interval_ms"], interval);
+        assert_eq!(plan["settings"]["timings"]["tick_ms"], tick);
+    }
+}
+
+#[test]
 fn history_may_have_gaps_slow_writes_clock_steps_and_tombstones() {
     let dump = [
         renewal(1 << 40, 1000, 9000),

@@ -155,6 +155,15 @@ fn leases_in_every_state_can_be_continued() {
 }
 
 #[test]
+fn invalid_timings_are_refused_with_a_data_directory_too() {
+    let folder = ignite();
+    fs::write(folder.path().join("my.toml"), "timings.takeover_ms = 4000").unwrap();
+    for command in ["check --data mine", "plan --data mine", RUN] {
+        stdout_of(folder.path(), 2, &format!("{command} my.toml"));
+    }
+}
+
+#[test]
 fn slow_start_of_the_driver_costs_no_imported_lease() {
     let folder = ignite();
     fs::write(

@@ -12,7 +12,7 @@ use crate::daemon::cluster_settings::KeptSetting;
 use crate::model::timings::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS, Timings};
 
 /// The size of a cluster and its timings.
-#[derive(Debug, Args)]
+#[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ClusterArgs {
     /// Number of tables [default: the scenario's, or 1000]
     #[arg(long, value_name = "N")]
@@ -40,6 +40,14 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    /// The same flags, with this lease interval if they have none.
+    pub(crate) fn or_lease_interval(self, default: Option<Duration>) -> Self {
+        Self {
+            lease_interval: self.lease_interval.or(default),
+            ..self
+        }
+    }
+
     /// Overrides the settings of a scenario with the given flags. The scenario must be validated
     /// afterwards.
     ///
@@ -67,16 +75,14 @@ impl ClusterArgs {
                 swarm.are_replicas_fixed = true;
             }
         }
-        let has_unfit_import =
-            scenario.initial_state.is_some() && scenario.timings.validate().is_err();
-        if self.lease_interval.is_none() && self.max_skew.is_none() && !has_unfit_import {
-            return Ok(());
-        }
         self.apply_timings(&mut scenario.timings)
     }
 
     /// Sets the lease interval and the clock skew if they are given, and fits the other timings to them.
     pub(crate) fn apply_timings(&self, timings: &mut Timings) -> Result<(), CommandError> {
+        if self.lease_interval.is_none() && self.max_skew.is_none() {
+            return Ok(());
+        }
         let interval = self
             .lease_interval
             .map_or(timings.lease_interval_ms, millis);

@@ -179,8 +179,9 @@ impl Check {
     fn scenario(&self) -> Result<Scenario, CommandError> {
         let (mut scenario, text) = scenarios::load_or_default(self.scenario_name())?;
         let name = self.scenario_name().unwrap_or(UNNAMED);
+        let mut interval = None;
         if let Some(data) = &self.data {
-            stored_cluster::load(data, &mut scenario, &text)?;
+            interval = stored_cluster::load(data, &mut scenario, &text)?;
         }
         // The limits of a built-in scenario are those of its own settings.
         if scenarios::is_built_in(name) && !self.scenario_flags().is_empty() {
@@ -192,7 +193,9 @@ impl Check {
             swarm.is_format_fixed = self.format.is_some();
             swarm.is_layout_fixed = self.layout.is_some();
         }
-        self.cluster.apply(&mut scenario)?;
+        self.cluster
+            .or_lease_interval(interval)
+            .apply(&mut scenario)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {
                 let min = output::short_duration(min);

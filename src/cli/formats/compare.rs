@@ -88,17 +88,20 @@ const MAX_MEASURING_TIME: Duration = Duration::from_secs(3);
 impl Compare {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mut scenario = Scenario::default();
+        let mut interval = None;
         if let Some(data) = &self.data {
-            stored_cluster::load(data, &mut scenario, "")?;
+            interval = stored_cluster::load(data, &mut scenario, "")?;
             live::abort_on_signal()?;
         }
-        self.cluster.apply(&mut scenario)?;
+        self.cluster
+            .or_lease_interval(interval)
+            .apply(&mut scenario)?;
         // Only the leases matter, so the nodes need not be valid for a simulation.
         let stored = scenario.initial_state.take();
         scenario.node_names.clear();
         (scenario.validate()).map_err(|error| CommandError::Usage(error.to_string()))?;
         let batch = match stored {
-            Some(state) => state.leases.clone(),
+            Some(state) => within_limit(state.leases.clone(), "--data")?,
             None => self.batch(&scenario.cluster)?,
         };
         let with_times = self.wide || self.json;
@@ -128,16 +131,7 @@ impl Compare {
     fn batch(&self, cluster: &ClusterShape) -> Result<LeaseBatch, CommandError> {
         if let Some(file) = &self.file {
             let payload = Payload::read(&Input::new(file.clone()), None)?;
-            let batch = payload.decode(false)?.batch;
-            let leases = batch.len() as u64;
-            if leases > MAX_LEASES {
-                let (leases, limit) = (count(leases), count(MAX_LEASES));
-                return Err(CommandError::Failed(format!(
-                    "{}: {leases} leases are above the limit of this command, {limit}",
-                    file.display()
-                )));
-            }
-            return Ok(batch);
+            return within_limit(payload.decode(false)?.batch, &file.to_string_lossy());
         }
         match self.workload {
             Some(workload) => workload.batch().context(workload.name()),
@@ -170,6 +164,16 @@ impl Compare {
         }
         Ok(config.generate())
     }
+}
+
+/// Refuses a stored batch with too many leases. `name` is its source.
+fn within_limit(batch: LeaseBatch, name: &str) -> Result<LeaseBatch, CommandError> {
+    if batch.len() as u64 <= MAX_LEASES {
+        return Ok(batch);
+    }
+    let (leases, limit) = (count(batch.len() as u64), count(MAX_LEASES));
+    let why = format!("{leases} leases are above the limit of this command, {limit}");
+    Err(CommandError::with_context(name, why))
 }
 
 /// A format, with or without zstd compression.

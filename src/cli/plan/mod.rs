@@ -148,10 +148,13 @@ impl Plan {
     fn scenario(&self) -> Result<Scenario, CommandError> {
         let (mut scenario, text) = scenarios::load_or_default(self.scenario.as_deref())?;
         scenario.operations.clear();
+        let mut interval = None;
         if let Some(data) = &self.data {
-            stored_cluster::load(data, &mut scenario, &text)?;
+            interval = stored_cluster::load(data, &mut scenario, &text)?;
         }
-        self.cluster.apply(&mut scenario)?;
+        self.cluster
+            .or_lease_interval(interval)
+            .apply(&mut scenario)?;
         let (store, network) = (&mut scenario.store, &mut scenario.network);
         store.format = self.format.unwrap_or(store.format);
         store.layout = self.layout.unwrap_or(store.layout);
