@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::Micros;
-use crate::metastorage::store::{Metastorage, Op, StoreError, Transaction};
+use crate::metastorage::store::{Metastorage, StoreError, Transaction};
 
 /// How fast cluster time passes.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -179,10 +179,7 @@ pub fn restore_clock(
         clock.grants_from = clock.now() + longest_lease;
     }
     let value = serde_json::to_vec(&clock).unwrap_or_default();
-    store.invoke(Transaction {
-        success: vec![Op::Put(KEY.into(), value.into())],
-        ..Transaction::default()
-    })?;
+    store.invoke(Transaction::put(KEY, value))?;
     Ok(clock)
 }
 
@@ -248,6 +245,7 @@ pub fn uptime() -> u64 {
 mod tests {
     use super::*;
     use crate::metastorage::memory::MemoryStore;
+    use crate::metastorage::store::Op;
 
     #[test]
     fn speed_is_a_factor_or_max() {

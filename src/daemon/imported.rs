@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::message::PackedAssignments;
 use crate::daemon::DaemonError;
-use crate::metastorage::store::{Metastorage, Op, StoreError, Transaction};
+use crate::metastorage::store::{Metastorage, StoreError, Transaction};
 use crate::model::topology::Assignments;
 
 /// Store key of the [`ImportedCluster`], as JSON.
-pub const IMPORTED_KEY: &[u8] = b"cluster/imported";
+const IMPORTED_KEY: &[u8] = b"cluster/imported";
 
 /// Replicas and timings of the cluster that a dump comes from.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -41,11 +41,13 @@ impl ImportedCluster {
     /// Removes the replicas, also from the store. They do not fit another number of nodes or replicas.
     pub(super) fn forget_assignments(&mut self, store: &dyn Metastorage) -> Result<(), StoreError> {
         self.assignments = PackedAssignments::default();
+        self.write(store)
+    }
+
+    /// Stores it.
+    pub(crate) fn write(&self, store: &dyn Metastorage) -> Result<(), StoreError> {
         let value = serde_json::to_vec(self).unwrap_or_default();
-        store.invoke(Transaction {
-            success: vec![Op::Put(IMPORTED_KEY.into(), value.into())],
-            ..Transaction::default()
-        })?;
+        store.invoke(Transaction::put(IMPORTED_KEY, value))?;
         Ok(())
     }
 }

@@ -26,7 +26,7 @@ use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults};
 use crate::metastorage::memory::MemoryStore;
 use crate::metastorage::sled::{SledOptions, SledStore};
-use crate::metastorage::store::{Metastorage, Op, Revision, StoreError, Transaction};
+use crate::metastorage::store::{Metastorage, Revision, StoreError, Transaction};
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::diff::{LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
@@ -554,10 +554,7 @@ impl ClusterMetadata {
     /// Stores the metadata.
     pub fn write(&self, store: &dyn Metastorage) -> Result<(), StoreError> {
         let value = serde_json::to_vec(self).unwrap_or_default();
-        store.invoke(Transaction {
-            success: vec![Op::Put(METADATA_KEY.into(), value.into())],
-            ..Transaction::default()
-        })?;
+        store.invoke(Transaction::put(METADATA_KEY, value))?;
         Ok(())
     }
 
@@ -609,7 +606,12 @@ impl ClusterMetadata {
     ) -> Result<StoredCluster, DaemonError> {
         let objects = match self.objects()? {
             Some(objects) => objects,
-            None => leased_objects(store)?,
+            None => leased_objects(
+                record::read(store, None)?
+                    .unwrap_or_default()
+                    .delta_log
+                    .batch(),
+            ),
         };
         let mut settings = scenario.clone();
         settings.seed = self.seed;
@@ -633,15 +635,16 @@ impl ClusterMetadata {
 }
 
 /// The tables and zones that have leases.
-fn leased_objects(store: &dyn Metastorage) -> Result<Objects, DaemonError> {
+pub(crate) fn leased_objects(batch: &LeaseBatch) -> Objects {
     let mut objects = Objects::new();
-    if let Some(state) = record::read(store, None)? {
-        for group in state.delta_log.batch().rows().iter().map(Row::group) {
-            let partitions = objects.entry((group.kind(), group.object())).or_default();
-            *partitions = group.partition().saturating_add(1).max(*partitions);
-        }
+    // Rows ascend, so the last partition of each object remains.
+    for group in batch.rows().iter().map(Row::group) {
+        objects.insert(
+            (group.kind(), group.object()),
+            group.partition().saturating_add(1),
+        );
     }
-    Ok(objects)
+    objects
 }
 
 /// Tables or zones with consecutive ids and the same number of partitions.

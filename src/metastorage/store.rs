@@ -79,6 +79,14 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// Puts one key, without a condition.
+    pub fn put(key: &[u8], value: Vec<u8>) -> Self {
+        Self {
+            success: vec![Op::Put(key.into(), value.into())],
+            ..Self::default()
+        }
+    }
+
     /// Whether neither branch writes.
     pub fn is_read_only(&self) -> bool {
         let mut ops = self.success.iter().chain(&self.failure);

@@ -14,10 +14,10 @@ use crate::cli::output::{self, CommandError, Context, count, counted};
 use crate::cluster::message::PackedAssignments;
 use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
-use crate::daemon::imported::{IMPORTED_KEY, ImportedCluster};
+use crate::daemon::imported::ImportedCluster;
 use crate::daemon::recovery::load_initial_state;
 use crate::metastorage::sled::SledStore;
-use crate::metastorage::store::{Metastorage, Op, Revision, StoreError, Transaction};
+use crate::metastorage::store::{Revision, StoreError};
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind};
@@ -290,11 +290,7 @@ impl<'a> Importer<'a> {
             // The times of single batches are derived from an assumed interval.
             lease_interval_ms: batches.lease_interval_ms().filter(|_| dump.is_some()),
         };
-        let value = serde_json::to_vec(&imported).context(&data)?;
-        self.store.invoke(Transaction {
-            success: vec![Op::Put(IMPORTED_KEY.into(), value.into())],
-            ..Transaction::default()
-        })?;
+        imported.write(self.store)?;
         let partitions: u64 = objects.values().copied().map(u64::from).sum();
         let gaps = (partitions > batches.last.leases).then(|| {
             let missing = counted(partitions - batches.last.leases, "partition");

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::catalog::Objects;
-use crate::daemon::recovery::{ClusterMetadata, ObjectRange};
-use crate::model::batch::LeaseBatch;
+use crate::daemon::recovery::{ClusterMetadata, ObjectRange, leased_objects};
+use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::ids::{GroupKind, Incarnation, NodeId};
 use crate::model::topology::Assignments;
 
@@ -15,10 +15,7 @@ const DEFAULT_REPLICAS: usize = 3;
 
 /// Returns the metadata of the cluster, and its tables and zones.
 pub(crate) fn derive(batch: &LeaseBatch, assignments: &Assignments) -> (ClusterMetadata, Objects) {
-    let groups = batch.rows().iter().map(|row| row.group());
-    let mut objects = Objects::new();
-    // Rows ascend, so the last partition of each object remains.
-    objects.extend(groups.map(|it| ((it.kind(), it.object()), it.partition() + 1)));
+    let objects = leased_objects(batch);
     let tables = objects.keys().filter(|(kind, _)| *kind == GroupKind::Table);
     let nodes = find_nodes(batch, assignments);
     let replicas = most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()));
@@ -65,11 +62,8 @@ fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
 }
 
 fn most_common_voters(assignments: &Assignments) -> Option<usize> {
-    let mut groups = BTreeMap::<usize, u64>::new();
-    for assignment in assignments.values() {
-        let voters = assignment.stable.iter().filter(|it| it.is_voter).count();
-        *groups.entry(voters).or_default() += 1;
-    }
-    let most_common = groups.into_iter().max_by_key(|(_, groups)| *groups);
-    most_common.map(|(voters, _)| voters)
+    let voters = assignments
+        .values()
+        .map(|it| it.stable.iter().filter(|it| it.is_voter).count());
+    most_frequent(voters).map(|(voters, _)| voters)
 }

@@ -64,11 +64,6 @@ pub(crate) fn millis(micros: u64) -> f64 {
     micros as f64 / 1e3
 }
 
-#[allow(clippy::disallowed_methods, reason = "this command measures time")]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
-
 /// Why a strategy was not measured completely.
 #[derive(Debug)]
 pub(crate) enum Abort {

@@ -4,10 +4,11 @@ use crate::cli::live;
 use crate::cli::output::{CommandError, counted, print_message, warn};
 use crate::cli::store_bench::OutputFormat;
 use crate::cli::store_bench::batch::{BatchStrategy, make_batch};
-use crate::cli::store_bench::measurement::{Abort, RunLength, StopSignal, now};
+use crate::cli::store_bench::measurement::{Abort, RunLength, StopSignal};
 use crate::cli::store_bench::report::{RenewalCost, Report, ResourceUsage, StrategyResult};
 use crate::cli::store_bench::session::Session;
 use crate::cli::store_bench::strategies::{EtcdLeaseStrategy, KeyStrategy, LeaseScope, Strategy};
+use crate::daemon::clock::monotonic as now;
 use crate::metastorage::etcd_options::EtcdOptions;
 
 /// Measures all strategies with each number of leases. Prints the report, also a partial one after a

@@ -10,9 +10,8 @@ use crate::cli::output::{
 };
 use crate::cli::store_bench::OutputFormat;
 use crate::cli::store_bench::batch::{BatchStrategy, DEFAULT_STRATEGY, make_batch};
-use crate::cli::store_bench::measurement::{
-    Abort, RunLength, StopSignal, WriteLatency, millis, now,
-};
+use crate::cli::store_bench::measurement::{Abort, RunLength, StopSignal, WriteLatency, millis};
+use crate::daemon::clock::monotonic as now;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::model::workload::RENEWAL_INTERVAL_MS;
 

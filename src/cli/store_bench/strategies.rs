@@ -13,9 +13,10 @@ use rand::rngs::SysRng;
 use tokio::task::{JoinSet, block_in_place};
 
 use crate::cli::store_bench::batch::{BatchStrategy, advance_expiration};
-use crate::cli::store_bench::measurement::{Abort, StopSignal, now};
+use crate::cli::store_bench::measurement::{Abort, StopSignal};
 use crate::cli::store_bench::session::{MAX_REQUESTS_IN_FLIGHT, Session, for_each};
 use crate::codec::{self, Format};
+use crate::daemon::clock::monotonic as now;
 use crate::metastorage::etcd::RawEtcd;
 use crate::model::batch::{LeaseBatch, Row};
 

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::scenario::settings::has_tables_only;
 use crate::cluster::scenario::{
-    Action, CrashPoint, Layout, Operation, Process, ProcessSelector, Scenario, Swarm,
+    Action, CrashPoint, Layout, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm,
 };
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
@@ -46,12 +46,13 @@ impl Scenario {
             Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
         }
         let percent = generator.rng.random_range(5..=45);
+        let names = scenario.process_names();
         for action in Action::ALL {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
             let count = generator.rng.random_range(1..=swarm.max_per_kind);
             let operations: Vec<_> = (0..count)
-                .map(|_| generator.draw_operation(&scenario, &swarm, *action))
+                .map(|_| generator.draw_operation(&scenario, &names, &swarm, *action))
                 .collect();
             let has_no_effect = *action == Action::Hotspot && scenario.load.requests == 0;
             let is_included = swarm.always.contains(action) || (is_drawn && !has_no_effect);
@@ -129,11 +130,16 @@ impl Generator {
         }
     }
 
-    fn draw_operation(&mut self, scenario: &Scenario, swarm: &Swarm, action: Action) -> Operation {
+    fn draw_operation(
+        &mut self,
+        scenario: &Scenario,
+        names: &ProcessNames,
+        swarm: &Swarm,
+        action: Action,
+    ) -> Operation {
         let (from, until) = (swarm.from.as_millis(), swarm.until.as_millis());
         let at = self.rng.random_range(from as u64..until as u64);
         let mut operation = Operation::new(Duration::from_millis(at), action);
-        let names = scenario.process_names();
         let name = |selector| names.name(selector);
         for setting in action.settings() {
             match *setting {

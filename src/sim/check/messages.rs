@@ -111,7 +111,6 @@ impl MessageLog {
         node: usize,
         answer: &LeaseGrantedResponse,
         previous: Option<&Lease>,
-
         counts: &CheckCounts,
     ) -> CheckResult {
         if answer.decision != GrantDecision::Accepted {
