@@ -45,11 +45,11 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no replica that is up"
       - alert: LeaseholdRenewalsLate
-        expr: leasehold:renewal_margin_seconds:p01 < 1.25
+        expr: leasehold:renewal_margin_seconds:p01 < 0.75
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Leases are renewed only {{ $value | humanizeDuration }} before they expire, instead of 2.5 s"
+          summary: "Renewals have a margin of only {{ $value | humanizeDuration }}; with default timings 2 s is normal"
       - alert: LeaseholdLeasesLost
         expr: increase(leasehold_leases_expired_total[10m]) > on (job, instance) (0.1 * leasehold_groups)
         labels: {severity: warning}

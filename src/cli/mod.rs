@@ -6,6 +6,7 @@
 
 mod args;
 mod backup;
+mod basis;
 mod check;
 mod formats;
 mod import;
@@ -19,13 +20,12 @@ mod run;
 mod scenarios;
 mod signals;
 mod store_bench;
-mod stored_cluster;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::args::config_file;
+use crate::cli::args::given::Given;
 use crate::cli::backup::{Backup, Restore};
 use crate::cli::check::Check;
 use crate::cli::formats::compare::Compare;
@@ -82,12 +82,12 @@ enum Command {
 }
 
 impl Command {
-    fn run(self) -> Result<(), CommandError> {
+    fn run(self, given: Given) -> Result<(), CommandError> {
         match self {
-            Self::Run(command) => command.run(),
+            Self::Run(command) => command.run(given),
             Self::Node(command) => command.run(),
-            Self::Check(command) => command.run(),
-            Self::Plan(command) => command.run(),
+            Self::Check(command) => command.run(given),
+            Self::Plan(command) => command.run(&given),
             Self::Scenarios(command) => command.run(),
             Self::Sizes(command) => command.run(),
             Self::Leases(command) => command.run(),
@@ -100,7 +100,7 @@ impl Command {
             Self::Decode(command) => command.run(),
             Self::Encode(command) => command.run(),
             Self::Inspect(command) => command.run(),
-            Self::Compare(command) => command.run(),
+            Self::Compare(command) => command.run(&given),
             Self::StoreBench(command) => command.run(),
             Self::Completions(command) => command.run(program()),
             Self::Man(command) => command.run(program()),
@@ -110,11 +110,11 @@ impl Command {
 
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
-    let arguments = match parse_arguments() {
+    let (arguments, given) = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
     };
-    match arguments.command.run() {
+    match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => error.report(),
     }
@@ -123,24 +123,22 @@ pub fn main() -> ExitCode {
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.
 fn program() -> clap::Command {
     Arguments::command().mut_subcommands(|command| {
-        command.mut_args(|arg| {
+        args::settings::add_flags(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
             arg.allow_negative_numbers(has_value)
         })
     })
 }
 
-/// Parses the command line and the settings file of `--config`. Prints errors, `--help` and
+/// Parses the command line and its settings files. Prints errors, `--help` and
 /// `--version`, and then returns the exit code.
-fn parse_arguments() -> Result<Arguments, ExitCode> {
-    let matches = program().try_get_matches();
-    let mut matches = matches.map_err(print_clap_error)?;
-    if let Some((command, file)) = config_file::config_file(&matches) {
-        let configured = config_file::apply(program(), command, &file);
-        let configured = configured.map_err(CommandError::report)?;
-        matches = configured.try_get_matches().map_err(print_clap_error)?;
-    }
-    Arguments::from_arg_matches(&matches).map_err(print_clap_error)
+fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
+    let matches = program().try_get_matches().map_err(print_clap_error)?;
+    let mut program = program();
+    let given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
+    let matches = program.try_get_matches().map_err(print_clap_error)?;
+    let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
+    Ok((arguments, given))
 }
 
 fn print_clap_error(error: clap::Error) -> ExitCode {

@@ -11,29 +11,32 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tracing::info;
 
-use crate::cli::args::cluster::ClusterArgs;
+use crate::cli::args::given::Given;
 use crate::cli::args::store::StoreArgs;
-use crate::cli::args::{AccessArgs, ExchangeArgs, LoadArgs, name_parser};
+use crate::cli::args::{AccessArgs, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
-use crate::cli::output::{CommandError, Context, counted, print_message, short_duration};
+use crate::cli::output::{
+    CommandError, Context, counted, print_message, short_duration, wrapped_list,
+};
 use crate::cli::query::ensure_restored;
 use crate::cli::scenarios;
 use crate::cli::signals::Signals;
-use crate::cli::stored_cluster::imported_interval;
 use crate::cluster::message::ClusterInfo;
-use crate::cluster::scenario::{Layout, ProcessNames, Scenario, ScenarioError};
-use crate::codec::Format;
+use crate::cluster::scenario::{Layout, ProcessNames, Scenario};
+use crate::cluster::settings::{KEYS, Origin, Persistence, Settings};
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{ScaledClock, Speed, SpeedError};
-use crate::daemon::cluster_settings::KeptSetting;
 use crate::daemon::commands::{self, Command, CommandQueue};
 use crate::daemon::event_loop::EventLoop;
-use crate::daemon::imported::ImportedCluster;
 use crate::daemon::node_client::{self, NodeDirectory};
-use crate::daemon::recovery::{self, Instance, OpenStore, Overrides, StoreKind, store_path};
+use crate::daemon::recovery::{
+    self, ClusterMetadata, Instance, OpenStore, Overrides, StoreKind, store_path,
+};
 use crate::daemon::registration::Registration;
 use crate::daemon::remote_driver::{NodesConnection, NodesConnector};
+use crate::daemon::stored_settings::{self, UNKNOWN_RETENTION};
 use crate::daemon::view::{Status, View};
+use crate::exchange::packet::VersionRange;
 use crate::metastorage::faulty::StoreFaults;
 use crate::server::auth::Access;
 use crate::server::{Service, serve};
@@ -42,8 +45,9 @@ use crate::server::{Service, serve};
 ///
 /// The leases of all partitions are renewed every 2.5 s of cluster time. Each renewal stores one
 /// batch. The state can be queried over HTTP. The cluster runs until it is stopped. When started
-/// again with the same data directory, it continues from the stored state. Its size and seed are
-/// those of the first start. Other values are refused, unless --change-cluster is given.
+/// again with the same data directory, it continues with the stored state, settings and repeating
+/// operations. Given settings replace the stored ones. Another size or seed is refused, unless
+/// --change-cluster is given.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold run                                     25,000 leases in real time
@@ -58,7 +62,7 @@ use crate::server::{Service, serve};
   leasehold run --external-nodes                    each node is a process: `leasehold node --help`
   leasehold run --config leasehold.toml --speed 10  settings from a file, except the speed
 
-The keys of a settings file are the names of the flags, and `scenario`:
+A settings file has the keys of a scenario, the names of the flags, and `scenario`:
   scenario = \"failover\"
   tables = 1000
   speed = 60
@@ -68,28 +72,15 @@ The keys of a settings file are the names of the flags, and `scenario`:
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables colours in log
 lines.")]
 pub(crate) struct Run {
-    /// TOML file with settings. Its keys are the names of the flags. The command line overrides it
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
-    #[command(flatten)]
-    cluster: ClusterArgs,
     /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
     /// what is created and dropped
     #[arg(long)]
     change_cluster: bool,
-    /// Format of new batches: naive, compact-v1-tables-only, compact-v1, compact-v2 or columnar
-    /// [default: the scenario's, or columnar]
-    #[arg(long, value_name = "FORMAT")]
-    format: Option<Format>,
-    /// Layout of the store: full (each batch is a snapshot) or delta (snapshots and deltas)
-    /// [default: the scenario's, or delta]
-    #[arg(long, value_name = "LAYOUT", value_parser = name_parser(Layout::ALL, Layout::name))]
-    layout: Option<Layout>,
-    /// With --layout delta: write a full snapshot every K batches [default: the scenario's, or 64]
-    #[arg(long, value_name = "K")]
-    snapshot_every: Option<u32>,
+    /// End the repeating operations of the stored cluster
+    #[arg(long, conflicts_with_all = ["scenario", "driver_only"])]
+    end_operations: bool,
     /// Data directory
     #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
     data: PathBuf,
@@ -107,31 +98,22 @@ pub(crate) struct Run {
     /// Run only a placement driver, for a cluster whose nodes are in another process with the same
     /// etcd. It is a standby until the active driver fails
     #[arg(long, conflicts_with_all = ["scenario", "tables", "partitions", "nodes", "replicas", "drivers",
-        "lease_interval", "max_skew", "change_cluster", "format", "layout", "snapshot_every", "speed", "seed",
-        "retain", "allow_faults", "exchange_version", "max_exchange_version", "host", "exchange_compression",
-        "exchange_min_rows", "exchange_min_bytes", "exchange_flush", "exchange_queue", "requests"])]
+        "model", "lease-interval", "max-skew", "detection", "change_cluster", "format", "layout", "snapshot-every",
+        "speed", "seed", "retain", "allow_faults", "exchange_version", "max_exchange_version", "host", "requests",
+        "zones", "zone-partitions"])]
     driver_only: bool,
     /// Simulate no nodes. node1, node2 and so on are processes that connect (see `leasehold node`).
     /// Requires --speed 1
     #[arg(long, conflicts_with = "driver_only")]
     external_nodes: bool,
     #[command(flatten)]
-    exchange: ExchangeArgs,
-    #[command(flatten)]
-    load: LoadArgs,
+    protocol: ProtocolArgs,
     /// Speed of cluster time: a multiple of real time, or max (limited only by the store)
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
     /// End after this cluster time, for example 90s or 1h [default: the scenario's, or never]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
-    /// Seed of the random numbers [default: the scenario's, or 1]
-    #[arg(long)]
-    seed: Option<u64>,
-    /// Keep the history of the leases for this cluster time. A run that ends earlier deletes none
-    /// [default: the scenario's, or 10m]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    retain: Option<Duration>,
     #[command(flatten)]
     log: LogArgs,
 }
@@ -140,32 +122,30 @@ const NEEDS_SHARED_STORE: &str =
     "requires a store that several processes can use: --store etcd://HOST:PORT/PREFIX";
 
 impl Run {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) fn run(self, given: Given) -> Result<(), CommandError> {
         let live = self.log.start()?;
         if self.driver_only {
-            self.run_driver(live)
+            self.run_driver(&given.settings, live)
         } else {
-            self.run_cluster(live)
+            self.run_cluster(&self.with_implied_settings(given)?, live)
         }
     }
 
     /// Runs the simulated cluster, with its nodes.
-    fn run_cluster(&self, live: bool) -> Result<(), CommandError> {
-        let (file, text) = scenarios::load_or_default(self.scenario.as_deref())?;
-        let file_timings = file.timings;
-        let (mut scenario, given) = self.scenario(file, &text)?;
+    fn run_cluster(&self, given: &Given, live: bool) -> Result<(), CommandError> {
+        self.check_new_cluster(given)?;
         let mut context = self.prepare(live)?;
-        let imported = ImportedCluster::read(&*context.store.store)?;
-        if let Some(imported) = &imported {
-            let flags = self
-                .cluster
-                .or_lease_interval(imported_interval(imported, &text));
-            scenario.timings = file_timings;
-            flags.apply_timings(&mut scenario.timings)?;
+        let (mut settings, mut notes) = (given.settings.clone(), Vec::new());
+        if let Some(metadata) = ClusterMetadata::read(&*context.store.store)? {
+            let stored = metadata.to_settings(&*context.store.store)?;
+            settings = stored_settings::continue_with(&stored, &given.settings)?;
+            notes = describe_settings(&stored, &settings, metadata.settings.is_none())?;
         }
+        let scenario = self.scenario(&settings)?;
+        let has_stored_operations = settings.origin("operation") == Origin::Stored;
         let run_for = self.run_for.or(scenario.duration);
         let mut overrides = Overrides {
-            given,
+            settings,
             change_cluster: self.change_cluster,
             no_driver: self.no_driver,
             new_ids: false,
@@ -173,7 +153,12 @@ impl Run {
         // Before anything is written, also to etcd.
         let changes = recovery::check_settings(&*context.store.store, &scenario, &overrides);
         let changes = changes.map_err(|error| match error {
-            DaemonError::Scenario(error) => self.scenario_error(&error),
+            DaemonError::Scenario(error) if has_stored_operations && error.is_about_operation() => {
+                CommandError::Usage(format!(
+                    "stored {error}. To end the stored operations, add --end-operations"
+                ))
+            }
+            DaemonError::Scenario(error) => given.error(error),
             error => error.into(),
         })?;
         let mut registration = None;
@@ -188,22 +173,23 @@ impl Run {
             print_message(&format!("change of the stored cluster: {changes}"));
         }
         let recovered = recovery::recover_cluster(&*context.store.store, scenario, overrides)?;
+        for note in notes {
+            print_message(&note);
+        }
         let instance_file = self.write_instance_file(&context.url)?;
         if recovered.resumed {
             print_message("continuing from the stored state of the cluster");
         }
         if !recovered.grant_delay.is_zero() {
             print_message(&format!(
-                "nodes may have leases that are not stored: no new leases for {}, until these have expired",
+                "nodes may still use earlier leases: no new leases for {}, until these have expired",
                 short_duration(recovered.grant_delay)
             ));
         }
         let settings = recovered.cluster.scenario();
-        if imported.is_some() {
-            print_message(&format!(
-                "history is kept for {} of cluster time (--retain), also the imported one",
-                short_duration(settings.store.retain)
-            ));
+        if has_stored_operations && !settings.operations.is_empty() {
+            let operations = stored_settings::describe_operations(settings);
+            print_message(&format!("repeating until --end-operations: {operations}"));
         }
         print_message(&format!(
             "{} on {}, {}, layout {}\nlistening on {}",
@@ -236,7 +222,7 @@ impl Run {
     }
 
     /// Runs a placement driver for nodes in another process.
-    fn run_driver(&self, live: bool) -> Result<(), CommandError> {
+    fn run_driver(&self, given: &Settings, live: bool) -> Result<(), CommandError> {
         let mut context = self.prepare(live)?;
         let token = context.access.token.as_deref();
         let connector = NodesConnector::new(context.store.store.clone(), token);
@@ -244,7 +230,10 @@ impl Run {
             print_message("ending");
             return Ok(());
         };
-        self.load.apply(&mut cluster_info.scenario);
+        cluster_info.scenario.validate_for_several_processes()?;
+        if given.is_given("balance") {
+            cluster_info.scenario.balance.by = given.to_scenario()?.balance.by;
+        }
         let speed = cluster_info.speed.parse();
         let speed = speed.map_err(|error: SpeedError| CommandError::Failed(error.to_string()))?;
         // The clock starts here: cluster time also passes while the store is read.
@@ -341,32 +330,41 @@ impl Run {
         status
     }
 
-    /// The scenario with the settings of the command line, and the settings that the user has given of
-    /// those that a store keeps. Validates the scenario if the cluster is new.
-    fn scenario(
-        &self,
-        mut scenario: Scenario,
-        text: &str,
-    ) -> Result<(Scenario, Vec<KeptSetting>), CommandError> {
-        let mut given = KeptSetting::in_scenario_file(text);
-        given.extend(self.cluster.kept_settings());
-        given.extend(self.seed.map(|_| KeptSetting::Seed));
-        self.cluster.apply(&mut scenario)?;
-        scenario.store.format = self.format.unwrap_or(scenario.store.format);
-        scenario.store.layout = self.layout.unwrap_or(scenario.store.layout);
-        if let Some(every) = self.snapshot_every {
-            if scenario.store.layout == Layout::Full {
-                let why =
-                    "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
-                return Err(CommandError::Usage(why.to_owned()));
-            }
-            scenario.store.snapshot_every = every;
+    /// Adds the settings that follow from other flags, so that they override the stored ones.
+    fn with_implied_settings(&self, mut given: Given) -> Result<Given, CommandError> {
+        let is_built_in = given
+            .scenario
+            .as_deref()
+            .is_some_and(scenarios::is_built_in);
+        let settings = &mut given.settings;
+        if self.end_operations || (is_built_in && !settings.is_given("operation")) {
+            settings.set("operation", serde_json::json!([]), Origin::Flag)?;
         }
-        scenario.store.retain = self.retain.unwrap_or(scenario.store.retain);
-        scenario.seed = self.seed.unwrap_or(scenario.seed);
-        scenario.exchange.external_nodes = self.external_nodes;
-        self.exchange.apply(&mut scenario.exchange);
-        self.load.apply(&mut scenario);
+        if self.external_nodes && !settings.is_given("drivers") {
+            settings.set("drivers", 1, Origin::Flag)?;
+        }
+        Ok(given)
+    }
+
+    /// The scenario of these settings for this process. It is not validated.
+    fn scenario(&self, settings: &Settings) -> Result<Scenario, CommandError> {
+        let mut scenario = settings.to_scenario()?;
+        if settings.origin("snapshot-every") == Origin::Flag
+            && scenario.store.layout == Layout::Full
+        {
+            let why =
+                "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        if self.no_driver {
+            scenario.validate_for_several_processes()?;
+        }
+        let exchange = &mut scenario.exchange;
+        let (min, max) = (exchange.min_version, exchange.max_version);
+        let versions = self.protocol.versions(VersionRange { min, max });
+        (exchange.min_version, exchange.max_version) = (versions.min, versions.max);
+        exchange.external_nodes = self.external_nodes;
+        exchange.host = self.external_nodes.then(|| self.protocol.host());
         if self.external_nodes && self.speed != Speed::Times(1.0) {
             let why = "--external-nodes requires --speed 1: the nodes use real time";
             return Err(CommandError::Usage(why.to_owned()));
@@ -376,6 +374,11 @@ impl Run {
                 "--external-nodes requires one driver, to which all nodes connect: set --drivers 1";
             return Err(CommandError::Usage(why.to_owned()));
         }
+        Ok(scenario)
+    }
+
+    /// Validates the settings of a new cluster before its directory is created.
+    fn check_new_cluster(&self, given: &Given) -> Result<(), CommandError> {
         // The settings of a stored cluster are known when the store is open.
         let is_new = match self.store.kind(&self.data)? {
             StoreKind::Sled(data) => !store_path(&data).exists(),
@@ -383,18 +386,11 @@ impl Run {
             StoreKind::Etcd(_) => false,
         };
         if is_new {
+            let scenario = self.scenario(&given.settings)?;
             let valid = (scenario.validate()).and_then(|()| scenario.validate_for_real_store());
-            valid.map_err(|error| self.scenario_error(&error))?;
+            valid.map_err(|error| given.error(error))?;
         }
-        Ok((scenario, given))
-    }
-
-    /// The error for an invalid scenario, with its name.
-    fn scenario_error(&self, error: &ScenarioError) -> CommandError {
-        CommandError::Usage(match &self.scenario {
-            Some(name) => format!("scenario {name}: {error}"),
-            None => error.to_string(),
-        })
+        Ok(())
     }
 
     /// Writes the instance file, by which other commands find this process, into the data
@@ -411,6 +407,37 @@ impl Run {
         instance.write(data).context(data.display())?;
         Ok(Some(InstanceFile(data.to_owned())))
     }
+}
+
+/// Messages about the settings with which a stored cluster continues. `is_inferred` if the store had none.
+fn describe_settings(
+    stored: &Settings,
+    settings: &Settings,
+    is_inferred: bool,
+) -> Result<Vec<String>, CommandError> {
+    let (scenario, mut notes) = (settings.to_scenario()?, Vec::new());
+    if is_inferred {
+        let list = |is_listed: &dyn Fn(&str) -> bool, scenario| {
+            let keys = KEYS
+                .iter()
+                .filter(|key| key.persistence == Persistence::Always && is_listed(key.name));
+            wrapped_list(keys.map(|key| format!("{} {}", key.name, key.text(scenario))))
+        };
+        let inferred = stored.to_scenario()?;
+        notes.push(format!(
+            "the store has no settings yet. Its data shows:\n{}\nThese are assumed:\n{}",
+            list(&|name| !stored.is_assumed(name), &inferred),
+            list(&|name| settings.is_assumed(name), &scenario),
+        ));
+    }
+    let changes = stored_settings::describe_changes(stored, settings)?;
+    notes.extend(changes.iter().map(|change| format!("changing {change}")));
+    if scenario.store.retain == UNKNOWN_RETENTION {
+        notes.push(
+            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
+        );
+    }
+    Ok(notes)
 }
 
 /// What [`Run::prepare`] has opened for the event loop and the server.

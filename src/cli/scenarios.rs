@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::cli::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::cli::output::{self, CommandError, Context};
 use crate::cluster::scenario::Scenario;
+use crate::cluster::settings::{FileError, Origin, SettingsFile};
 
 macro_rules! built_in {
     ($($name:literal)*) => {
@@ -70,7 +71,9 @@ impl Scenarios {
             let (_, text) = find(name).ok_or_else(|| unknown_scenario(name))?;
             return output::print(text);
         }
-        let known = BUILT_IN.iter().map(|(name, _)| Ok((*name, load(name)?)));
+        let known = BUILT_IN
+            .iter()
+            .map(|(name, text)| Ok((*name, Scenario::parse(text)?)));
         let known: Vec<_> = known.collect::<Result<_, CommandError>>()?;
         if self.json {
             let rows = known.iter().map(|(name, scenario)| to_json(name, scenario));
@@ -118,23 +121,12 @@ fn find(name: &str) -> Option<&'static (&'static str, &'static str)> {
     BUILT_IN.iter().find(|(known, _)| *known == name)
 }
 
-/// Loads a built-in scenario by name, or a file by path. The caller must validate the scenario
-/// after it has applied the command line.
-pub(crate) fn load(name: &str) -> Result<Scenario, CommandError> {
-    load_with_text(name).map(|(scenario, _)| scenario)
-}
-
-/// [`load_with_text`]; without a name, the default scenario and an empty text.
-pub(crate) fn load_or_default(name: Option<&str>) -> Result<(Scenario, String), CommandError> {
-    name.map_or_else(|| Ok(Default::default()), load_with_text)
-}
-
 pub(crate) fn is_built_in(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// [`load`], and the text of the file.
-fn load_with_text(name: &str) -> Result<(Scenario, String), CommandError> {
+/// Loads a built-in scenario by name, or a file by path. It may also have the keys `flags`.
+pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandError> {
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
     let text = match find(name) {
         Some((_, text)) => (*text).to_owned(),
@@ -143,10 +135,14 @@ fn load_with_text(name: &str) -> Result<(Scenario, String), CommandError> {
         })?,
         None => return Err(unknown_scenario(name)),
     };
-    match Scenario::parse_unvalidated(&text) {
-        Ok(scenario) => Ok((scenario, text)),
-        Err(error) => Err(CommandError::Usage(format!("scenario {name}: {error}"))),
-    }
+    let origin = if is_built_in(name) {
+        Origin::BuiltIn
+    } else {
+        Origin::File
+    };
+    SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
+        CommandError::Usage(format!("{name}:{line}: {reason}"))
+    })
 }
 
 fn unknown_scenario(name: &str) -> CommandError {
@@ -252,7 +248,7 @@ mod tests {
         names.sort();
         known.sort();
         assert_eq!(names, known);
-        let all = (BUILT_IN.iter()).map(|(name, _)| (*name, load(name).unwrap()));
+        let all = (BUILT_IN.iter()).map(|(name, text)| (*name, Scenario::parse(text).unwrap()));
         output::assert_fits_80_columns(&to_text(&all.collect::<Vec<_>>()));
         for (name, text) in BUILT_IN {
             assert!(

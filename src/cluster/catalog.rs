@@ -249,12 +249,14 @@ impl Catalog {
     ///
     /// This stands in for the elections of the groups. A leader stays until it is away or another node takes the
     /// leadership. `election` is the time that an election takes. `away_since` returns since when a node is
-    /// down or about to stop; `None` if it is up.
+    /// down or about to stop; `None` if it is up. The first replica that is up wins, or a random one if
+    /// `elects_any`.
     pub(crate) fn leader(
         &mut self,
         group: GroupId,
         now: Micros,
         election: Micros,
+        elects_any: bool,
         away_since: impl Fn(&str) -> Option<Micros>,
     ) -> Option<NodeName> {
         let replicas = self.assignment(group).stable;
@@ -263,9 +265,17 @@ impl Catalog {
         match away_since(leader) {
             None => Some(leader.clone()),
             Some(since) if now < since.saturating_add(election) => None,
-            Some(_) => {
-                let mut names = replicas.iter().map(|replica| &replica.name);
-                let next = names.find(|name| away_since(name).is_none())?;
+            Some(since) => {
+                let names = replicas.iter().map(|replica| &replica.name);
+                let mut up = names.filter(|name| away_since(name).is_none());
+                let choices = if elects_any {
+                    up.clone().count().max(1)
+                } else {
+                    1
+                };
+                let drawn =
+                    SplitMix64::new(self.seed ^ group.packed() ^ since).below(choices as u64);
+                let next = up.nth(drawn as usize)?;
                 self.set_leader(group, next.clone());
                 Some(next.clone())
             }
@@ -342,7 +352,7 @@ mod tests {
         let (first, second) = (&replicas[0].name, &replicas[1].name);
         let mut leader = |now, away: &str| {
             let away_since = |name: &str| (name == away).then_some(100);
-            catalog.leader(group, now, 50, away_since)
+            catalog.leader(group, now, 50, false, away_since)
         };
         assert_eq!(leader(0, "").as_ref(), Some(first));
         assert_eq!(leader(149, first), None);

@@ -18,6 +18,12 @@ impl Cluster {
         if self.nodes[index].running.is_some() || self.has_external_nodes() {
             return;
         }
+        if self.ctx.scenario.rules().elects_any_replica {
+            // A leader is elected when it is looked up, which must happen while this node is still down.
+            for group in self.catalog.groups().collect::<Vec<_>>() {
+                self.leader(group);
+            }
+        }
         let id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
         let incarnation = node.start(&self.ctx, id);

@@ -39,7 +39,9 @@ mod queue;
 mod routing;
 pub mod scenario;
 pub mod serving;
+pub mod settings;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::rngs::ChaCha8Rng;
@@ -66,6 +68,7 @@ use crate::placement::driver::PlacementDriver;
 use crate::placement::leadership::Role;
 use crate::placement::messages::{Input, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
+use crate::placement::replica;
 
 /// Maximum number of events of one [`Cluster::step_until`].
 const MAX_EVENTS_PER_STEP: usize = 64;
@@ -94,6 +97,8 @@ pub struct Cluster {
     next_node_index: usize,
     /// Time at which all faults have ended.
     healed_at: Option<Micros>,
+    /// Whether any driver has become active since the start.
+    had_active_driver: bool,
 }
 
 /// State of an earlier run that a cluster continues.
@@ -111,6 +116,8 @@ pub struct RestoredState {
     pub leases: LeaseBatch,
     /// Time until the drivers start, microseconds.
     pub driver_delay: Micros,
+    /// Number of operations that have chosen the next node in turn.
+    pub next_node_index: usize,
 }
 
 impl Cluster {
@@ -125,7 +132,7 @@ impl Cluster {
                 last_table: initial.last_table,
                 assignments: initial.assignments.clone(),
                 leases: initial.leases.clone(),
-                driver_delay: 0,
+                ..RestoredState::default()
             });
         Self::restore(scenario, started_at, &state.unwrap_or_default())
     }
@@ -169,8 +176,9 @@ impl Cluster {
             serving: ServingState::default(),
             topology: Topology::default(),
             external: External::default(),
-            next_node_index: 0,
+            next_node_index: state.next_node_index,
             healed_at: None,
+            had_active_driver: false,
             ctx,
         };
         cluster.start(state);
@@ -265,14 +273,19 @@ impl Cluster {
     }
 
     /// Takes note of the leases that were stored before the start. If one has expired, no node has served its group
-    /// since then. Time before `count_from` does not count.
+    /// since then. If its holder is not in the cluster any more, none does from now on. Time before `count_from` does
+    /// not count.
     pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: Micros) {
         let common = batch.common_expiration();
+        let ids: BTreeMap<_, _> = self.nodes.iter().map(|it| (&it.name, it.id())).collect();
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
-            let expired_at = row.expiration(common).physical() * MICROS_PER_MILLI;
-            if expired_at < self.now() && self.catalog.contains(row.group()) {
-                self.serving
-                    .interrupt(row.group(), expired_at.max(count_from));
+            let expiration = row.expiration(common).physical() * MICROS_PER_MILLI;
+            let (holder, name) = batch.dictionary().node(row.holder());
+            // The id of a node in another process is not known yet.
+            let has_holder = (ids.get(name)).is_some_and(|id| id.is_none_or(|id| id == holder));
+            if (expiration < self.now() || !has_holder) && self.catalog.contains(row.group()) {
+                let since = expiration.min(self.now()).max(count_from);
+                self.serving.interrupt(row.group(), since);
             }
         }
     }
@@ -324,9 +337,12 @@ impl Cluster {
         let may_change_serving = event.may_change_serving();
         match event {
             Event::Driver { index, input, .. } => self.step_driver(index, input),
+            Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
                 self.drivers[index].schedule_tick(&mut self.ctx);
-                self.step_driver(index, Input::Tick);
+                if !self.is_takeover_prevented(index) {
+                    self.step_driver(index, Input::Tick);
+                }
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
@@ -336,6 +352,17 @@ impl Cluster {
             Event::Synced { revision, .. } => self.store.on_sync(revision),
             Event::WatchSent { event, .. } => self.on_watch(&event),
             Event::StoreUp => self.start_store(),
+            Event::Node {
+                index,
+                id,
+                input:
+                    replica::Input::Offered {
+                        offer,
+                        leader: None,
+                    },
+            } if !offer.force && !self.ctx.scenario.rules().repeats_offers => {
+                self.keep_offer_during_election(index, id, offer)
+            }
             Event::Node { index, id, input } => self.step_node(index, id, input),
             Event::Watch { index, id, batch } => {
                 self.nodes[index].on_batch(&mut self.ctx, id, &batch);
@@ -387,13 +414,25 @@ impl Cluster {
         }
     }
 
+    /// Whether a standby must not act: if the store elects the driver, a pause of that driver causes no election.
+    fn is_takeover_prevented(&self, index: usize) -> bool {
+        let is_paused_leader = |it: &DriverProcess| it.is_active() && it.mailbox.is_paused();
+        self.ctx.scenario.rules().store_elects_driver
+            && !self.drivers[index].is_active()
+            && self.drivers.iter().any(is_paused_leader)
+    }
+
     /// Reports which groups are served again.
     fn update_serving(&mut self) {
         let now = self.now();
         let latest = self.store.latest().map(|watched| &*watched.update);
         let nodes = (self.nodes.iter()).map(|node| node.leases(now, &self.connections, latest));
         let exists = |group| self.catalog.contains(group);
-        let (starts, ended) = self.serving.update(now, nodes, latest, exists);
+        let expects_renewal = |index: usize, group| {
+            let node = self.nodes.get(index);
+            node.is_some_and(|node| node.expects_renewal(group, &self.catalog))
+        };
+        let (starts, ended) = (self.serving).update(now, nodes, latest, exists, expects_renewal);
         if !starts.is_empty() {
             self.ctx.emit(ClusterEvent::ServingStarted(starts));
         }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rand::RngExt;
 use thiserror::Error;
@@ -154,8 +155,7 @@ impl Cluster {
 
     /// The processes that a setting of a valid operation names; otherwise all.
     fn select(&self, name: &Option<String>) -> ProcessSelector {
-        let named = name.as_ref().and_then(|name| self.names.select(name).ok());
-        named.unwrap_or_default()
+        self.names.select_or_all(name.as_deref())
     }
 
     /// Index of the node that an operation names; otherwise each node in turn.
@@ -189,8 +189,13 @@ impl Cluster {
             .schedule(stopped_at + downtime, Event::NodeUp(node));
     }
 
-    /// A graceful restart: the node stops after its last lease has expired on every clock.
+    /// A graceful restart: the node stops after its last lease has expired on every clock. If the model has no
+    /// handover, it stops at once.
     fn shut_down_node(&mut self, node: usize, downtime: Micros) {
+        if !self.ctx.scenario.rules().hands_over_leases {
+            self.start_leaving(node);
+            return self.restart_node(node, 0, downtime);
+        }
         let timings = &self.ctx.scenario.timings;
         let delay = (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
         if self.nodes[node].uses_push() {
@@ -346,13 +351,14 @@ impl Cluster {
             let replicas = self.catalog.assignment(group).stable;
             let drawn = self.ctx.rng.random_range(0..2 * replicas.len().max(1));
             let candidate = replicas.get(drawn).map(|replica| replica.name.clone());
+            let candidate = candidate.filter(|_| self.ctx.scenario.rules().hands_over_leases);
             let input = replica::Input::Resign(group, candidate);
             let event = Event::Node { index, id, input };
             self.ctx.schedule(self.ctx.now, event);
         }
     }
 
-    /// Ends all faults. One node and one driver may stay down for good.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         let pending_until = (self.network.last_stream_arrival()).max(self.store.busy_until());
         self.healed_at = Some(self.ctx.now.max(pending_until));
@@ -367,14 +373,21 @@ impl Cluster {
         self.heal_drivers();
     }
 
+    /// Draws the process that crashes for good when the faults end, in one of `odds` runs. It is never the only one.
+    fn draw_lost(&mut self, count: usize, odds: usize) -> Option<usize> {
+        let may_crash = self.ctx.scenario.crash_at_heal && count > 1;
+        let drawn = may_crash.then(|| self.ctx.rng.random_range(0..odds * count));
+        drawn.filter(|index| *index < count)
+    }
+
     fn heal_nodes(&mut self) {
         let count = self.nodes.len();
-        let lost = self.ctx.rng.random_range(0..3 * count);
+        let lost = self.draw_lost(count, 3);
         for index in 0..count {
             let node = &mut self.nodes[index];
             node.silent_until = 0;
             node.leaving_since = None;
-            if index == lost && count > 1 {
+            if lost == Some(index) {
                 self.stop_node(index);
             } else {
                 self.start_node(index);
@@ -385,7 +398,7 @@ impl Cluster {
     /// Starts the drivers with the newest release that any of them has had, so that they can read the store.
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
-        let lost = self.ctx.rng.random_range(0..4 * count);
+        let lost = self.draw_lost(count, 4);
         let stored = self.store.latest().map(|latest| latest.required_version);
         let versions = self.drivers.iter().map(|driver| driver.reader_version);
         let newest = versions.chain(stored).max().unwrap_or_default();
@@ -397,11 +410,10 @@ impl Cluster {
             let is_older = driver.reader_version < newest;
             let is_halted = matches!(driver.role(), Some(Role::Halted(_)));
             driver.reader_version = newest;
-            if is_halted || is_older || (index == lost && count > 1) {
+            if is_halted || is_older || lost == Some(index) {
                 self.stop_driver(index);
             }
-            // A single driver always starts: no other one could take over.
-            if (index != lost || count == 1) && self.drivers[index].running.is_none() {
+            if lost != Some(index) && self.drivers[index].running.is_none() {
                 self.start_driver(index, assignments.clone());
             }
         }
@@ -532,15 +544,17 @@ impl Cluster {
             (operation.validate(&self.names)).and_then(|()| operation.validate_for_real_store());
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let action = operation.action;
-        if self.has_external_nodes() && action.targets_node() {
-            return conflict(format!(
-                "`{action}` needs simulated nodes, but the nodes run in processes of their own: stop or \
-                 start those instead"
-            ));
+        if let Err(error) = self.ctx.scenario.check_effect(operation, &self.names) {
+            return conflict(error.to_string());
         }
-        if action == Action::Hotspot && self.ctx.scenario.load.requests == 0 {
+        let driver = (self.select_driver(operation)).and_then(|index| self.drivers.get(index));
+        let is_ready = |driver: &DriverProcess| match action {
+            Action::RestartDriver => driver.is_active(),
+            _ => driver.running.is_some(),
+        };
+        if action.targets_driver() && !driver.is_some_and(is_ready) {
             return conflict(format!(
-                "`{action}` needs clients: start `leasehold run` with `--requests N`"
+                "`{operation}` finds no such driver running in this process: see `drivers` in /v1/status"
             ));
         }
         let name = operation.node.as_deref();
@@ -562,6 +576,7 @@ impl Cluster {
         partitions: u32,
     ) -> Result<RangeInclusive<i32>, AdminError> {
         let invalid = |reason: String| Err(AdminError::Invalid(reason));
+        self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
         if tables == 0 || partitions == 0 {
             return invalid(format!(
                 "tables = {tables}, partitions = {partitions}: both must be at least 1"
@@ -592,6 +607,13 @@ impl Cluster {
         }
         if !self.catalog.contains(group) {
             return Err(AdminError::NotFound(format!("there is no {group}")));
+        }
+        if let Some(name) = &candidate
+            && !self.catalog.assignment(group).has_replica_on(name)
+        {
+            return Err(AdminError::Conflict(format!(
+                "{name} has no replica of {group}: name another candidate, or none"
+            )));
         }
         let not_served = || AdminError::Conflict(format!("no node serves {group} at the moment"));
         if self.has_external_nodes() {

@@ -53,6 +53,10 @@ impl Cluster {
             Output::Event(event) => {
                 if matches!(event, DriverEvent::Active { .. }) {
                     self.report_leaders();
+                    let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
+                    if is_takeover && self.ctx.scenario.rules().store_elects_driver {
+                        self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
+                    }
                 }
                 self.ctx.emit(ClusterEvent::Driver(index, event));
             }
@@ -84,6 +88,26 @@ impl Cluster {
                 self.network.send(ctx, from, to, event);
             }
             None => ctx.schedule(ctx.now, event),
+        }
+    }
+
+    /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
+    pub(super) fn keep_offer_during_election(
+        &mut self,
+        index: usize,
+        id: NodeId,
+        offer: LeaseGranted,
+    ) {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let leader = self.leader(offer.group);
+        let ends = (self.nodes.iter()).filter_map(|node| Some(node.away_since()? + election));
+        let next_end = ends
+            .filter(|end| leader.is_none() && *end > self.ctx.now)
+            .min();
+        let input = replica::Input::Offered { offer, leader };
+        match next_end {
+            Some(end) => self.ctx.schedule(end, Event::Node { index, id, input }),
+            None => self.step_node(index, id, input),
         }
     }
 
@@ -340,7 +364,8 @@ impl Cluster {
             Some(index) => self.nodes[index].away_since(),
             None => Some(0),
         };
-        (self.catalog).leader(group, self.ctx.now, election, away_since)
+        let elects_any = self.ctx.scenario.rules().elects_any_replica;
+        (self.catalog).leader(group, self.ctx.now, election, elects_any, away_since)
     }
 
     /// Leaders report all groups that need a new lease: those without a lease, and those whose lease is not
@@ -365,7 +390,7 @@ impl Cluster {
 
     /// Nodes report to the active drivers which of these groups they lead.
     pub(super) fn report_leaders_of(&mut self, groups: Vec<GroupId>) {
-        if groups.is_empty() || self.is_driver_only() {
+        if groups.is_empty() || self.is_driver_only() || !self.ctx.scenario.rules().knows_leaders {
             return;
         }
         let mut led = vec![Vec::new(); self.nodes.len()];

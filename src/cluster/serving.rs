@@ -26,7 +26,7 @@ pub struct ServingState {
     unserved: BTreeMap<GroupId, Unserved>,
     /// Number of unserved groups that a node has served before.
     interrupted: usize,
-    /// Number of times that a prolongable lease has expired on the clock of its running holder.
+    /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
     expiries: u64,
     /// Cluster time of the last update.
     updated_at: Micros,
@@ -74,7 +74,8 @@ pub struct Outage {
 /// The leases from which a node decides now what it serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLeases<'a> {
-    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch.
+    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch. If the node stops serving
+    /// before a lease expires, that much later.
     pub physical: u64,
     /// Id of the node.
     pub id: NodeId,
@@ -226,12 +227,14 @@ impl ServingState {
     /// Compares the present leases of all nodes with those of the last update. For a node that can't serve, `nodes`
     /// has the time since when it can't. Returns the groups that are served again, or for the first time, and the
     /// outage that this has ended. `latest` is the latest stored revision, and `exists` whether a group exists.
+    /// `expects_renewal` is false if the lease of the node with this index ends as planned.
     pub(crate) fn update<'a>(
         &mut self,
         now: Micros,
         nodes: impl Iterator<Item = Result<NodeLeases<'a>, Micros>>,
         latest: Option<&LeaseUpdate>,
         exists: impl Fn(GroupId) -> bool,
+        expects_renewal: impl Fn(usize, GroupId) -> bool,
     ) -> (Vec<ServingStart>, Option<Outage>) {
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
@@ -269,11 +272,14 @@ impl ServingState {
                 let ended = valid.filter(|(_, expiration)| !is_same || *expiration <= physical);
                 for (group, expiration) in ended {
                     let is_prolongable = known.batch.get(group).is_some_and(Row::is_prolongable);
-                    self.expiries += u64::from(is_same && is_prolongable && exists(group));
+                    self.expiries +=
+                        u64::from(is_same && is_prolongable && expects_renewal(index, group));
                     stopped.push(stop((group, expiration)));
                 }
             }
-            let previous_common = known.batch.common_expiration().physical();
+            let common = known.batch.common_expiration().physical();
+            let had_expired =
+                (known.own_expirations.first()).map_or(common, |own| common.min(*own)) <= physical;
             let changes = match &node {
                 Some(node) if is_same => changes_since(known, node, latest),
                 _ => Cow::default(),
@@ -287,10 +293,9 @@ impl ServingState {
 
             self.set_known(index, node);
             let known = &self.nodes[index];
-            let common = known.batch.common_expiration().physical();
-            // Leases can become valid again: a late renewal, or a clock that was set back.
-            let is_valid_again = (previous_common > physical) != (common > physical);
-            if !is_same || passes_expiration || is_valid_again {
+            // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was
+            // set back.
+            if !is_same || passes_expiration || had_expired {
                 started.extend(known.valid().map(|(group, _)| group));
             } else {
                 let new = changes.iter().filter_map(|it| it.new.as_ref());
@@ -431,7 +436,7 @@ mod tests {
                 };
                 if is_up { Ok(leases) } else { Err(now) }
             });
-            let (starts, _) = self.state.update(now, nodes, None, |_| true);
+            let (starts, _) = self.state.update(now, nodes, None, |_| true, |_, _| true);
             let longest = starts.iter().map(|start| start.unserved_for).max();
             (starts.len(), longest.unwrap_or(0) as f64 / 1e6)
         }
@@ -492,7 +497,9 @@ mod tests {
             nodes.update(last_update, [true; 2]);
             let lost = [nodes.start + 2 * SECOND; 2].map(Err);
             let now = nodes.start + now * SECOND;
-            nodes.state.update(now, lost.into_iter(), None, |_| true);
+            nodes
+                .state
+                .update(now, lost.into_iter(), None, |_| true, |_, _| true);
             let (_, unserved) = nodes.state.unserved().next().unwrap();
             assert_eq!(unserved.since, nodes.start + unserved_since * SECOND);
         }
@@ -529,7 +536,7 @@ mod tests {
                 })
             },
         );
-        (nodes.state).update(now, [old, new].into_iter(), None, |_| true);
+        (nodes.state).update(now, [old, new].into_iter(), None, |_| true, |_, _| true);
         assert_eq!(nodes.update(8, [false, true]), (0, 0.0));
         assert_eq!(nodes.state.unserved_count(), 0);
     }

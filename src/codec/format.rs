@@ -232,7 +232,9 @@ pub enum DecodeErrorKind {
 #[non_exhaustive]
 pub enum EncodeError {
     /// The format supports tables only, but the batch has a lease of a zone.
-    #[error("group {group}: {format} supports tables only, not zones; use compact-v2 or columnar")]
+    #[error(
+        "group {group}: {format} supports tables only, not zones; use compact-v1, compact-v2 or columnar"
+    )]
     ZonesNotSupported {
         /// The format.
         format: Format,

@@ -150,13 +150,13 @@ impl PersistentClock {
 /// Restores cluster time from the store, or starts it at the wall clock. `last_time` is the latest stored cluster
 /// time, which the result is never before.
 ///
-/// After a reboot, on another machine, or with a restored backup (`is_restored`), nodes may hold leases that the store
-/// does not contain. They end within `longest_lease` microseconds.
+/// After a reboot, on another machine, or if the caller says so (`must_wait`), the store does not show until when nodes
+/// use their leases. These end within `longest_lease` microseconds.
 pub fn restore_clock(
     store: &dyn Metastorage,
     last_time: Option<Micros>,
     wall_clock: Micros,
-    is_restored: bool,
+    must_wait: bool,
     longest_lease: Micros,
 ) -> Result<PersistentClock, StoreError> {
     let boot_id = read_boot_id();
@@ -167,7 +167,7 @@ pub fn restore_clock(
     let stored = stored
         .filter(|clock| !boot_id.is_empty() && clock.boot_id == boot_id && clock.now() >= min_time);
     let mut clock = match stored {
-        Some(clock) if !is_restored => return Ok(clock),
+        Some(clock) if !must_wait => return Ok(clock),
         Some(clock) => clock,
         None => PersistentClock {
             boot_id,
@@ -176,7 +176,7 @@ pub fn restore_clock(
         },
     };
     if last_time.is_some() {
-        clock.grants_from = clock.now() + longest_lease;
+        clock.grants_from = clock.grants_from.max(clock.now() + longest_lease);
     }
     let value = serde_json::to_vec(&clock).unwrap_or_default();
     store.invoke(Transaction::put(KEY, value))?;
@@ -283,8 +283,8 @@ mod tests {
                 ..Transaction::default()
             })
             .unwrap();
-        let restore = |is_restored, longest_lease| {
-            restore_clock(&store, Some(WALL + 1), WALL, is_restored, longest_lease).unwrap()
+        let restore = |must_wait, longest_lease| {
+            restore_clock(&store, Some(WALL + 1), WALL, must_wait, longest_lease).unwrap()
         };
         let is_about = |delay: Micros, expected: Micros| {
             assert!((expected - HOUR / 2..=expected).contains(&delay), "{delay}");

@@ -1,14 +1,14 @@
-//! Settings that a store keeps for its cluster, and what happens if a start has other ones.
+//! The size of a stored cluster, and what happens if a start has another one.
 
 use thiserror::Error;
-use toml::Table;
 
 use crate::cluster::catalog::Objects;
 use crate::cluster::scenario::{Process, Scenario};
+use crate::cluster::settings::Settings;
 use crate::counted::counted;
 use crate::model::ids::GroupKind;
 
-/// A setting that the store keeps. All others, such as timings and formats, are those of each start.
+/// A setting of the cluster's size. A start changes it only on request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeptSetting {
     /// Number of tables.
@@ -45,22 +45,19 @@ impl KeptSetting {
             Self::Tables => "tables",
             Self::Partitions => "partitions",
             Self::Zones => "zones",
-            Self::ZonePartitions => "zone_partitions",
+            Self::ZonePartitions => "zone-partitions",
             Self::Nodes => "nodes",
             Self::Replicas => "replicas",
             Self::Seed => "seed",
         }
     }
 
-    /// The settings that the text of a scenario file contains. The others have defaults.
-    pub fn in_scenario_file(text: &str) -> Vec<Self> {
-        let file: Table = text.parse().unwrap_or_default();
-        let cluster = file.get("cluster").and_then(|value| value.as_table());
-        let is_set = |setting: &Self| match setting {
-            Self::Seed => file.contains_key(setting.key()),
-            _ => cluster.is_some_and(|cluster| cluster.contains_key(setting.key())),
-        };
-        Self::ALL.into_iter().filter(is_set).collect()
+    /// Those that the user has given.
+    pub(super) fn given_in(settings: &Settings) -> Vec<Self> {
+        Self::ALL
+            .into_iter()
+            .filter(|it| settings.is_given(it.key()))
+            .collect()
     }
 
     fn value(self, scenario: &Scenario) -> u64 {

@@ -464,7 +464,7 @@ impl EventLoop {
         reply: oneshot::Sender<Result<AdminResult, AdminError>>,
     ) -> Result<(), DaemonError> {
         let time = self.cluster_time();
-        let settings = self.cluster.scenario().store;
+        let before = self.cluster.scenario().clone();
         let mut outputs = Vec::new();
         let result = (self.cluster).execute_admin_command(time, command.clone(), &mut outputs);
         match &result {
@@ -472,7 +472,9 @@ impl EventLoop {
             Err(error) => info!(%command, %error, "admin command refused"),
         }
         if matches!(command, AdminCommand::SetStoreSettings(_)) && result.is_ok() {
-            self.previous_settings = Some(settings);
+            self.previous_settings = Some(before.store);
+            self.store
+                .update_settings(&before, self.cluster.scenario())?;
             self.view.on_settings_changed(self.cluster.scenario());
         }
         // The receiver may be gone.

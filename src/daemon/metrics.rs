@@ -12,9 +12,9 @@ use prometheus_client::registry::{Registry, Unit};
 /// The only label of a family: its name and value.
 pub type Label = [(&'static str, &'static str); 1];
 
-/// Buckets of `margin`, seconds. By default leases last 5 s and are renewed after 2.5 s.
+/// Buckets of `margin`, seconds. With the default timings it is just below 2 s.
 const MARGIN_BUCKETS: [f64; 13] = [
-    0.0, 0.25, 0.5, 1.0, 1.25, 1.5, 1.75, 2.0, 2.25, 2.4, 2.5, 5.0, 30.0,
+    0.0, 0.25, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 1.9, 2.0, 5.0, 10.0, 30.0,
 ];
 
 /// Buckets of `outages`, seconds. By default a node's leases are served again after about 8 s.
@@ -64,7 +64,7 @@ pub struct Metrics {
     pub decode_time: Histogram,
     /// Time from the store's reply to a batch write until the watch has delivered the batch.
     pub watch_latency: Histogram,
-    /// Cluster time that was left on the leases when their renewal was stored.
+    /// The margin of each renewal.
     pub margin: Histogram,
     /// Cluster time from when a renewal was due until it was stored.
     pub lateness: Histogram,
@@ -167,7 +167,8 @@ impl Metrics {
         seconds("watch", help, &self.watch_latency);
         let help = "Cluster time for which no node served a partition, once it is served again";
         seconds("partition_outage", help, &self.outages);
-        let help = "Cluster time left on the leases when their renewal was stored";
+        let help =
+            "Time left on the leases when their renewal was stored, minus the maximum clock skew";
         seconds("renewal_margin", help, &self.margin);
         let help = "Cluster time from when a renewal was due until it was stored";
         seconds("renewal_lateness", help, &self.lateness);

@@ -1,7 +1,7 @@
 //! The daemon: runs a cluster in real time against a real store.
 //!
-//! * [`recovery`] opens the store and restores the cluster, with the [`cluster_settings`] that the store keeps
-//!   and the replicas of an [`imported`] cluster;
+//! * [`recovery`] opens the store and restores the cluster, with the [`cluster_settings`] and [`stored_settings`]
+//!   that the store keeps, and the replicas of an [`imported`] cluster;
 //! * [`event_loop`] runs it: store calls go through [`store_client`], results are shown by `view_updater`;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;
@@ -26,6 +26,7 @@ pub mod registration;
 pub mod remote_driver;
 pub mod sockets;
 pub mod store_client;
+pub mod stored_settings;
 pub mod transfer;
 pub mod view;
 mod view_updater;
@@ -64,7 +65,7 @@ pub enum DaemonError {
     #[error(
         "{data}: its leases are stored in version 1 of columnar, which this build does not read; with \
          the build that wrote them run `leasehold run --data '{data}' --format compact-v2 --layout full \
-         --speed max --for 15m`, then open {data} with this one",
+         --speed max --for 15m`, then run this one with `--format columnar --layout delta`",
         data = data.display()
     )]
     ColumnarVersion1 {

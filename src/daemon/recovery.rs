@@ -12,6 +12,7 @@ use crate::cluster::catalog::{Catalog, Objects};
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::message::ClusterInfo;
 use crate::cluster::scenario::{ClusterShape, InitialState, MAX_GROUPS, Scenario};
+use crate::cluster::settings::{Origin, Settings};
 use crate::cluster::{Cluster, RestoredState};
 use crate::codec::record::{RecordFormatError, decode_record};
 use crate::daemon::DaemonError;
@@ -20,6 +21,7 @@ use crate::daemon::cluster_settings::{KeptSetting, ResolvedObjects, StoredCluste
 use crate::daemon::imported::ImportedCluster;
 use crate::daemon::node::random_seed;
 use crate::daemon::sockets::NODES_CONNECTION;
+use crate::daemon::stored_settings::{self, StoredSettings};
 #[cfg(feature = "etcd")]
 use crate::metastorage::etcd::EtcdStore;
 use crate::metastorage::etcd_options::EtcdOptions;
@@ -169,8 +171,8 @@ fn in_use_message(data: &Path, reason: String) -> String {
 /// How the settings of a start apply to a stored cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Overrides {
-    /// The settings that the user has given. The others are taken from the stored cluster.
-    pub given: Vec<KeptSetting>,
+    /// The origins of the scenario's settings. A size that is not given is taken from the stored cluster.
+    pub settings: Settings,
     /// Whether to change the stored cluster if it has other settings than the given ones.
     pub change_cluster: bool,
     /// No driver runs in this process, only in others.
@@ -226,7 +228,7 @@ fn resolve_settings(
 ) -> Result<Option<ResolvedObjects>, DaemonError> {
     let stored = stored.map(|stored| stored.to_cluster(store, scenario));
     let stored = stored.transpose()?;
-    let given = &overrides.given;
+    let given = &KeptSetting::given_in(&overrides.settings);
     if let Some(stored) = &stored {
         stored.fill_in(scenario, given);
     }
@@ -247,9 +249,11 @@ pub fn recover_cluster(
 ) -> Result<RecoveredCluster, DaemonError> {
     let stored = ClusterMetadata::read(store)?;
     let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
-    if overrides.no_driver {
-        scenario.cluster.drivers = 0;
-    }
+    let earlier_timings = match &stored {
+        Some(stored) => stored.to_settings(store)?.to_scenario()?.timings,
+        None => scenario.timings,
+    };
+    let imported = ImportedCluster::read(store)?;
 
     let data = StoredData::read(store)?;
     let last_time = data.time.map(next_cluster_time);
@@ -257,17 +261,36 @@ pub fn recover_cluster(
     let mut clock = None;
     if scenario.exchange.external_nodes {
         let timings = &scenario.timings;
-        // The last run may have had a longer lease interval.
-        let longest_ms = data.remaining_lease_ms().max(timings.lease_interval_ms);
-        let longest_lease = (longest_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
+        // Nodes may still have the leases and the timings of the last run.
+        let interval_ms = timings
+            .lease_interval_ms
+            .max(earlier_timings.lease_interval_ms);
+        let skew_ms = timings.max_skew_ms.max(earlier_timings.max_skew_ms);
+        let longest_lease =
+            (data.remaining_lease_ms().max(interval_ms) + skew_ms) * MICROS_PER_MILLI;
         // A backup has no history.
         let is_restored = data.revision > 0 && store.compacted_revision()? == data.revision;
+        // With a lower skew, the driver would consider these leases over too early.
+        let must_wait = is_restored || timings.max_skew_ms < skew_ms;
         let restored =
-            clock::restore_clock(store, last_time, wall_clock(), is_restored, longest_lease)?;
+            clock::restore_clock(store, last_time, wall_clock(), must_wait, longest_lease)?;
         start = restored.now();
         clock = Some(restored);
     }
     let grant_delay = clock.as_ref().map_or(0, PersistentClock::grant_delay);
+
+    let mut settings =
+        StoredSettings::new(&scenario, &overrides.settings, imported.is_some(), start);
+    let earlier = stored.as_ref().and_then(|stored| stored.settings.as_ref());
+    let lowest = earlier.map_or(earlier_timings.max_skew_ms, |it| it.lowest_max_skew_ms);
+    settings.lowest_max_skew_ms = lowest.min(scenario.timings.max_skew_ms);
+    let mut next_node_index = 0;
+    if let (Some(earlier), Origin::Stored) = (earlier, overrides.settings.origin("operation")) {
+        next_node_index = settings.continue_operations(earlier, &mut scenario);
+    }
+    if overrides.no_driver {
+        scenario.cluster.drivers = 0;
+    }
 
     // Operations since the first start don't change the requested tables, so that its settings still fit.
     let requested = stored.as_ref().and_then(|stored| stored.requested_shape);
@@ -282,9 +305,10 @@ pub fn recover_cluster(
         objects: resolved.map(|resolved| resolved.objects),
         last_table: stored.as_ref().map_or(0, |stored| stored.last_table),
         driver_delay: grant_delay,
+        next_node_index,
         ..RestoredState::default()
     };
-    if let (Some(mut imported), Some(stored)) = (ImportedCluster::read(store)?, &stored) {
+    if let (Some(mut imported), Some(stored)) = (imported, &stored) {
         let shape = scenario.cluster;
         if (stored.nodes.len(), stored.replicas) != (shape.nodes as usize, Some(shape.replicas)) {
             imported.forget_assignments(store)?;
@@ -295,6 +319,7 @@ pub fn recover_cluster(
     let cluster = Cluster::restore(scenario, start, &state);
 
     let mut metadata = ClusterMetadata::new(cluster.scenario().seed, Some(requested_shape));
+    metadata.settings = Some(settings);
     metadata.update_from(&cluster);
     if stored.as_ref() != Some(&metadata) {
         metadata.write(store)?;
@@ -326,7 +351,6 @@ pub fn load_initial_state(
     };
     let stored = metadata.to_cluster(store, scenario)?;
     stored.fill_in(scenario, &[KeptSetting::Seed]);
-    scenario.exchange.nodes = scenario.exchange.nodes.min(scenario.cluster.nodes);
     let assignments = match ImportedCluster::read(store)? {
         Some(imported) => imported.to_assignments(),
         None => {
@@ -486,6 +510,9 @@ pub struct ClusterMetadata {
     #[serde(default)]
     #[serde(rename = "asked")]
     pub requested_shape: Option<RequestedShape>,
+    /// The other settings. Missing after an import, and in stores of early releases.
+    #[serde(default)]
+    pub settings: Option<StoredSettings>,
 }
 
 /// The tables and zones of a new cluster.
@@ -538,6 +565,7 @@ impl ClusterMetadata {
             last_table: 0,
             replicas: None,
             requested_shape,
+            settings: None,
         }
     }
 
@@ -549,6 +577,16 @@ impl ClusterMetadata {
         serde_json::from_slice(&entry.value)
             .map(Some)
             .map_err(|error| DaemonError::Metadata(error.to_string()))
+    }
+
+    /// The stored settings, or those that the data shows. Includes the number of nodes, on which defaults depend.
+    pub fn to_settings(&self, store: &dyn Metastorage) -> Result<Settings, DaemonError> {
+        let mut settings = match &self.settings {
+            Some(settings) => settings.to_layer()?,
+            None => stored_settings::infer(store)?,
+        };
+        settings.set("nodes", self.nodes.len(), Origin::Stored)?;
+        Ok(settings)
     }
 
     /// Stores the metadata.

@@ -13,6 +13,7 @@ use tracing::warn;
 
 use crate::cluster::Cluster;
 use crate::cluster::event::{CallId, StoreCall};
+use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::monotonic as now;
 use crate::daemon::recovery::{ClusterMetadata, OpenStore, RecoveredCluster};
@@ -371,6 +372,19 @@ impl StoreClient {
         let before = self.metadata.clone();
         self.metadata.update_from(cluster);
         self.is_metadata_dirty |= self.metadata != before;
+        self.write_metadata()
+    }
+
+    /// Stores the settings that have changed. The process of a driver alone stores none.
+    pub fn update_settings(
+        &mut self,
+        before: &Scenario,
+        after: &Scenario,
+    ) -> Result<(), DaemonError> {
+        if let Some(settings) = self.metadata.settings.as_mut().filter(|_| before != after) {
+            settings.record_changes(before, after);
+            self.is_metadata_dirty = true;
+        }
         self.write_metadata()
     }
 

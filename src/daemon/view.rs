@@ -362,7 +362,8 @@ pub struct Status {
     pub decode_us: u64,
     /// Time of the store to write it, microseconds.
     pub store_us: u64,
-    /// Cluster time that was left on the leases when the latest renewal was stored, milliseconds.
+    /// Margin of the latest renewal, milliseconds: the time left on the leases when it was stored, minus the maximum
+    /// clock skew.
     pub margin_ms: Option<i64>,
     /// Whether admin commands may inject faults and change the cluster.
     pub faults_allowed: bool,
@@ -654,7 +655,8 @@ pub struct Renewal {
     pub revision: u64,
     /// Cluster time at which it was stored, milliseconds since the Unix epoch.
     pub time: u64,
-    /// Cluster time that was left on the leases then, milliseconds; negative if they had expired.
+    /// Time left on the leases then, minus the maximum clock skew, milliseconds. If it is negative, a holder may have
+    /// stopped serving.
     pub margin_ms: i64,
     /// Cluster time from when it was due until it was stored, milliseconds.
     pub late_ms: u64,

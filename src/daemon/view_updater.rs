@@ -417,10 +417,11 @@ impl ViewUpdater {
         let expiration = earliest_prolonged_expiration(old, new)?.physical();
         let time = write.stored_at.map_or(batch.time, |(_, time)| time);
         let due = expiration.saturating_sub(cluster.scenario().timings.due_within_ms());
+        let left_us = (expiration as i64 - time as i64) * 1_000;
         let renewal = Renewal {
             revision: write.row.revision,
             time,
-            margin_ms: expiration as i64 - time as i64,
+            margin_ms: cluster.scenario().margin_us(left_us) / 1_000,
             late_ms: time.saturating_sub(due),
             encode_us: write.encode_time.as_micros() as u64,
             store_us: write.store_time.as_micros() as u64,
@@ -428,7 +429,7 @@ impl ViewUpdater {
         let metrics = self.view.metrics();
         metrics.margin.observe(renewal.margin_ms as f64 / 1e3);
         metrics.lateness.observe(renewal.late_ms as f64 / 1e3);
-        if renewal.margin_ms <= 0 {
+        if left_us <= 0 {
             let expired = count_prolonged_after_expiry(old, new, time);
             metrics.expired.inc_by(expired as u64);
         }

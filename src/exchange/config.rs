@@ -82,7 +82,7 @@ impl BatchingConfig {
     /// # Errors
     /// If a value is out of range; the text names it.
     pub fn validate(&self) -> Result<(), String> {
-        for (name, value) in [("min_rows", self.min_rows), ("min_bytes", self.min_bytes)] {
+        for (name, value) in [("min-rows", self.min_rows), ("min-bytes", self.min_bytes)] {
             if value < -1 {
                 return Err(format!(
                     "{name} = {value}: expected at least 0, or -1 for the default"
@@ -92,13 +92,13 @@ impl BatchingConfig {
         if self.flush_ms > MAX_FLUSH_MS {
             let value = self.flush_ms;
             return Err(format!(
-                "flush_ms = {value}: expected at most {MAX_FLUSH_MS}, because it delays leases"
+                "flush = {value}ms: expected at most {MAX_FLUSH_MS}ms, because it delays leases"
             ));
         }
         if self.queue_bytes < MIN_QUEUE_BYTES {
             let value = self.queue_bytes;
             return Err(format!(
-                "queue_bytes = {value}: expected at least {MIN_QUEUE_BYTES}"
+                "queue = {value}: expected at least {MIN_QUEUE_BYTES} bytes"
             ));
         }
         Ok(())

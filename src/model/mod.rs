@@ -5,6 +5,7 @@ pub mod batch;
 pub mod dictionary;
 pub mod diff;
 pub mod digest;
+pub(crate) mod duration;
 pub mod hlc;
 pub mod ids;
 pub mod lease;

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::model::duration::millis_text as text;
+
 /// Shortest lease interval, milliseconds.
 pub const MIN_LEASE_INTERVAL_MS: u64 = 2_000;
 
@@ -93,6 +95,11 @@ impl Timings {
 
     /// Checks the constraints. The error contains the violated formula.
     pub fn validate(&self) -> Result<(), TimingsError> {
+        self.validate_with(true)
+    }
+
+    /// The same. Without `needs_margin`, accepts timings with which a late tick or a takeover costs the leases.
+    pub(crate) fn validate_with(&self, needs_margin: bool) -> Result<(), TimingsError> {
         let Self {
             lease_interval_ms: interval,
             tick_ms: tick,
@@ -106,57 +113,97 @@ impl Timings {
             true => Ok(()),
             false => Err(TimingsError(error)),
         };
+        let (shortest, longest) = (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS);
+        let given = format!("lease-interval = {}", text(interval));
         check(
-            (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(&interval),
+            interval >= shortest,
             format!(
-                "lease_interval_ms = {interval} is outside \
-                 {MIN_LEASE_INTERVAL_MS}..={MAX_LEASE_INTERVAL_MS}"
+                "{given} is below the lower limit: set it to at least {}",
+                text(shortest)
+            ),
+        )?;
+        check(
+            interval <= longest,
+            format!(
+                "{given} is above the upper limit: set it to at most {}",
+                text(longest)
             ),
         )?;
         for (name, value) in [
-            ("tick_ms", tick),
-            ("heartbeat_ms", heartbeat),
-            ("safe_time_ms", safe_time),
-            ("max_skew_ms", skew),
+            ("tick", tick),
+            ("heartbeat", heartbeat),
+            ("safe-time", safe_time),
+            ("max-skew", skew),
         ] {
             check(value > 0, format!("{name} must not be 0"))?;
         }
+        check(
+            (5_000..=3_600_000).contains(&acceptance_limit),
+            format!(
+                "acceptance-limit = {} must be at least 5s and at most 1h",
+                text(acceptance_limit)
+            ),
+        )?;
+        if !needs_margin {
+            check(
+                tick.max(skew) < interval / 2,
+                format!("tick and max-skew must be below half of {given}"),
+            )?;
+            check(
+                takeover <= longest,
+                format!("takeover must be at most {}", text(longest)),
+            )?;
+        }
+        // The other timings follow these two, so a formula would name values that the user has not set.
+        let too_short = format!("{given} is too short for max-skew = {}", text(skew));
+        let check = |is_valid, formula| {
+            let error = match Self::min_lease_interval_ms(skew) {
+                min if min <= interval || !needs_margin => formula,
+                min if min > longest => format!("{too_short}: set a lower max-skew"),
+                min => format!(
+                    "{too_short}: set it to at least {}, or a lower max-skew",
+                    text(min)
+                ),
+            };
+            check(is_valid, error)
+        };
         let min = tick
             .saturating_add(skew.saturating_mul(2))
             .saturating_add(500)
             .saturating_mul(2);
         check(
-            interval >= min,
+            interval >= min || !needs_margin,
             format!(
-                "lease_interval_ms = {interval} must be at least \
-                 2 x (tick_ms + 2 x max_skew_ms + 500) = {min}"
+                "{given} must be at least 2 x (tick + 2 x max-skew + 500ms) = {}",
+                text(min)
             ),
-        )?;
-        check(
-            acceptance_limit >= 5_000,
-            format!("acceptance_limit_ms = {acceptance_limit} must be at least 5000"),
         )?;
         let sum = takeover.saturating_add(tick).saturating_add(skew);
         let half = interval / 2;
         check(
-            sum <= half,
+            sum <= half || !needs_margin,
             format!(
-                "takeover_ms + tick_ms + max_skew_ms = {sum} must be at most \
-                 lease_interval_ms / 2 = {half}"
+                "takeover + tick + max-skew = {} must be at most lease-interval / 2 = {}",
+                text(sum),
+                text(half)
             ),
         )?;
         // Heartbeats are sent at ticks, so one can be late by a tick.
         let min = tick.saturating_add(heartbeat);
         check(
             takeover >= min,
-            format!("takeover_ms = {takeover} must be at least tick_ms + heartbeat_ms = {min}"),
+            format!(
+                "takeover = {} must be at least tick + heartbeat = {}",
+                text(takeover),
+                text(min)
+            ),
         )
     }
 }
 
 /// A violated constraint between timings.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("timings: {0}")]
+#[error("{0}")]
 pub struct TimingsError(String);
 
 #[cfg(test)]
@@ -199,7 +246,7 @@ mod tests {
         };
         let message = timings.validate().unwrap_err().to_string();
         assert!(
-            message.contains("2 x (tick_ms + 2 x max_skew_ms + 500) = 4000"),
+            message.contains("2 x (tick + 2 x max-skew + 500ms) = 4s"),
             "{message}"
         );
     }

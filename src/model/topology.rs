@@ -159,6 +159,12 @@ impl Assignment {
         up > 0 && 2 * up <= voters.count()
     }
 
+    /// Whether a node has a replica, or is getting one.
+    pub fn has_replica_on(&self, name: &NodeName) -> bool {
+        let mut replicas = self.stable.iter().chain(self.pending.iter());
+        replicas.any(|replica| replica.name == *name)
+    }
+
     /// Voting replicas without a rebalance.
     pub fn stable(names: impl IntoIterator<Item = NodeName>) -> Self {
         let voter = |name| Replica {

@@ -31,6 +31,7 @@ use crate::placement::negotiation::{ClusterView, Negotiation};
 use crate::placement::record::{self, MAX_READ_ATTEMPTS};
 use crate::placement::renewal::{RenewalPlan, RenewalPlanner};
 use crate::placement::requests::{PendingRequests, ResendTimer};
+use crate::placement::rules::Rules;
 use crate::placement::storage_policy::{Retention, RetentionConfig, StorageFormat};
 
 /// Maximum number of unanswered heartbeats. A heartbeat does not wait for earlier replies, so that
@@ -50,6 +51,7 @@ pub struct PlacementDriver {
     /// Outputs of the current step.
     outputs: Vec<Output>,
     timings: Timings,
+    rules: Rules,
     clock: HybridClock,
     leadership: Leadership,
 
@@ -120,6 +122,7 @@ impl PlacementDriver {
             physical: 0,
             outputs: Vec::new(),
             timings,
+            rules: Rules::default(),
             clock: HybridClock::new(timings.max_skew_ms),
             leadership: Leadership::default(),
             reported_topology: Topology::default(),
@@ -151,6 +154,11 @@ impl PlacementDriver {
     /// Sets the assignments of all groups. Call it before [`Input::Start`].
     pub fn set_assignments(&mut self, assignments: Arc<Assignments>) {
         self.view.assignments = assignments;
+    }
+
+    /// Sets the rules of another model. Call it before [`Input::Start`].
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
     }
 
     /// Configures load balancing. Call it before [`Input::Start`].
@@ -199,7 +207,9 @@ impl PlacementDriver {
             Input::Topology(topology) => {
                 let old = std::mem::replace(&mut self.reported_topology, topology);
                 let new = &self.reported_topology;
-                (self.view.health).record_topology_change(&old, new, now);
+                if self.rules.tracks_node_health {
+                    (self.view.health).record_topology_change(&old, new, now);
+                }
                 self.update_eligible_nodes();
             }
             Input::Assignments(changes) => self.on_assignments(changes),
@@ -213,6 +223,7 @@ impl PlacementDriver {
             Input::Load(_) | Input::Leaders(_) => {}
             Input::StopProlongation(stop) if is_active => {
                 self.stops.insert(stop.group, stop);
+                self.write_denials();
             }
             Input::StopProlongation(stop) => self.outputs.push(stop_answer(&stop, None)),
             Input::SetStorageFormat(format) => {
@@ -229,7 +240,11 @@ impl PlacementDriver {
     // Ticks
 
     fn on_tick(&mut self) {
-        let (now, max_pause) = (self.now, self.timings.due_within_ms());
+        let now = self.now;
+        let max_pause = match self.rules.sends_previous_batch {
+            true => self.timings.tick_ms,
+            false => self.timings.due_within_ms(),
+        };
         self.requests.resend_due(now, max_pause, &mut self.outputs);
         self.expire_wrong_clocks();
         self.take_over_if_due();
@@ -264,11 +279,15 @@ impl PlacementDriver {
         let offered = (self.grants).tick(delay, &timings, &self.negotiations);
         let max_ticks = (timings.unreachable_after_ms()).div_ceil(timings.tick_ms);
         let topology = &self.reported_topology;
-        for node in (self.view.health).tick(now, &offered, max_ticks, topology) {
-            self.emit(DriverEvent::Unreachable(node));
+        if self.rules.tracks_node_health {
+            for node in (self.view.health).tick(now, &offered, max_ticks, topology) {
+                self.emit(DriverEvent::Unreachable(node));
+            }
         }
-        let (negotiations, outputs) = (&self.negotiations, &mut self.outputs);
-        (self.grants).resend_due(now, time, &timings, negotiations, outputs);
+        if self.rules.repeats_offers {
+            let (negotiations, outputs) = (&self.negotiations, &mut self.outputs);
+            (self.grants).resend_due(now, time, &timings, negotiations, outputs);
+        }
     }
 
     /// Stops the prolongation of some leases of overloaded nodes.
@@ -351,8 +370,12 @@ impl PlacementDriver {
             stops: &self.stops,
             leaders: &self.leaders,
             timings: &self.timings,
+            rules: self.rules,
             is_write_forced: is_fallback || self.snapshot_requested,
-            max_grants: self.grants.available(),
+            max_grants: match self.rules.repeats_offers {
+                true => self.grants.available(),
+                false => usize::MAX,
+            },
             time,
             last_tick,
         }
@@ -386,6 +409,14 @@ impl PlacementDriver {
         self.leadership.heartbeat_sent(self.now);
         self.send(StoreRequest::Write(Box::new(write)));
         true
+    }
+
+    /// Writes the requested denials before the next tick, if the rules say so.
+    fn write_denials(&mut self) {
+        if self.rules.writes_only_at_ticks && !self.stops.is_empty() {
+            let time = self.clock.now(self.physical);
+            self.renew(time);
+        }
     }
 
     /// Answers the requests to stop prolongation that the next batch does not fulfil.
@@ -480,7 +511,10 @@ impl PlacementDriver {
                     required_version,
                 },
             ) => self.on_too_new(epoch, required_version),
-            (StoreRequest::Write(write), reply) => self.on_write_reply(*write, reply),
+            (StoreRequest::Write(write), reply) => {
+                self.on_write_reply(*write, reply);
+                self.write_denials();
+            }
             (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(stored),
             (StoreRequest::TakeEpoch { .. }, StoreReply::Committed(epoch)) => {
                 self.on_epoch_acquired(epoch);
@@ -816,7 +850,7 @@ impl PlacementDriver {
     }
 
     fn on_wrong_clock(&mut self, id: NodeId, ahead_ms: i64) {
-        if bug_enabled(Bug::WrongClockIgnored) {
+        if !self.rules.tracks_node_health || bug_enabled(Bug::WrongClockIgnored) {
             return;
         }
         let Some(node) = self.reported_topology.nodes().find(|node| node.id == id) else {

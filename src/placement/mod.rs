@@ -11,6 +11,7 @@
 //! | Which node gets a new lease? | `negotiation.rs`, `choose_holder` |
 //! | When may a node serve a group? | `replica.rs`, `Replica::serves` |
 //! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
+//! | How does Ignite's driver differ? | `rules.rs` |
 //! | What is stored, and under which conditions? | `record/mod.rs` |
 //!
 //! # One renewal
@@ -57,5 +58,6 @@ pub mod record;
 mod renewal;
 pub mod replica;
 mod requests;
+pub mod rules;
 pub mod storage_policy;
 pub mod tracker;

@@ -15,6 +15,7 @@ use crate::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse};
 use crate::model::topology::{Assignment, Assignments, Replica, Topology};
 use crate::model::workload::SplitMix64;
 use crate::placement::health::NodeHealth;
+use crate::placement::rules::Rules;
 
 /// The negotiation about one granted lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,13 +108,15 @@ pub(crate) struct Proposal {
 /// 2. nodes with the fewest recent absences. One absence is not counted for the leader and for the
 ///    proposed node, unless the node was unreachable. None is counted for a named successor;
 /// 3. the named successor, the leader, the proposed node;
-/// 4. the smallest hash of (name, group), which spreads the leases over the nodes.
+/// 4. the smallest hash of (name, group), which spreads the leases over the nodes. Without
+///    [`Rules::knows_leaders`], the smallest name.
 pub(crate) fn choose_holder(
     group: GroupId,
     assignment: &Assignment,
     view: &ClusterView,
     proposal: Option<&Proposal>,
     leader: Option<NodeId>,
+    rules: Rules,
 ) -> Option<Incarnation> {
     let (topology, health) = (&view.topology, &view.health);
     let candidates = candidates(assignment, topology).filter_map(|name| {
@@ -126,6 +129,7 @@ pub(crate) fn choose_holder(
             Some(proposal) if proposal.is_named_successor => (0, 0),
             _ if leader == Some(*id) => (health.absences(name, true), 1),
             Some(_) => (health.absences(name, true), 2),
+            None if !rules.knows_leaders => (health.absences(name, false), 3),
             None => (health.absences(name, false), hash(name, group).max(3)),
         };
         (health.is_unreachable(*id), absences, order, *name)
@@ -171,7 +175,14 @@ mod tests {
             name: name.into(),
             is_named_successor: false,
         });
-        choose_holder(group, assignment, &view, proposal.as_ref(), None)
+        choose_holder(
+            group,
+            assignment,
+            &view,
+            proposal.as_ref(),
+            None,
+            Rules::default(),
+        )
     }
 
     #[test]

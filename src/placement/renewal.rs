@@ -18,6 +18,7 @@ use crate::model::topology::Assignment;
 use crate::placement::leases::LeaseTable;
 use crate::placement::messages::Cause;
 use crate::placement::negotiation::{ClusterView, Negotiation, Proposal, choose_holder};
+use crate::placement::rules::Rules;
 
 /// State of the driver that a plan is made from.
 #[derive(Debug)]
@@ -30,6 +31,7 @@ pub(crate) struct RenewalPlanner<'a> {
     /// Leaders of groups that need a new lease, if known.
     pub leaders: &'a BTreeMap<GroupId, NodeId>,
     pub timings: &'a Timings,
+    pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
     pub is_write_forced: bool,
     /// Maximum number of new leases.
@@ -66,6 +68,11 @@ impl RenewalPlanner<'_> {
             without_candidate: self.leases.without_candidate.len(),
             ..RenewalPlan::default()
         };
+        let is_tick = self.time == self.last_tick;
+        if self.rules.writes_only_at_ticks && !is_tick {
+            self.plan_stops(&mut plan);
+            return plan;
+        }
         let mut prolongable = Vec::new();
         for group in &self.leases.dirty {
             let assignment = self.view.assignments.get(group);
@@ -77,7 +84,7 @@ impl RenewalPlanner<'_> {
             }
         }
         // Only at ticks, to limit the number of batches.
-        if self.time == self.last_tick {
+        if is_tick {
             for group in &self.leases.ungranted {
                 if plan.is_full {
                     break;
@@ -86,11 +93,7 @@ impl RenewalPlanner<'_> {
                 self.plan_grant(&mut plan, *group, assignment, Predecessor::default());
             }
         }
-        for (group, stop) in self.stops {
-            if let Some(row) = self.leases.batch().get(*group) {
-                self.plan_stop(&mut plan, row, stop);
-            }
-        }
+        self.plan_stops(&mut plan);
         plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
         self.plan_expirations(&mut plan, &prolongable);
         plan
@@ -224,11 +227,15 @@ impl RenewalPlanner<'_> {
             _ => None,
         };
         // The group's previous accepted lease had expired when this one was granted.
-        let expiration = negotiation.and_then(|it| it.offer.predecessor_expiration);
+        let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
+            // Most first offers are redirected then. That must not add a wait for a lease that never existed.
+            Some(None) if !self.rules.knows_leaders => None,
+            known => known.flatten().or(Some(lease.start)),
+        };
         let proposed = leader.or(lease.proposed_candidate);
         let predecessor = Predecessor {
             next_start: Some(lease.start.tick()),
-            expiration: Some(expiration.unwrap_or(lease.start)),
+            expiration,
             proposal: proposed.map(|name| Proposal {
                 name,
                 is_named_successor: !lease.prolongable,
@@ -296,7 +303,15 @@ impl RenewalPlanner<'_> {
         proposal: Option<&Proposal>,
     ) -> Option<Incarnation> {
         let leader = self.leaders.get(&group).copied();
-        choose_holder(group, assignment?, self.view, proposal, leader)
+        choose_holder(group, assignment?, self.view, proposal, leader, self.rules)
+    }
+
+    fn plan_stops(&self, plan: &mut RenewalPlan) {
+        for (group, stop) in self.stops {
+            if let Some(row) = self.leases.batch().get(*group) {
+                self.plan_stop(plan, row, stop);
+            }
+        }
     }
 
     /// Stops the prolongation of a lease at its holder's request. An accepted lease keeps its
@@ -325,7 +340,8 @@ impl RenewalPlanner<'_> {
     }
 
     fn is_expired(&self, row: &Row) -> bool {
-        row.expiration(self.leases.batch().common_expiration()) <= self.time
+        let expiration = row.expiration(self.leases.batch().common_expiration());
+        (self.rules).prolongable_until(expiration, self.timings.max_skew_ms) <= self.time
     }
 }
 

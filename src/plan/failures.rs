@@ -1,4 +1,4 @@
-//! [`Failure`]: a crash of nodes or of a driver, and for how long partitions are not served after it.
+//! [`Failure`]: a crash or a planned stop, and for how long partitions are not served after it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,8 @@ use serde::Serialize;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::{Action, Operation};
 use crate::model::ids::{GroupKind, NodeName};
-
+use crate::model::topology::Assignment;
+use crate::placement::rules::StoreMajority;
 use crate::plan::trial::{EndedOutages, Trial, operation};
 use crate::sim::SimulationError;
 use crate::sim::check::liveness_bound;
@@ -17,10 +18,13 @@ use crate::sim::check::liveness_bound;
 /// Time until a crashed driver runs again.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
 
+/// A stopped node or store stays down for longer than any simulated failure.
+const STOP_DOWNTIME: Duration = Duration::from_secs(86_400);
+
 /// Each round of the search for the worst moment divides its time into this many steps.
 const STEPS_PER_ROUND: u64 = 16;
 
-/// What crashes.
+/// What crashes or stops.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(tag = "failure", content = "nodes", rename_all = "kebab-case")]
 pub enum Failure {
@@ -30,6 +34,21 @@ pub enum Failure {
     DriverWithStandby,
     /// The only driver. It runs again after [`DRIVER_DOWNTIME`].
     OnlyDriver,
+    /// These nodes are stopped in an orderly way. They stay down.
+    PlannedStop(Vec<NodeName>),
+}
+
+/// The parts of one partition's time without a server, in their order, microseconds. They add up to that time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct OutageTerms {
+    /// Until the node has left the topology, or until a driver is active again.
+    pub detection: Micros,
+    /// Until the lease has expired.
+    pub rest_of_lease: Micros,
+    /// Until it has expired on every clock. Includes the time by which a running holder stops too early.
+    pub skew: Micros,
+    /// Until a node serves the partition: ticks, offers and writes.
+    pub negotiation: Micros,
 }
 
 /// The result of a failure at one moment. Times are microseconds, and do not include `lost` partitions.
@@ -43,6 +62,8 @@ pub struct Impact {
     pub lost: usize,
     /// The longest time without a server of one partition.
     pub unserved_us: Micros,
+    /// The parts of that time.
+    pub terms_us: OutageTerms,
     /// Time from the failure until all partitions were served again. `None` if some are lost.
     pub all_back_us: Option<Micros>,
     /// The same for the partitions of the [`largest_object`].
@@ -61,19 +82,19 @@ pub struct FailureCost {
     pub worst: Impact,
     /// Number of partitions that keep a voter, but no majority. The simulation has no consensus and serves them.
     pub without_majority: usize,
+    /// Number of partitions whose replicas are all down.
+    pub without_replica: usize,
+    /// Whether the store can still write. The simulation stops it only if the majority is certainly lost.
+    pub store_majority: StoreMajority,
 }
 
 impl Failure {
-    /// The crash of the node with the most leases.
-    pub fn of_busiest_node(trial: &Trial) -> Self {
-        let (leases, mut counts) = (&trial.state.leases, BTreeMap::new());
-        for row in leases.rows() {
-            *counts
-                .entry(leases.dictionary().node(row.holder()).1)
-                .or_insert(0_usize) += 1;
+    /// The nodes that stay down.
+    fn nodes(&self) -> &[NodeName] {
+        match self {
+            Self::Nodes(nodes) | Self::PlannedStop(nodes) => nodes,
+            Self::DriverWithStandby | Self::OnlyDriver => &[],
         }
-        let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
-        Self::Nodes(busiest.map(|(name, _)| name.clone()).into_iter().collect())
     }
 
     /// Simulates the failure in the whole cluster, at its best and at its worst moment.
@@ -82,14 +103,18 @@ impl Failure {
     /// If a simulation fails.
     pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
         let (best, worst) = self.find_moments(trial)?;
-        let is_up =
-            |name: &NodeName| !matches!(self, Self::Nodes(crashed) if crashed.contains(name));
-        let assignments = trial.state.assignments.values();
+        let is_up = |name: &NodeName| !self.nodes().contains(name);
+        let assignments = || trial.state.assignments.values();
+        let has_replica = |it: &Assignment| it.stable.iter().any(|replica| is_up(&replica.name));
         Ok(FailureCost {
             failure: self.clone(),
             best: self.impact(trial, best)?,
             worst: self.impact(trial, worst)?,
-            without_majority: assignments.filter(|it| it.has_only_minority(is_up)).count(),
+            without_majority: assignments()
+                .filter(|it| it.has_only_minority(is_up))
+                .count(),
+            without_replica: assignments().filter(|it| !has_replica(it)).count(),
+            store_majority: trial.scenario.store_majority(self.nodes().len()),
         })
     }
 
@@ -105,7 +130,8 @@ impl Failure {
     fn find_moments(&self, trial: &Trial) -> Result<(Micros, Micros), SimulationError> {
         let (reduced, interval) = (trial.reduced(), trial.renewal_interval());
         let failure = match self {
-            Self::Nodes(_) => Self::of_busiest_node(&reduced),
+            Self::Nodes(_) => Self::Nodes(busiest_node(&reduced)),
+            Self::PlannedStop(_) => Self::PlannedStop(busiest_node(&reduced)),
             driver => driver.clone(),
         };
         // Each is the time without a server, the time until all is back, and the moment.
@@ -124,6 +150,35 @@ impl Failure {
         }
     }
 
+    /// Splits the longest outage of a run in which this failure happened `at` microseconds after the start.
+    fn split_outage(&self, trial: &Trial, at: Micros, outages: &EndedOutages) -> OutageTerms {
+        let Some((group, from)) = outages.longest_from else {
+            return OutageTerms::default();
+        };
+        let scenario = &trial.scenario;
+        let detected = match self {
+            Self::Nodes(_) => at + scenario.failures.detection_ms * MICROS_PER_MILLI,
+            Self::PlannedStop(_) => at,
+            Self::DriverWithStandby | Self::OnlyDriver => outages.driver_active_at,
+        };
+        let (mut counted_until, end) = (from, from + outages.longest);
+        let mut until = |time: Micros| {
+            let term = time.min(end).saturating_sub(counted_until);
+            counted_until += term;
+            term
+        };
+        // A lease that was prolonged too late has no expiration to wait for.
+        let expiration = outages.expirations.get(&group).copied();
+        let skew = scenario.timings.max_skew_ms * MICROS_PER_MILLI;
+        let is_holder_down = from <= at;
+        OutageTerms {
+            detection: until(detected),
+            rest_of_lease: until(expiration.filter(|_| is_holder_down).unwrap_or(0)),
+            skew: until(expiration.map_or(0, |time| time + skew)),
+            negotiation: until(end),
+        }
+    }
+
     /// Simulates the failure at a time after a renewal.
     ///
     /// # Errors
@@ -139,17 +194,29 @@ impl Failure {
             node: Some(name.to_string()),
             ..operation(at, Action::CrashNode)
         };
+        let stop_node = |name| Operation {
+            action: Action::StopNode,
+            down: Some(STOP_DOWNTIME),
+            ..crash_node(name)
+        };
         let crash_driver = Operation {
             down: Some(DRIVER_DOWNTIME),
             ..operation(at, Action::CrashDriver)
         };
         let (drivers, faults) = (trial.scenario.cluster.drivers, vec![crash_driver]);
-        let (drivers, faults) = match self {
+        let (drivers, mut faults) = match self {
             Self::Nodes(names) => (drivers, names.iter().map(crash_node).collect()),
             Self::DriverWithStandby => (drivers.max(2), faults),
             Self::OnlyDriver => (1, faults),
+            Self::PlannedStop(names) => (drivers, names.iter().map(stop_node).collect()),
         };
         trial.scenario.cluster.drivers = drivers;
+        if trial.scenario.store_majority(self.nodes().len()) == StoreMajority::Lost {
+            faults.push(Operation {
+                duration: Some(STOP_DOWNTIME),
+                ..operation(at, Action::StallStore)
+            });
+        }
 
         let (mut simulation, mut outages) = (trial.start(faults)?, EndedOutages::default());
         let recovery = Duration::from_micros(liveness_bound(&trial.scenario));
@@ -184,12 +251,25 @@ impl Failure {
             affected: groups.len(),
             lost: groups.values().filter(|back| back.is_none()).count(),
             unserved_us: outages.longest,
+            terms_us: self.split_outage(&trial, at, &outages),
             all_back_us: groups
                 .values()
                 .try_fold(0, |last, back| Some((*back)?.max(last))),
             largest_back_us: of_largest.try_fold(0, |last, (_, back)| Some((*back)?.max(last))),
         })
     }
+}
+
+/// The node with the most leases, as a list for a [`Failure`].
+pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
+    let (leases, mut counts) = (&trial.state.leases, BTreeMap::new());
+    for row in leases.rows() {
+        *counts
+            .entry(leases.dictionary().node(row.holder()).1)
+            .or_insert(0_usize) += 1;
+    }
+    let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
+    busiest.map(|(name, _)| name.clone()).into_iter().collect()
 }
 
 /// The table or zone with the most partitions. Of equal ones the last, which gets its leases last.

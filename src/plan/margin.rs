@@ -1,6 +1,7 @@
-//! [`Margin`]: the time left on a lease when its renewal reaches the holder, as a sum and as simulated.
+//! [`Margin`]: the lowest [margin](crate::cluster::scenario::Scenario::margin_us) of a cluster without failures, and
+//! the times that it results from.
 //!
-//! docs/SIMULATION.md derives the sum. A time-out is no term of it, because a late reply still counts.
+//! A time-out is not among them, because a late reply still counts.
 
 use std::time::Duration;
 
@@ -20,13 +21,13 @@ pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 pub enum Term {
     /// Until the lease is due.
     RenewalPoint,
-    /// Until the driver's next tick, at most.
+    /// Until the driver's next tick.
     Tick,
-    /// To the store, and from there to the holder.
+    /// From the driver to the store.
     Network,
-    /// The store's p99.
+    /// The store's slowest write.
     Store,
-    /// The holder's clock is ahead.
+    /// The holder's clock may be ahead.
     ClockSkew,
 }
 
@@ -36,12 +37,14 @@ pub struct Margin {
     /// What is subtracted from the lease interval.
     #[serde(serialize_with = "as_map")]
     pub terms_us: [(Term, Micros); 5],
-    /// The rest. Negative if leases can lapse.
+    /// The rest, which is the margin. Negative if leases can lapse.
     pub left_us: i64,
     /// The largest term after the renewal point, which is always half of the interval.
     pub largest_term: Term,
-    /// The lowest margin in a simulated hour, on the holder's clock. `None` if leases lapsed.
-    pub simulated_min_us: Option<Micros>,
+    /// Longest time from the store to a holder. The margin must cover it.
+    pub delivery_us: Micros,
+    /// Whether leases lapsed in a simulated hour.
+    pub has_lapsed: bool,
     /// Percentage of that hour in which an average partition was not served.
     pub unserved_percent: f64,
 }
@@ -55,21 +58,21 @@ impl Margin {
         let scenario = &trial.scenario;
         let (timings, network) = (&scenario.timings, &scenario.network);
         let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
-        let skew = trial.clock_skew_ms() * MICROS_PER_MILLI;
+        let due = interval - timings.due_within_ms() * MICROS_PER_MILLI;
+        let stored = trial.renewal_interval() + network.max_us + network.store_max_us();
+        let until_expiration = interval as i64 - stored as i64;
+        let left_us = scenario.margin_us(until_expiration);
         // Some nodes get their leases in a packet from the driver.
         let forwarding = match scenario.exchange.nodes {
             0 => 0,
             _ => network.max_us + scenario.exchange.flush_ms * MICROS_PER_MILLI,
         };
         let terms_us = [
-            (
-                Term::RenewalPoint,
-                interval - timings.due_within_ms() * MICROS_PER_MILLI,
-            ),
-            (Term::Tick, timings.tick_ms * MICROS_PER_MILLI),
-            (Term::Network, 2 * network.max_us + forwarding),
-            (Term::Store, network.store_p99_us()),
-            (Term::ClockSkew, skew),
+            (Term::RenewalPoint, due),
+            (Term::Tick, trial.renewal_interval() - due),
+            (Term::Network, network.max_us),
+            (Term::Store, network.store_max_us()),
+            (Term::ClockSkew, until_expiration.abs_diff(left_us)),
         ];
         let largest = terms_us.iter().skip(1).max_by_key(|(_, time)| *time);
 
@@ -77,17 +80,13 @@ impl Margin {
         let mut collector = MetricsCollector::default();
         simulation.run_for(HOUR, &mut collector)?;
         let metrics = collector.finish(simulation.cluster());
-        let at_store = metrics
-            .renewal_margins
-            .min()
-            .filter(|_| metrics.unserved.count() + metrics.unserved_at_end == 0);
         let unserved = metrics.unserved_per_group.mean().unwrap_or(0.0);
         Ok(Self {
             terms_us,
-            left_us: interval as i64 - terms_us.iter().map(|(_, time)| *time as i64).sum::<i64>(),
+            left_us,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
-            simulated_min_us: at_store
-                .map(|it| it.saturating_sub(network.max_us + forwarding + skew)),
+            delivery_us: network.max_us + forwarding,
+            has_lapsed: metrics.unserved.count() + metrics.unserved_at_end > 0,
             unserved_percent: (100.0 * unserved / HOUR.as_micros() as f64).min(100.0),
         })
     }

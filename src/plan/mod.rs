@@ -3,7 +3,7 @@
 //! | module | answers |
 //! |---|---|
 //! | [`trial`] | what happens in one simulated run of the cluster? |
-//! | [`margin`] | how much time is left on a lease when its renewal arrives? |
+//! | [`margin`] | how much later could a renewal be stored? |
 //! | [`cliffs`] | at which latency, pause, skew or loss does the first lease lapse? |
 //! | [`failures`] | for how long are partitions not served after a crash? |
 //! | [`storage`] | how many bytes are stored, and when is a limit of the store reached? |

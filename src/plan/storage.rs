@@ -4,17 +4,24 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::cluster::Cluster;
+use crate::cluster::event::StoreCall;
 use crate::cluster::scenario::Layout;
 use crate::codec::delta::DeltaLog;
 use crate::codec::{self, Format, record};
+use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
+use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
 use crate::model::workload::{RENEWAL_INTERVAL_MS, SplitMix64};
+use crate::placement::messages::StoreRequest;
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
+use crate::plan::margin::HOUR;
 use crate::plan::trial::Trial;
+use crate::sim::{Observer, SimulationError};
 
 /// Milliseconds of a day.
 pub const DAY_MS: f64 = 86_400_000.0;
@@ -34,11 +41,11 @@ const DEFAULT_TABLE_SPACING_MS: f64 = DAY_MS / 100.0;
 /// Limits of the store, and the growth of the cluster.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Capacity {
-    /// Maximum size of a request, bytes.
-    pub max_request_bytes: u64,
-    /// Maximum size of all keys and values with their history, bytes.
-    pub quota_bytes: u64,
-    /// Number of new tables per day, more than 0. They are like the present tables and zones.
+    /// Maximum size of a request, bytes, if there is one.
+    pub max_request_bytes: Option<u64>,
+    /// Maximum size of all keys and values with their history, bytes, if there is one.
+    pub quota_bytes: Option<u64>,
+    /// Number of new tables or zones with leases of their own per day, more than 0. They are like the present ones.
     pub tables_per_day: Option<f64>,
 }
 
@@ -48,8 +55,10 @@ pub struct StorageForecast {
     /// The limits and the growth.
     #[serde(flatten)]
     pub capacity: Capacity,
-    /// Number of renewals per day.
+    /// Number of renewals per day. A store that is too slow for all of them gets fewer.
     pub renewals_per_day: f64,
+    /// Mean number of requests for one batch. A driver repeats a write while it is pending.
+    pub requests_per_batch: f64,
     /// Keys, size rows and heartbeats that are written with the batches, bytes per day.
     pub overhead_bytes_per_day: u64,
     /// The history of these, and of all other heartbeats, when the retention times have passed, bytes.
@@ -71,14 +80,18 @@ pub struct FormatCost {
     pub bytes_per_renewal: u64,
     /// In 24 hours.
     pub bytes_per_day: u64,
+    /// What the driver sends in 24 hours, with conditions and repeated requests.
+    pub sent_bytes_per_day: u64,
+    /// What a further table or zone adds to a renewal.
+    pub bytes_per_further_table: f64,
     /// In 30 days.
     pub bytes_per_month: u64,
     /// The history when the retention time has passed.
     pub bytes_retained: u64,
     /// When a snapshot exceeds the maximum size of a request.
-    pub request_limit: Crossing,
+    pub request_limit: Option<Crossing>,
     /// When the history, with its overhead, exceeds the quota.
-    pub quota: Crossing,
+    pub quota: Option<Crossing>,
 }
 
 /// When a limit is exceeded.
@@ -91,13 +104,37 @@ pub struct Crossing {
 }
 
 impl StorageForecast {
+    /// The format and layout that the cluster uses. `None` if it can't store the leases.
+    pub fn chosen(&self) -> Option<&FormatCost> {
+        self.formats.iter().find(|it| it.is_chosen)
+    }
+
     /// Encodes the leases in each format, also with more tables. Sizes beyond these are extrapolated linearly.
-    pub fn of(trial: &Trial, capacity: Capacity) -> Self {
+    ///
+    /// # Errors
+    /// If the simulation that counts the requests fails.
+    pub fn of(trial: &Trial, capacity: Capacity) -> Result<Self, SimulationError> {
+        let rules = trial.scenario.rules();
+        let mut writes = WriteCounts::default();
+        trial
+            .reduced()
+            .start(Vec::new())?
+            .run_for(HOUR, &mut writes)?;
+        let requests_per_batch = f64::from(writes.requests) / f64::from(writes.batches.max(1));
+        let batches_per_request = if rules.sends_previous_batch { 2.0 } else { 1.0 };
         let (leases, store) = (&trial.state.leases, &trial.scenario.store);
-        let per_day = renewals_per_day(trial);
+        // The simulated hour can end before its last renewal is stored.
+        let per_day = match 24.0 * f64::from(writes.batches + 1) < renewals_per_day(trial) {
+            true => 24.0 * f64::from(writes.batches),
+            false => renewals_per_day(trial),
+        };
         let overhead = SizeRow::of_renewal(leases).overhead_bytes() as f64;
         let heartbeats = (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64 * DAY_MS
             / trial.scenario.timings.heartbeat_ms as f64;
+        let (overhead, heartbeats) = match rules.stores_size_rows {
+            true => (overhead, heartbeats),
+            false => (0.0, 0.0),
+        };
         let (retain, retain_sizes) = (days(store.retain), days(store.retain_sizes));
         let overhead_after =
             |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
@@ -112,7 +149,7 @@ impl StorageForecast {
                 RecordSizes::of(leases, storage, 0.0)?,
                 RecordSizes::of(&grown, storage, 0.0)?,
             );
-            let written_in = |days| written_bytes(trial, storage, days);
+            let written_in = |days| written_bytes(trial, storage, per_day, days);
             // The history also has the snapshot that its oldest delta applies to.
             let history = |sizes: RecordSizes, days: f64| {
                 sizes.mean * per_day * days.min(retain) + sizes.snapshot
@@ -135,6 +172,7 @@ impl StorageForecast {
                     after_days: capacity.tables_per_day.map(|rate| more / rate),
                 }
             };
+            let bytes_per_day = written_in(1.0)?;
             Some(FormatCost {
                 format: storage.format.name(),
                 layout: if storage.snapshot_every > 1 {
@@ -144,14 +182,22 @@ impl StorageForecast {
                 },
                 is_chosen: storage == chosen(trial),
                 bytes_per_renewal: now.mean.round() as u64,
-                bytes_per_day: written_in(1.0)?,
+                bytes_per_day,
+                sent_bytes_per_day: (requests_per_batch
+                    * batches_per_request
+                    * bytes_per_day as f64) as u64,
+                bytes_per_further_table: (later.mean - now.mean).max(0.0) / added_tables as f64,
                 bytes_per_month: written_in(MONTH_DAYS)?,
                 bytes_retained: written_in(retain)?.saturating_add(now.snapshot as u64),
-                request_limit: crossing(capacity.max_request_bytes, &|sizes, _| {
-                    sizes.snapshot + overhead
+                request_limit: (capacity.max_request_bytes).map(|limit| {
+                    crossing(limit, &|sizes, _| {
+                        batches_per_request * sizes.snapshot + overhead
+                    })
                 }),
-                quota: crossing(capacity.quota_bytes, &|sizes, days| {
-                    history(sizes, days) + overhead_after(days)
+                quota: (capacity.quota_bytes).map(|limit| {
+                    crossing(limit, &|sizes, days| {
+                        history(sizes, days) + overhead_after(days)
+                    })
                 }),
             })
         };
@@ -172,26 +218,44 @@ impl StorageForecast {
         if !formats.contains(&chosen(trial)) {
             formats.push(chosen(trial));
         }
-        Self {
+        Ok(Self {
             capacity,
+            requests_per_batch,
             renewals_per_day: per_day,
             overhead_bytes_per_day: (overhead * per_day) as u64,
             overhead_bytes_retained: overhead_after(f64::INFINITY) as u64,
             formats: formats.into_iter().filter_map(cost).collect(),
-        }
+        })
+    }
+}
+
+/// An observer that counts the requests to write a batch, and the stored batches.
+#[derive(Default)]
+struct WriteCounts {
+    requests: u32,
+    batches: u32,
+}
+
+impl Observer for WriteCounts {
+    fn on_request(&mut self, _: &Cluster, _: &dyn Metastorage, call: &StoreCall) {
+        self.requests += u32::from(matches!(call.request, StoreRequest::Write(_)));
+    }
+
+    fn on_stored(&mut self, _: &Cluster, _: &LeaseUpdate) {
+        self.batches += 1;
     }
 }
 
 /// Size of a day's records in the cluster's format and layout. `None` if the format can't store the leases.
 pub(super) fn bytes_per_day(trial: &Trial) -> Option<u64> {
-    written_bytes(trial, chosen(trial), 1.0)
+    written_bytes(trial, chosen(trial), renewals_per_day(trial), 1.0)
 }
 
 /// Size of the records of the next days, from that in the middle of this time: the compact formats store the age of
 /// each lease, which takes more bytes as it grows.
-fn written_bytes(trial: &Trial, storage: StorageFormat, days: f64) -> Option<u64> {
+fn written_bytes(trial: &Trial, storage: StorageFormat, per_day: f64, days: f64) -> Option<u64> {
     let sizes = RecordSizes::of(&trial.state.leases, storage, days.min(MAX_AGE_DAYS) / 2.0)?;
-    Some((sizes.mean * renewals_per_day(trial) * days) as u64)
+    Some((sizes.mean * per_day * days) as u64)
 }
 
 fn chosen(trial: &Trial) -> StorageFormat {

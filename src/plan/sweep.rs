@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::model::timings::Timings;
 use crate::plan::cliffs::lapses_without_fault;
-use crate::plan::failures::Failure;
+use crate::plan::failures::{Failure, busiest_node};
 use crate::plan::margin::Margin;
 use crate::plan::storage::bytes_per_day;
 use crate::plan::trial::Trial;
@@ -30,14 +30,17 @@ pub enum Setting {
     StoreLatency,
     /// Delay of each message.
     NetworkDelay,
+    /// Time until a node that is down leaves the topology.
+    Detection,
 }
 
 impl Setting {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
         Self::LeaseInterval,
         Self::MaxSkew,
         Self::StoreLatency,
         Self::NetworkDelay,
+        Self::Detection,
     ];
 
     /// Name of its flag.
@@ -47,6 +50,7 @@ impl Setting {
             Self::MaxSkew => "max-skew",
             Self::StoreLatency => "store-latency",
             Self::NetworkDelay => "network-delay",
+            Self::Detection => "detection",
         }
     }
 }
@@ -195,9 +199,9 @@ pub enum Verdict {
     Invalid,
     /// Leases lapse in the simulation.
     Lapses,
-    /// They do not, but no margin would be left if store and network took twice as long.
+    /// They do not, but they could if a write began a tick late and took twice as long.
     Tight,
-    /// Even then a margin is left.
+    /// Even then they would not.
     Safe,
 }
 
@@ -245,15 +249,17 @@ impl Cell {
             return Ok(cell);
         }
         let (margin, network) = (Margin::of(&trial)?, &trial.scenario.network);
-        cell.verdict = if margin.simulated_min_us.is_none() || lapses_without_fault(&trial)? {
+        let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
+        let reserve = network.store_max_us() + network.max_us + tick + margin.delivery_us;
+        cell.verdict = if margin.has_lapsed || lapses_without_fault(&trial)? {
             Verdict::Lapses
-        } else if margin.left_us < (network.store_p99_us() + 2 * network.max_us) as i64 {
+        } else if margin.left_us < reserve as i64 {
             Verdict::Tight
         } else {
             Verdict::Safe
         };
         if cell.verdict != Verdict::Lapses {
-            let impact = Failure::of_busiest_node(&trial).worst_impact(&trial)?;
+            let impact = Failure::Nodes(busiest_node(&trial)).worst_impact(&trial)?;
             cell.node_outage_us = (impact.lost == 0).then_some(impact.unserved_us);
         }
         cell.margin_us = Some(margin.left_us);
@@ -265,6 +271,7 @@ impl Cell {
 
 /// Changes the settings. Returns why they are invalid.
 fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
+    let requires_margin = trial.scenario.rules().requires_margin;
     let (timings, network) = (&mut trial.scenario.timings, &mut trial.scenario.network);
     let before = (timings.lease_interval_ms, timings.max_skew_ms);
     let (mut interval, mut max_skew) = before;
@@ -274,13 +281,17 @@ fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
             Setting::MaxSkew => max_skew = value.div_ceil(MICROS_PER_MILLI),
             Setting::StoreLatency => network.set_store_us(value),
             Setting::NetworkDelay => (network.min_us, network.max_us) = (value, value),
+            Setting::Detection => {
+                trial.scenario.failures.detection_ms = value.div_ceil(MICROS_PER_MILLI)
+            }
         }
     }
-    if (interval, max_skew) != before {
+    (timings.lease_interval_ms, timings.max_skew_ms) = (interval, max_skew);
+    if requires_margin && (interval, max_skew) != before {
         *timings = timings.with_lease_interval(interval, max_skew);
     }
     let min = Timings::min_lease_interval_ms(max_skew);
-    if interval < min && timings.validate().is_err() {
+    if requires_margin && interval < min && timings.validate().is_err() {
         return Err(format!(
             "a max-skew of {max_skew} ms needs a lease interval of at least {min} ms"
         ));

@@ -13,10 +13,13 @@ use crate::cluster::scenario::{
 };
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
+use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
 use crate::model::workload::SplitMix64;
+use crate::placement::messages::DriverEvent;
+use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
 
 /// Number of nodes of a [reduced](Trial::reduced) cluster, and its maximum number of drivers.
@@ -28,13 +31,13 @@ const REDUCED_PARTITIONS: u32 = 24;
 /// A cluster in which each partition has an accepted lease, with its store, network and clocks.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The settings. They have no operations, clients or clock offsets.
+    /// The settings. They have no operations or clients.
     pub scenario: Scenario,
     /// Tables, replicas and leases.
     pub state: Arc<InitialState>,
     /// Whether the replicas are those of a stored cluster. Otherwise they are drawn.
     pub has_known_replicas: bool,
-    /// How far the clocks of the nodes are ahead, if less than the timings allow.
+    /// How far the clocks of the nodes are ahead, unless the model's default is assumed.
     clock_skew_ms: Option<u64>,
 }
 
@@ -49,6 +52,7 @@ impl Trial {
                 .is_some_and(|it| !it.assignments.is_empty()),
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
+                model: scenario.model,
                 seed: scenario.seed,
                 cluster: scenario.cluster,
                 timings: scenario.timings,
@@ -56,6 +60,10 @@ impl Trial {
                 network: scenario.network,
                 exchange: scenario.exchange.clone(),
                 failures: scenario.failures,
+                clocks: Clocks {
+                    max_offset_ms: clock_skew_ms.unwrap_or(0),
+                    bound_ms: None,
+                },
                 ..Scenario::default()
             },
             clock_skew_ms,
@@ -64,8 +72,17 @@ impl Trial {
 
     /// How far the clocks of the nodes are ahead of those of the drivers, milliseconds.
     pub fn clock_skew_ms(&self) -> u64 {
-        self.clock_skew_ms
-            .unwrap_or(self.scenario.timings.max_skew_ms)
+        let scenario = &self.scenario;
+        self.clock_skew_ms.unwrap_or(
+            match scenario
+                .model
+                .defaults(scenario.cluster.nodes)
+                .assumes_equal_clocks
+            {
+                true => 0,
+                false => scenario.timings.max_skew_ms,
+            },
+        )
     }
 
     /// A small cluster with the same settings. All steady leases are renewed by one write, so the moment at which
@@ -109,7 +126,7 @@ impl Trial {
     }
 
     /// Time of the second renewal, microseconds since the start. From then on the start has no effect.
-    pub(super) fn steady_from(&self) -> Micros {
+    pub fn steady_from(&self) -> Micros {
         first_renewal_ms(&self.scenario) * MICROS_PER_MILLI + self.renewal_interval()
     }
 
@@ -169,16 +186,40 @@ pub(super) struct EndedOutages {
     pub groups: BTreeMap<GroupId, Micros>,
     /// The longest time without a server of one of them, microseconds.
     pub longest: Micros,
+    /// The group of that time, and when the time began, microseconds since the start.
+    pub longest_from: Option<(GroupId, Micros)>,
+    /// Expirations of the accepted leases that were replaced, microseconds since the start.
+    pub expirations: BTreeMap<GroupId, Micros>,
+    /// When a driver last became active, microseconds since the start.
+    pub driver_active_at: Micros,
 }
 
 impl Observer for EndedOutages {
-    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
-        if let ClusterEvent::ServingStarted(starts) = event {
-            for start in starts.iter().filter(|start| start.was_served) {
-                self.groups
-                    .insert(start.group, cluster.now() - cluster.started_at());
-                self.longest = self.longest.max(start.unserved_for);
+    fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        for event in tracker_events(update.revision, &update.changes) {
+            if let TrackerEvent::Expired { lease, .. } = event {
+                let expiration = lease.expiration.physical() * MICROS_PER_MILLI;
+                self.expirations
+                    .insert(lease.group, expiration.saturating_sub(cluster.started_at()));
             }
+        }
+    }
+
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        let now = cluster.now() - cluster.started_at();
+        match event {
+            ClusterEvent::Driver(_, DriverEvent::Active { .. }) => self.driver_active_at = now,
+            ClusterEvent::ServingStarted(starts) => {
+                for start in starts.iter().filter(|start| start.was_served) {
+                    self.groups.insert(start.group, now);
+                    if start.unserved_for > self.longest {
+                        self.longest = start.unserved_for;
+                        self.longest_from =
+                            Some((start.group, now.saturating_sub(start.unserved_for)));
+                    }
+                }
+            }
+            _ => {}
         }
     }
 }

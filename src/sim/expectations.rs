@@ -63,11 +63,7 @@ fn measured(summary: &Summary, measure: Measure, percentile: f64) -> Option<u64>
             times.add(&metrics.never_served);
             Some(times.percentile(percentile).unwrap_or(0))
         }
-        Measure::Margin => {
-            let mut margins = metrics.renewal_margins.clone();
-            (0..metrics.missed_renewals).for_each(|_| margins.record(0));
-            margins.percentile(percentile)
-        }
+        Measure::Margin => metrics.renewal_margins.percentile(percentile),
         Measure::BytesPerDay => of_runs(|run| run.bytes_per_day),
         Measure::Moves => of_runs(|run| run.holder_changes),
         Measure::Expiries => of_runs(|run| run.expiries),

@@ -45,7 +45,7 @@ nodes = 2
 replicas = 2
 drivers = 2
 [timings]
-acceptance_limit_ms = 5000
+acceptance-limit = '5s'
 [swarm]
 from = '15s'
 until = '2m'
@@ -82,7 +82,7 @@ partitions = 5
 nodes = 3
 drivers = 2
 [network]
-store_us = 1300000
+store-latency = '1300ms'
 [[operation]]
 at = '20s'
 every = '3700ms'
@@ -112,12 +112,12 @@ partitions = 5
 nodes = 4
 drivers = 2
 [clocks]
-bound_ms = 5000
+clock-bound = '5s'
 [[operation]]
 at = '20s'
 do = 'step-clock'
 target = 'node1'
-step_ms = 700
+step = '700ms'
 [[operation]]
 at = '30s'
 every = '10s'
@@ -177,7 +177,7 @@ partitions = 5
 nodes = 3
 drivers = 2
 [timings]
-tick_ms = 200
+tick = '200ms'
 [[operation]]
 at = '20s'
 every = '1100ms'
@@ -294,6 +294,26 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
         }
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+#[test]
+fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
+    let swarm = parse(&format!("model = 'ignite-3'{SWARM}"));
+    for bug in [
+        Bug::NoSkewWait,
+        Bug::ServeExpired,
+        Bug::ProlongExpired,
+        Bug::ProlongDenied,
+        Bug::NoEpochCondition,
+    ] {
+        enable_bug(Some(bug));
+        let found = (0..MAX_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
+        enable_bug(None);
+        assert!(
+            found.is_some_and(|it| expected_detection(bug).1.contains(&it.invariant)),
+            "{bug:?}"
+        );
+    }
 }
 
 #[test]

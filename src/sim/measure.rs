@@ -15,7 +15,7 @@ use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate, earliest_prolonged_expiration};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::record::{BATCH_KEY, delta_key};
@@ -43,19 +43,22 @@ pub struct RunMetrics {
     /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one,
     /// microseconds. Shorter than the time without a server if the holder has failed.
     pub lease_gaps: Distribution,
-    /// Time from each renewal until the expiration that it replaced, microseconds.
+    /// The [margin](crate::cluster::scenario::Scenario::margin_us) of each renewal, microseconds. 0 if it is negative,
+    /// or if the renewal was missed.
     pub renewal_margins: Distribution,
-    /// Number of renewals with a margin below the maximum clock skew. A holder with a fast clock
+    /// Number of renewals before the expiration, but without a margin. A holder with a fast clock
     /// may have stopped serving.
     pub close_renewals: u64,
-    /// Number of accepted leases that ended although they were not denied, the holder was up, and
-    /// the group existed.
+    /// Number of accepted leases that ended although they were not denied, and the holder was up and
+    /// expected their renewal.
     pub false_expiries: u64,
     /// Number of times that the common expiration passed before a renewal was stored.
     pub missed_renewals: u64,
     /// Number of groups that have a live voter at the end, but no majority. The simulation has no consensus and
     /// serves them.
     pub without_majority: u64,
+    /// Largest number of nodes that were down at the same time. Maximum of all runs.
+    pub most_nodes_down: usize,
     /// Number of times that a running node stopped serving a group because no renewal had arrived.
     pub expiries: u64,
     /// Number of accepted leases whose holder is another node than that of the group's previous one.
@@ -111,6 +114,7 @@ impl RunMetrics {
         self.missed_renewals += other.missed_renewals;
         self.expiries += other.expiries;
         self.without_majority += other.without_majority;
+        self.most_nodes_down = self.most_nodes_down.max(other.most_nodes_down);
         self.holder_changes += other.holder_changes;
         self.never_served.add(&other.never_served);
         for (object, other) in &other.object_outages {
@@ -229,10 +233,12 @@ impl MetricsCollector {
             row.is_accepted()
                 && row.is_prolongable()
                 && row.expiration(common) == common
-                && cluster.nodes().iter().any(|node| node.id() == Some(holder))
-                && cluster.catalog().contains(row.group())
+                && expects_renewal(cluster, holder, row.group())
         });
-        self.metrics.missed_renewals += u64::from(is_missed);
+        if is_missed {
+            self.metrics.missed_renewals += 1;
+            self.metrics.renewal_margins.record(0);
+        }
     }
 
     fn count_holder_change(&mut self, LeaseChange { old, new }: &LeaseChange) {
@@ -253,11 +259,11 @@ impl MetricsCollector {
         (self.lease_gaps).on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
         // Expired leases are not renewed. They count as gaps.
         let replaced = earliest_prolonged_expiration(&previous, &update.batch);
-        let margin = replaced.map_or(0, |replaced| to_micros(replaced).saturating_sub(now));
-        if margin > 0 {
-            self.metrics.renewal_margins.record(margin);
-            let skew = cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
-            self.metrics.close_renewals += u64::from(margin < skew);
+        let left = replaced.map_or(0, |replaced| to_micros(replaced).saturating_sub(now));
+        if left > 0 {
+            let margin = cluster.scenario().margin_us(left as i64);
+            self.metrics.renewal_margins.record(margin.max(0) as u64);
+            self.metrics.close_renewals += u64::from(margin <= 0);
         }
         self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
@@ -267,15 +273,17 @@ impl MetricsCollector {
                 continue;
             };
             let is_kept = (change.new.as_ref()).is_some_and(|new| new.start == old.start);
-            let mut nodes = cluster.nodes().iter();
-            if !is_kept
-                && nodes.any(|node| node.id() == Some(old.holder_id))
-                && cluster.catalog().contains(old.group)
-            {
+            if !is_kept && expects_renewal(cluster, old.holder_id, old.group) {
                 self.metrics.false_expiries += 1;
             }
         }
     }
+}
+
+/// Whether the holder of a group's lease is up, and the lease does not end as planned.
+fn expects_renewal(cluster: &Cluster, holder: NodeId, group: GroupId) -> bool {
+    let node = cluster.nodes().iter().find(|it| it.id() == Some(holder));
+    node.is_some_and(|node| node.expects_renewal(group, cluster.catalog()))
 }
 
 /// The leases that the store has sent to watchers last.
@@ -323,7 +331,7 @@ impl Observer for MetricsCollector {
         self.load_window.record(&snapshot.load, &mut self.metrics);
     }
 
-    fn on_cluster_event(&mut self, _cluster: &Cluster, event: &ClusterEvent) {
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let metrics = &mut self.metrics;
         match event {
             ClusterEvent::Driver(_, event) => match event {
@@ -333,6 +341,10 @@ impl Observer for MetricsCollector {
                 DriverEvent::WriteFailed(_) => metrics.failed_writes += 1,
                 _ => {}
             },
+            ClusterEvent::NodeDown(_) => {
+                let down = cluster.nodes().iter().filter(|it| it.id().is_none());
+                metrics.most_nodes_down = metrics.most_nodes_down.max(down.count());
+            }
             ClusterEvent::OperationExecuted(operation) => {
                 *self.operations.entry(operation.action).or_default() += 1;
             }

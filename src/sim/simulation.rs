@@ -178,7 +178,12 @@ impl Simulation {
         for observer in observers.iter_mut() {
             observer.on_request(&self.cluster, &*self.store, &call);
         }
-        let latency = (self.cluster.scenario().network).draw_store_us(&mut self.latency_rng);
+        let scenario = self.cluster.scenario();
+        let is_batch = matches!(call.request, StoreRequest::Write(_));
+        let latency = match is_batch || !scenario.rules().store_elects_driver {
+            true => scenario.network.draw_store_us(&mut self.latency_rng),
+            false => 0,
+        };
         let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
         let reply = match (corruption_seed, &call.request) {
             (Some(seed), StoreRequest::Read) => self.read_corrupted(seed, call.reader_version),

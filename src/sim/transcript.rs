@@ -200,6 +200,8 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
                 short_id(*id)
             ))
         }
+        // A restarted node has replaced its earlier id already.
+        Event::Left { id, .. } if !cluster.topology().is_alive(*id) => return None,
         Event::Left { index, .. } => Entry::cluster(format!(
             "{} left the topology",
             cluster.name_of(Process::Node(*index))

@@ -306,7 +306,7 @@ fn directory_with_columnar_version_1_is_refused_and_unchanged() {
         let expected = "error: old: its leases are stored in version 1 of columnar, which this \
                         build does not read; with the build that wrote them run `leasehold run \
                         --data 'old' --format compact-v2 --layout full --speed max --for 15m`, then \
-                        open old with this one\n";
+                        run this one with `--format columnar --layout delta`\n";
         assert_eq!(text, expected, "{arguments:?}");
     }
     assert!(stored() == before);
@@ -320,9 +320,10 @@ fn directory_converted_from_columnar_version_1_can_be_used() {
     fs::write(path.join("file"), CONVERTED).unwrap();
     stdout_of(path, &["restore", "file", "--data", "data"]);
     let arguments = ["run", "--data", "data", "--speed", "max", "--for", "5m"];
+    let format = ["--format", "columnar", "--layout", "delta"];
     let (run, text) = output(
         path,
-        &[&arguments[..], &["--listen", "127.0.0.1:0"]].concat(),
+        &[&arguments[..], &format, &["--listen", "127.0.0.1:0"]].concat(),
     );
     assert!(run.status.success(), "{text}");
     assert!(

@@ -106,7 +106,7 @@ fn results_do_not_depend_on_the_number_of_jobs() {
         table.contains("small.toml: 4 seeds, no violation"),
         "{table}"
     );
-    assert!(table.contains("left on leases at renewal"), "{table}");
+    assert!(table.contains("margin of a renewal"), "{table}");
     assert!(table.contains("####"), "{table}");
 }
 
@@ -236,9 +236,9 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
             "nodes = 5",
             "replicas = 4",
             "drivers = 1",
-            "lease_interval_ms = 4000",
-            "tick_ms = 400",
-            "max_skew_ms = 300",
+            "lease-interval = \"4s\"",
+            "tick = \"400ms\"",
+            "max-skew = \"300ms\"",
         ] {
             let mut lines = saved.lines();
             assert!(lines.any(|line| line == setting), "{setting}: {saved}");
@@ -318,10 +318,7 @@ fn invalid_arguments_are_refused() {
         ("check --trace", "--replay <SEED>"),
         ("check --trace --seeds 1", "cannot be used with"),
         ("check --group table/1/0 --seeds 1", "cannot be used with"),
-        (
-            "check --max-skew 1h",
-            "differ by 1h: set a lower --max-skew",
-        ),
+        ("check --max-skew 1h", "max-skew = 1h: set a lower max-skew"),
         (
             "check --replay 1 --trace --node node9",
             "there is no `node9` among 3",
@@ -340,4 +337,37 @@ fn invalid_arguments_are_refused() {
         assert!(error.contains(reason), "{arguments}: {error}");
     }
     assert!(!folder.path().join("leasehold-data").exists());
+}
+
+#[test]
+fn input_without_an_effect_is_refused() {
+    let folder = folder();
+    std::fs::write(folder.path().join("push.toml"), "exchange.nodes = 1").unwrap();
+    for (arguments, reason) in [
+        ("--do pause-driver+node1", "needs one driver"),
+        ("--do crash-driver+drivers", "needs one driver"),
+        ("--do crash-node+do+resign", "one action"),
+        ("--do crash-node+node1+node+node2", "`node` is given twice"),
+        ("--do step-clock+store", "needs nodes or drivers"),
+        ("--do partition+node1+to+node2", "a link with messages"),
+        ("--do pause-node+for+0s", "`for` must not be 0"),
+        ("--do drop+percent+0", "`percent` must not be 0"),
+        ("--do crash-node+at+1h", "too late"),
+        ("--do start-node+node1", "all nodes are up"),
+        ("--do drift-clock+node1+ppm+-9", "never behind"),
+        ("--do hotspot", "needs clients"),
+        ("--do corrupt-packets", "gets packets"),
+        ("push.toml --do corrupt-packets+node2", "gets packets"),
+        ("push.toml --do cut-watch+node1", "watches the store"),
+        ("steady --replay 1 --trace --group zone/1/0", "no zone/1/0"),
+    ] {
+        let error = usage_error(folder.path(), &format!("check {arguments}"));
+        assert!(error.contains(reason), "{arguments}: {error}");
+    }
+    let valid = "--do corrupt-packets+node1 --do cut-watch+nodes --do restart-node+down+0s";
+    stdout_of(
+        folder.path(),
+        0,
+        &format!("check push.toml --tables 1 {valid}"),
+    );
 }

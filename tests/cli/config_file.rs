@@ -60,6 +60,7 @@ fn errors_name_the_line_of_the_config_file() {
             1,
             "listen: expected an IP address and a port",
         ),
+        ("exchange-compression = 'zip'", 1, "`fast`"),
         ("for = 3", 1, "for: "),
         ("[run]\ntables = 4", 1, "there is no setting `run`"),
         ("config = \"other\"", 1, "there is no setting `config`"),
@@ -67,7 +68,7 @@ fn errors_name_the_line_of_the_config_file() {
         (
             "# x\n\nlayout = \"mid\"",
             3,
-            "layout: `mid` is not one of full, delta",
+            "layout: unknown variant `mid`, expected `full` or `delta`",
         ),
         (
             "driver-only = \"yes\"",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold::daemon::view::Status;
 
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::processes::{Node, start_run};
 use crate::support::{RunningProcess, eventually, send_signal, wait_until};
 
@@ -84,10 +84,8 @@ fn active_driver(drivers: &[Process]) -> usize {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn leases_survive_a_killed_driver_and_a_killed_etcd_member() {
-    if !is_installed() {
-        return;
-    }
     let mut etcd = Etcd::cluster(3, &[]);
     drop(etcd.open("warm"));
     let address = etcd.address("shared");
@@ -119,10 +117,8 @@ fn leases_survive_a_killed_driver_and_a_killed_etcd_member() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn paused_driver_does_not_take_over_again() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::cluster(1, &[]);
     drop(etcd.open("warm"));
     let address = etcd.address("paused");
@@ -151,10 +147,8 @@ fn paused_driver_does_not_take_over_again() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn paused_process_ends_if_another_one_has_taken_its_nodes() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::cluster(1, &[]);
     drop(etcd.open("warm"));
     let address = etcd.address("owner");
@@ -183,10 +177,8 @@ fn paused_process_ends_if_another_one_has_taken_its_nodes() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn external_nodes_follow_a_change_of_the_active_driver() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::cluster(1, &[]);
     drop(etcd.open("warm"));
     let address = etcd.address("external");

@@ -61,10 +61,8 @@ use crate::support::etcd;
 
 #[cfg(feature = "etcd")]
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_in_etcd_is_continued_and_queried() {
-    if !etcd::is_installed() {
-        return;
-    }
     let server = etcd::Etcd::start(&[]);
     drop(server.open("warm"));
     let address = server.address("prod");

@@ -360,7 +360,11 @@ fn compare_and_run_agree_about_a_new_cluster() {
         &[&["run", "--data", data][..], &new_cluster].concat(),
         b"",
     ));
-    let sizes = stdout_of(run(&["sizes", "--json", "--data", data], b""));
+    // Three snapshots with their deltas, after the first grants.
+    let sizes = stdout_of(run(
+        &["sizes", "--since", "8m", "--json", "--data", data],
+        b"",
+    ));
     let stored = &serde_json::from_slice::<Value>(&sizes).unwrap()["summary"];
     let is_close = |compared: &Value, stored: &Value| {
         let ratio = compared.as_f64().unwrap() / stored.as_f64().unwrap();

@@ -226,7 +226,11 @@ fn missing_last_revisions_are_a_warning() {
 fn imported_lease_interval_is_the_default_of_the_flag() {
     let folder = with_dump(&[renewal(1, 1000, 5000), renewal(2, 3000, 7000)].concat());
     json_of(folder.path(), "import dump --data mine");
-    for (flags, interval, tick) in [("", 4000, 400), (" --lease-interval 9s", 9000, 500)] {
+    for (flags, interval, tick) in [
+        ("", 4000, 500),
+        (" --model leasehold", 4000, 400),
+        (" --lease-interval 9s", 9000, 500),
+    ] {
         let plan = json_of(folder.path(), &format!("plan --data mine{flags}"));
         assert_eq!(plan["settings"]["timings"]["lease_interval_ms"], interval);
         assert_eq!(plan["settings"]["timings"]["tick_ms"], tick);

@@ -15,6 +15,8 @@ mod documents;
 mod drivers;
 mod etcd;
 #[cfg(unix)]
+mod figures;
+#[cfg(unix)]
 mod forecast;
 mod formats;
 mod hot;
@@ -30,6 +32,7 @@ mod run;
 #[cfg(feature = "etcd")]
 mod store_bench;
 mod store_bench_sled;
+mod stored_settings;
 #[path = "../support/mod.rs"]
 mod support;
 mod transcripts;

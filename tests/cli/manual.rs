@@ -19,17 +19,17 @@ fn commands() -> Vec<String> {
     names.filter(|name| name != "help").collect()
 }
 
-/// Checks a text with another program. Returns its warnings, or `None` if the program is not installed.
-fn check_with(program: &str, arguments: &[&str], text: &[u8]) -> Option<String> {
+/// Checks a text with another program. Returns its warnings.
+fn check_with(program: &str, arguments: &[&str], text: &[u8]) -> String {
     let mut command = Command::new(program);
     command.args(arguments).env("MANWIDTH", "80");
     command.stdin(Stdio::piped()).stdout(Stdio::null());
-    let mut child = command.stderr(Stdio::piped()).spawn().ok()?;
+    let mut child = command.stderr(Stdio::piped()).spawn().expect(program);
     child.stdin.take().unwrap().write_all(text).unwrap();
     let output = child.wait_with_output().unwrap();
     let warnings = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{program}: {warnings}");
-    Some(warnings)
+    warnings
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn completions_of_each_shell_contain_every_command() {
         }
         if shell == "bash" {
             let warnings = check_with("bash", &["-n"], text.as_bytes());
-            assert_eq!(warnings.unwrap_or_default(), "");
+            assert_eq!(warnings, "");
         }
     }
     let refused = leasehold(&["completions", "csh"]);
@@ -73,7 +73,7 @@ fn bash_completes_a_flag() {
 }
 
 #[test]
-fn every_command_has_a_valid_manual_page() {
+fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().join("share/man1");
     let made = leasehold(&["man", directory.to_str().unwrap()]);
@@ -87,11 +87,21 @@ fn every_command_has_a_valid_manual_page() {
     );
     for command in commands {
         let page = fs::read(directory.join(format!("leasehold-{command}.1"))).unwrap();
-        let warnings = check_with("man", &["--warnings", "-l", "-"], &page);
-        assert_eq!(warnings.unwrap_or_default(), "", "{command}");
-        let _ = check_with("mandoc", &["-Tlint", "-Wunsupp"], &page);
         let text = String::from_utf8(page).unwrap();
         assert!(text.contains(".SH OPTIONS"), "{command}: {text}");
         assert!(!text.contains(".SH EXTRA"), "{command}: {text}");
+    }
+}
+
+#[test]
+#[ignore = "needs man and mandoc"]
+fn manual_pages_are_formatted_without_warnings() {
+    let folder = tempfile::tempdir().unwrap();
+    leasehold(&["man", folder.path().to_str().unwrap()]);
+    for command in commands() {
+        let page = fs::read(folder.path().join(format!("leasehold-{command}.1"))).unwrap();
+        let warnings = check_with("man", &["--warnings", "-l", "-"], &page);
+        assert_eq!(warnings, "", "{command}");
+        check_with("mandoc", &["-Tlint", "-Wunsupp"], &page);
     }
 }

@@ -29,18 +29,12 @@ fn margin_is_the_sum_and_slow_requests_can_use_it_up() {
     let flags =
         "--tables 2 --network-delay 10ms --clock-skew 100ms --store-latency p50=1ms,p99=700ms";
     let margin = &plan(flags)["margin"];
-    assert_eq!(
-        margin["left_us"],
-        1_000 * (5_000 - 2_500 - 500 - 20 - 700 - 100)
-    );
+    assert_eq!(margin["left_us"], 1_000 * (5_000 - 2_500 - 10 - 700 - 500));
     assert_eq!(margin["largest_term"], "store");
-    assert!(
-        number(&margin["simulated_min_us"]).abs_diff(1_680_000) < 5_000,
-        "{margin}"
-    );
+    assert_eq!(margin["has_lapsed"], false);
     let with_tail = &plan(&format!("{flags},max=4s"))["margin"];
-    assert_eq!(with_tail["left_us"], margin["left_us"]);
-    assert!(with_tail["simulated_min_us"].is_null());
+    assert_eq!(with_tail["left_us"], -2_010_000);
+    assert_eq!(with_tail["has_lapsed"], true);
 }
 
 #[test]
@@ -51,14 +45,14 @@ fn cliffs_hold_in_the_whole_cluster() {
         "do = 'slow-store'\nfor = '1m'\ndelay = 'VALUEms'",
         "do = 'pause-driver'\nevery = '20013ms'\nfor = 'VALUEms'",
         "do = 'slow-link'\nfor = '1m'\ndelay = 'VALUEms'",
-        "do = 'step-clock'\ntarget = 'node5'\nstep_ms = VALUE",
+        "do = 'step-clock'\ntarget = 'node5'\nstep = 'VALUEms'",
     ];
     for (index, fault) in faults.iter().enumerate() {
         let cliff = number(&cliffs[index]["lapses_at"]);
         for (value, lapses) in [(cliff - 10, false), (cliff + 30, true)] {
             let fault = fault.replace("VALUE", &value.to_string());
             let scenario =
-                format!("[clocks]\nbound_ms = 9000\n[[operation]]\nat = '20499ms'\n{fault}");
+                format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20499ms'\n{fault}");
             assert_eq!(
                 unserved(&scenario, cluster)["count"] != 0,
                 lapses,
@@ -89,6 +83,66 @@ fn crashes_at_many_moments_are_between_best_and_worst() {
 }
 
 #[test]
+fn both_models_have_the_same_failures_and_terms_that_add_up() {
+    let both = plan("--tables 2 --model ignite-3,leasehold --clock-skew 0s");
+    let tenths = |model: usize| -> Vec<[u64; 4]> {
+        let failures = both["models"][model]["failures"].as_array().unwrap().iter();
+        failures
+            .map(|failure| {
+                let worst = &failure["worst"];
+                let terms = ["detection", "rest_of_lease", "skew", "negotiation"]
+                    .map(|term| number(&worst["terms_us"][term]));
+                assert_eq!(terms.iter().sum::<u64>(), number(&worst["unserved_us"]));
+                terms.map(|time| (time + 50_000) / 100_000)
+            })
+            .collect()
+    };
+    // A node, a driver with a standby, the only driver, a planned stop.
+    assert_eq!(
+        tenths(0),
+        [[230, 50, 5, 10], [0; 4], [80, 0, 0, 5], [0, 50, 5, 10]]
+    );
+    assert_eq!(
+        tenths(1),
+        [[10, 50, 5, 0], [0; 4], [95, 0, 0, 5], [0, 0, 5, 0]]
+    );
+}
+
+#[test]
+fn detection_can_be_swept() {
+    let cells = &plan("--tables 2 --model ignite-3 --sweep detection=2s..32s:3")["cells"];
+    let tenths = [0, 1, 2].map(|index| number(&cells[index]["node_outage_us"]) / 100_000);
+    assert_eq!(tenths, [85, 145, 385]);
+}
+
+#[test]
+fn ignite_has_leases_per_zone_and_no_limits() {
+    let cluster = "--model ignite-3 --zones 3 --zone-partitions 8";
+    let report = plan(&format!("{cluster} --tables-per-day 9"));
+    let (storage, compact) = (&report["storage"], &report["storage"]["formats"][0]);
+    assert_eq!(report["settings"]["leases"], 24);
+    assert_eq!(
+        json(Path::new("."), 0, &format!("compare {cluster} --json"))["leases"],
+        24
+    );
+    assert_eq!(storage["overhead_bytes_per_day"], 0);
+    assert!(storage["tables_per_day"].is_null() && compact["quota"].is_null());
+    stdout_of(
+        Path::new("."),
+        2,
+        &format!("check {cluster} --do create-tables"),
+    );
+}
+
+#[test]
+fn margin_of_ignite_ends_at_the_cliff_also_with_short_leases_and_skewed_clocks() {
+    let report = plan("--tables 2 --model ignite-3 --lease-interval 3s --clock-skew 200ms");
+    assert_eq!(report["settings"]["timings"]["tick_ms"], 500);
+    assert_eq!(report["margin"]["left_us"], 797_000);
+    assert_eq!(report["cliffs"][0]["lapses_at"], 797);
+}
+
+#[test]
 fn partitions_without_a_replica_never_come_back() {
     let failures = &plan(
         "--tables 4 --availability-zone node1,node2 --availability-zone node1,node2,node3",
@@ -97,6 +151,26 @@ fn partitions_without_a_replica_never_come_back() {
     assert_eq!(failures[1]["worst"]["lost"], 0);
     assert_eq!(failures[2]["worst"]["lost"], 100);
     assert!(failures[2]["worst"]["all_back_us"].is_null());
+}
+
+#[test]
+fn store_of_ignite_stops_with_half_of_its_nodes() {
+    let flags = "--tables 4 --model ignite-3,leasehold --availability-zone node1,node2";
+    let both = plan(flags);
+    let [ignite, ours] = [0, 1].map(|model| &both["models"][model]["failures"][1]);
+    assert_eq!([&ignite["worst"]["lost"], &ours["worst"]["lost"]], [100, 0]);
+    assert_eq!(ignite["without_replica"], 0);
+    let text = |command: &str| stdout_of(Path::new("."), 0, command);
+    assert!(text(&format!("plan {flags}")).contains("zone 1 stops the store of ignite-3"));
+    assert!(
+        text("plan --tables 4 --model ignite-3 --nodes 9").contains("zone 1 can stop the store")
+    );
+
+    let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
+    assert!(!text(check).contains("NOT SIMULATED"));
+    assert!(
+        text(&format!("{check} --do crash-node+node2")).contains("the store of ignite-3 stops")
+    );
 }
 
 #[test]
@@ -130,6 +204,8 @@ fn reports_fit_80_columns() {
     for flags in [
         "--nodes 100 --replicas 2 --lease-interval 2m --tables-per-day 0.1 --retain 300d --format compact-v1-tables-only",
         "--store-latency 15s --format naive",
+        "--model ignite-3 --nodes 20 --format compact-v1-tables-only --quota-bytes 1GB",
+        "--model ignite-3,leasehold --store-latency p50=8500us,p99=2200ms,max=3100ms --clock-skew 0s",
         "--sweep lease-interval=100s..2m:2,store-latency=10us..15s:9",
     ] {
         let report = stdout_of(Path::new("."), 0, &format!("plan --tables 9 {flags}"));
@@ -140,15 +216,16 @@ fn reports_fit_80_columns() {
     }
 }
 
+const SWEEP: &str = "--tables 2 --sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3";
+const VERDICTS: &str = "invalid invalid invalid sensible tight lapses safe sensible sensible";
+
 #[test]
-fn sweep_has_the_same_verdicts_in_all_outputs() {
+fn sweep_has_the_same_verdicts_in_csv_and_json() {
     let folder = folder();
-    let sweep = "--tables 2 --sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3";
-    let expected = "invalid invalid invalid sensible tight lapses safe sensible sensible";
     let csv = stdout_of(
         folder.path(),
         0,
-        &format!("plan {sweep} --csv --html plan.html"),
+        &format!("plan {SWEEP} --csv --html plan.html"),
     );
     let csv = csv.replace("safe,true", "sensible");
     let verdicts: Vec<_> = csv
@@ -156,20 +233,24 @@ fn sweep_has_the_same_verdicts_in_all_outputs() {
         .skip(1)
         .map(|line| line.split(',').nth(2).unwrap())
         .collect();
-    assert_eq!(verdicts.join(" "), expected);
-    assert_eq!(plan(sweep)["cells"][5]["verdict"], "lapses");
-    stdout_of(folder.path(), 1, &format!("plan {sweep} --html plan.html"));
+    assert_eq!(verdicts.join(" "), VERDICTS);
+    assert_eq!(plan(SWEEP)["cells"][5]["verdict"], "lapses");
+    stdout_of(folder.path(), 1, &format!("plan {SWEEP} --html plan.html"));
+}
 
-    let Some(browser) = Browser::open() else {
-        return println!("skipped, because chromedriver is not installed: the page");
-    };
+#[test]
+#[ignore = "needs chromedriver"]
+fn page_of_a_sweep_has_its_verdicts_and_fits_on_a_phone() {
+    let folder = folder();
+    stdout_of(folder.path(), 0, &format!("plan {SWEEP} --html plan.html"));
+    let browser = Browser::open();
     browser.emulate_phone(360);
     browser.visit(&format!("file://{}/plan.html", folder.path().display()));
     assert_eq!(
         browser.value(
             "[...document.querySelectorAll('#heat-map td')].map(it => it.className).join(' ')"
         ),
-        expected
+        VERDICTS
     );
     assert_eq!(
         browser.value("document.querySelectorAll('circle').length"),
@@ -189,12 +270,22 @@ fn wrong_flags_are_usage_errors() {
         ("--tables 0", "0 partitions"),
         ("--tables 100000", "2,500,000 partitions"),
         ("--clock-skew 1s", "two nodes can serve"),
-        ("--store-latency 1000y", "at most 15s"),
+        ("--store-latency 1000y", "is longer than"),
+        ("--store-latency 16s", "from 0s to 15s"),
         ("--store-latency small.toml", "store-bench"),
         ("--availability-zone node1,east", "no node `east`"),
         ("--tables-per-day nan", "a number"),
         ("--sweep tick=1s..2s", "unknown setting"),
         ("--csv", "--sweep"),
+        ("--detection 5s --sweep detection=1s..2s", "remove one"),
+        ("--model ignite-3 --max-skew 3s", "half of"),
+        ("--detection 1000y", "detection"),
+        ("--zones-per-day 1", "--tables-per-day"),
+        ("--model ignite-3,ignite-3", "twice"),
+        (
+            "--model ignite-3,leasehold --sweep detection=1s..2s",
+            "one model",
+        ),
     ] {
         let output = leasehold(folder().path(), &format!("plan {flags}"));
         assert_eq!(output.status.code(), Some(2), "{flags}");

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::server::serve_simulation;
-use crate::support::{cluster, exchange, send_signal, wait_until};
+use crate::support::{cluster, exchange, load, send_signal, wait_until};
 
 /// A data directory with a cluster after two minutes.
 fn stored_cluster() -> TempDir {
@@ -118,6 +118,13 @@ fn leases_are_read_from_a_directory() {
     let held = held["leases"].as_array().unwrap().len();
     assert!((1..cluster::GROUPS).contains(&held));
 
+    let table = json(&run_on(data, &["leases", "table/7", "--json"]));
+    let of_table = leases
+        .iter()
+        .filter(|it| it["lease"]["group"]["object_id"] == 7);
+    assert_eq!(table["leases"], of_table.cloned().collect::<Value>());
+    failure(&run_on(data, &["leases", "table/7000"]), 1);
+
     let one = json(&run_on(data, &["leases", "table/7/3", "--json"]));
     assert_eq!(names(&one), ["lease", "revision", "state", "time", "valid"]);
     assert_eq!(one["valid"], true);
@@ -146,7 +153,7 @@ fn leases_are_read_from_a_directory() {
 
     let missing = failure(&run_on(data, &["leases", "table/99/0"]), 1);
     assert_eq!(missing, "error: table/99/0 has no lease\n");
-    let malformed = failure(&run_on(data, &["leases", "table/99"]), 2);
+    let malformed = failure(&run_on(data, &["leases", "table/x"]), 2);
     assert!(malformed.contains("is not a group"), "{malformed}");
     let beyond = failure(&run_on(data, &["leases", "table/99999999999/0"]), 2);
     let expected = "table or zone 99999999999 is outside";
@@ -198,6 +205,12 @@ fn url_selects_a_running_instance() {
 
     let leases = json(&ask(&["leases", "--json", "--holder", "node3"]));
     assert!(!leases["leases"].as_array().unwrap().is_empty());
+    // Adds the nodes to the status.
+    load::show(&server.view);
+    for argument in ["--json", "--watch", "zone/1", "zone/1/0"] {
+        let unknown = failure(&ask(&["leases", argument, "--holder", "node9"]), 2);
+        assert!(unknown.contains("no node `node9`"), "{unknown}");
+    }
     let one = json(&ask(&["leases", "zone/1/0", "--json"]));
     assert_eq!(one["valid"], true);
     let missing = failure(&ask(&["leases", "zone/9/0"]), 1);
@@ -283,7 +296,7 @@ fn decode_prints_stored_leases_as_json_lines() {
 fn endless_files_are_refused() {
     for (arguments, limit) in [
         (&["check"][..], 16 << 20),
-        (&["run", "--config"], 1 << 20),
+        (&["run", "--config"], 16 << 20),
         (
             &["sizes", "--url", "http://localhost:1", "--token-file"],
             1 << 20,

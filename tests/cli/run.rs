@@ -231,7 +231,11 @@ fn invalid_arguments_exit_with_code_2() {
         (&["--for", "soon"], "--for"),
         (&["--nodes", "0"], "nodes = 0"),
         (&["--replicas", "4"], "replicas = 4 is more than nodes = 3"),
-        (&["--lease-interval", "3s"], "at least 3s 750ms"),
+        (&["--lease-interval", "3s"], "at least 3750ms"),
+        (
+            &["--lease-interval", "1s", "--max-skew", "5ms"],
+            "below the lower limit: set it to at least 2s",
+        ),
         (
             &["--token-file", "nofile"],
             "can't read the token file nofile",

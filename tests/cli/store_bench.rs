@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::send_signal;
 
 fn store_bench(address: &str, arguments: &[&str]) -> Command {
@@ -32,10 +32,8 @@ fn assert_is_empty(server: &Etcd) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn all_methods_are_measured_and_leave_no_data() {
-    if !is_installed() {
-        return;
-    }
     let server = start_etcd();
     let few = ["--leases", "50,210", "--renewals", "2", "--time", "0s"];
     let output = store_bench(&server.address("bench"), &[&few[..], &["--json"]].concat())
@@ -91,10 +89,8 @@ fn all_methods_are_measured_and_leave_no_data() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn prefix_in_use_is_refused_and_unchanged() {
-    if !is_installed() {
-        return;
-    }
     let server = start_etcd();
     server.etcdctl(&["put", "bench/other", "theirs"]);
     let output = store_bench(&server.address("bench"), &[]).output().unwrap();
@@ -106,10 +102,8 @@ fn prefix_in_use_is_refused_and_unchanged() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn interrupted_benchmark_leaves_no_data() {
-    if !is_installed() {
-        return;
-    }
     let server = start_etcd();
     let mut running = store_bench(
         &server.address("bench"),

@@ -101,7 +101,7 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
         |code, flags: &str| stdout_of(folder.path(), code, &format!("check --data mine {flags}"));
     let trace = run(
         0,
-        "--do partition+node-3+for+9s --for 30s --replay 1 --trace --node node-3",
+        "--do partition+node-3+for+9s --detection 1s --for 30s --replay 1 --trace --node node-3",
     );
     assert!(
         trace.contains(" node-3    EXPIRED") && !trace.contains("node3"),
@@ -120,8 +120,14 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
     run(0, "small.toml --seeds 20");
     let first = run(0, "small.toml --replay 4 --save saved.toml");
     assert_eq!(
-        run(0, "saved.toml --replay 4").lines().nth(2),
-        first.lines().nth(2)
+        run(0, "saved.toml --replay 4")
+            .lines()
+            .find(|line| line.starts_with("trace"))
+            .unwrap(),
+        first
+            .lines()
+            .find(|line| line.starts_with("trace"))
+            .unwrap()
     );
 }
 
@@ -139,17 +145,20 @@ fn leases_in_every_state_can_be_continued() {
     }
     let folder =
         imported(&encode(Format::CompactV2, &LeaseBatch::from_leases(&all).unwrap()).unwrap());
-    stdout_of(folder.path(), 0, "check small.toml --data mine --seeds 20");
-    let measures = &json(
-        folder.path(),
-        0,
-        "check steady --data mine --for 20s --json",
-    )["measures"];
-    assert_eq!(measures["unserved_at_end"], 0);
-    assert!(
-        measures["unserved_us"]["max"].as_u64().unwrap() < 2_000_000,
-        "{measures}"
-    );
+    for (model, max_us) in [("leasehold", 2_000_000), ("ignite-3", 2_500_000)] {
+        let check = format!("check --data mine --model {model}");
+        stdout_of(folder.path(), 0, &format!("{check} small.toml --seeds 20"));
+        let measures = &json(
+            folder.path(),
+            0,
+            &format!("{check} steady --for 20s --json"),
+        )["measures"];
+        assert_eq!(measures["unserved_at_end"], 0);
+        assert!(
+            measures["unserved_us"]["max"].as_u64().unwrap() < max_us,
+            "{measures}"
+        );
+    }
     stdout_of(folder.path(), 0, RUN);
     stdout_of(folder.path(), 0, "verify --data mine");
 }
@@ -157,7 +166,7 @@ fn leases_in_every_state_can_be_continued() {
 #[test]
 fn invalid_timings_are_refused_with_a_data_directory_too() {
     let folder = ignite();
-    fs::write(folder.path().join("my.toml"), "timings.takeover_ms = 4000").unwrap();
+    fs::write(folder.path().join("my.toml"), "timings.takeover = '400ms'").unwrap();
     for command in ["check --data mine", "plan --data mine", RUN] {
         stdout_of(folder.path(), 2, &format!("{command} my.toml"));
     }
@@ -168,7 +177,7 @@ fn slow_start_of_the_driver_costs_no_imported_lease() {
     let folder = ignite();
     fs::write(
         folder.path().join("slow.toml"),
-        "network.store_us = 1400000",
+        "network.store-latency = '1400ms'",
     )
     .unwrap();
     let report = stdout_of(folder.path(), 0, "check slow.toml --data mine");
@@ -206,7 +215,7 @@ fn expectations_decide_the_exit_code() {
     let late = "operation = [{ at = '10s', do = 'slow-store', delay = '3s', for = '2s' }]";
     let no_driver = "operation = [{ at = '10s', do = 'crash-driver', down = '1h' }]";
     let lag = "operation = [{ at = '10s', do = 'cut-watch', target = 'nodes', for = '9s' }]";
-    let never = "network.store_us = 9000000";
+    let never = "network.store-latency = '9s'";
     let folder = folder();
     for (scenario, expectation, error) in [
         (crash, "'unserved', at_most = '6s'", ""),
@@ -222,7 +231,7 @@ fn expectations_decide_the_exit_code() {
         ),
         ("", "'bytes-per-day', at_most = '10kB'", "at most 10.00 kB"),
         (late, "'margin', at_least = '1ms'", "margin (min) is 0 µs"),
-        (late, "'margin', at_least = '2s', percentile = 50", ""),
+        (late, "'margin', at_least = '1.5s', percentile = 50", ""),
         (late, "'expiries', at_most = 0", "expiries (max) is 25,"),
         (lag, "'expiries', at_most = 0", "is 25,"),
         (no_driver, "'margin', at_least = '1ms'", "is 0 µs"),

@@ -42,10 +42,10 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
 /// Zones and three drivers; two nodes with one driver and long leases; many groups.
 const CLUSTERS: [&str; 3] = [
     "tables = 3\npartitions = 4\nzones = 2\nzone_partitions = 3\nnodes = 5\ndrivers = 3",
-    "tables = 2\npartitions = 3\nnodes = 2\nreplicas = 2\n[timings]\nlease_interval_ms = 20000\n\
-     acceptance_limit_ms = 5000\nmax_skew_ms = 50\ntick_ms = 250\nheartbeat_ms = 250\ntakeover_ms = 5000",
+    "tables = 2\npartitions = 3\nnodes = 2\nreplicas = 2\n[timings]\nlease-interval = '20s'\n\
+     acceptance-limit = '5s'\nmax-skew = '50ms'\ntick = '250ms'\nheartbeat = '250ms'\ntakeover = '5s'",
     "tables = 60\npartitions = 10\nnodes = 9\nreplicas = 5\ndrivers = 2\n[timings]\n\
-     max_skew_ms = 1000\nlease_interval_ms = 8000\ntakeover_ms = 1200",
+     max-skew = '1s'\nlease-interval = '8s'\ntakeover = '1200ms'",
 ];
 
 #[test]

@@ -19,6 +19,7 @@ mod faults {
     mod nodes;
     mod store;
 }
+mod ignite;
 mod operations_guide;
 mod recorded_run;
 mod renewals;

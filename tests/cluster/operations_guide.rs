@@ -30,6 +30,7 @@ fn config_file_is_valid() {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_unit_is_valid() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("leasehold.service");
@@ -40,8 +41,9 @@ fn systemd_unit_is_valid() {
         .args(["verify", "--man=no"])
         .arg(&file)
         .output();
-    let Ok(output) = verify else { return };
+    let output = verify.expect("systemd-analyze must be installed");
     let text = output_text(&output);
+    assert!(output.status.success(), "{text}");
     assert!(!text.lines().any(|it| it.contains("leasehold")), "{text}");
 }
 

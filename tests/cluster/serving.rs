@@ -9,9 +9,10 @@ use leasehold::cluster::scenario::Scenario;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::model::ids::GroupId;
+use leasehold::placement::rules::Model;
 use leasehold::sim::{Observer, campaign};
 
-use crate::recorded_run::seconds;
+use crate::recorded_run::{run_with, seconds};
 use crate::scenarios::run_file;
 
 /// Compares the groups that the cluster reports as not served with those that no replica serves.
@@ -32,10 +33,17 @@ impl Observer for Comparison {
             return;
         }
         let now = cluster.now();
+        let early_ms = cluster
+            .scenario()
+            .rules()
+            .early_stop_ms(&cluster.scenario().timings);
         let is_served = |group: &GroupId| {
             cluster.nodes().iter().any(|node| {
                 let running = node.running.as_ref().filter(|_| !node.is_paused());
-                running.is_some_and(|it| it.replica.serves(*group, node.physical(now)))
+                running.is_some_and(|it| {
+                    let time = it.replica.time(node.physical(now)).physical();
+                    it.replica.serves(*group, time + early_ms)
+                })
             })
         };
         let groups = cluster.catalog().groups();
@@ -52,13 +60,31 @@ fn reported_groups_are_those_that_no_replica_serves() {
     let swarm = std::fs::read_to_string("sims/swarm.toml").unwrap();
     let swarm = Scenario::parse(&swarm).unwrap();
     let mut comparison = Comparison::default();
-    for seed in 0..40 {
-        let scenario = swarm.for_seed(seed);
+    for seed in 0..60 {
+        let model = Model::ALL[seed as usize % 2];
+        let scenario = Scenario {
+            model,
+            ..swarm.clone()
+        }
+        .for_seed(seed);
         let store = || Ok(std::sync::Arc::new(MemoryStore::default()) as _);
         let result = campaign::run(&scenario, store, &AtomicBool::new(false), &mut comparison);
         assert_eq!(result.unwrap().violation, None, "seed {seed}");
     }
     assert!(comparison.compared > 10_000 && comparison.unserved > 1_000);
+}
+
+#[test]
+fn late_renewal_of_one_node_ends_its_outage() {
+    for model in Model::ALL {
+        let mut scenario = Scenario::parse("tables = 1\nstore-latency = '900ms'").unwrap();
+        scenario.model = model;
+        scenario.operations = vec!["leave-node for 3s at 20s every 20130ms".parse().unwrap()];
+        assert_eq!(
+            run_with(&scenario, &mut Comparison::default()).violation,
+            None
+        );
+    }
 }
 
 #[test]

@@ -178,3 +178,20 @@ fn encoder_replaces_an_unsuitable_common_expiration() {
     assert!(batch.common_expiration() > earlier.expiration);
     assert_eq!(codec::encode(Format::CompactV2, &batch), expected);
 }
+
+/// Ignite's driver fills the dictionary in the order of a hash map.
+#[test]
+fn batch_of_the_real_driver_keeps_its_leases_but_not_its_bytes() {
+    let original = include_bytes!("../data/metastorage/3.1.0-driver.bin");
+    let leases =
+        |bytes: &[u8]| -> Vec<_> { codec::decode(bytes).unwrap().batch.leases().collect() };
+    let rewrite = |bytes: &[u8]| {
+        let batch = LeaseBatch::from_leases(&leases(bytes)).unwrap();
+        codec::encode(Format::CompactV1, &batch).unwrap()
+    };
+    let written = rewrite(original);
+    assert_eq!(leases(original).len(), 24);
+    assert_eq!(leases(&written), leases(original));
+    assert_ne!(written, original);
+    assert_eq!(written.len(), original.len());
+}

@@ -2,13 +2,16 @@
 
 use leasehold::cluster::operations::AdminCommand;
 use leasehold::cluster::scenario::Scenario;
+use leasehold::cluster::settings::{Origin, Settings, SettingsFile};
 use leasehold::daemon::DaemonError;
-use leasehold::daemon::cluster_settings::KeptSetting;
-use leasehold::daemon::recovery::{Overrides, RecoveredCluster, check_settings, recover_cluster};
+use leasehold::daemon::recovery::{
+    ClusterMetadata, Overrides, RecoveredCluster, check_settings, recover_cluster,
+};
+use leasehold::daemon::stored_settings::{UNKNOWN_RETENTION, continue_with};
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::store::{Metastorage, Op, Transaction};
 use leasehold::model::hlc::HybridTimestamp;
-use leasehold::placement::record::HEARTBEAT_KEY;
+use leasehold::placement::record::{HEARTBEAT_KEY, encode_time};
 
 /// Starts with the settings of a scenario file.
 fn start(
@@ -18,7 +21,9 @@ fn start(
 ) -> Result<RecoveredCluster, DaemonError> {
     let scenario = Scenario::parse_unvalidated(text).unwrap();
     let overrides = Overrides {
-        given: KeptSetting::in_scenario_file(text),
+        settings: SettingsFile::parse(text, Origin::File, &[])
+            .unwrap()
+            .settings,
         change_cluster,
         ..Overrides::default()
     };
@@ -53,6 +58,57 @@ fn restored_backup_delays_grants_also_over_another_restart() {
     assert!((4.5..=5.5).contains(&grant_delay()));
     write_heartbeat();
     assert!((4.0..5.5).contains(&grant_delay()));
+}
+
+#[test]
+fn lower_skew_delays_grants_until_the_earlier_leases_have_expired() {
+    let store = MemoryStore::new();
+    let grant_delay = |text| {
+        let mut scenario = Scenario::parse(text).unwrap();
+        scenario.exchange.external_nodes = true;
+        let recovered = recover_cluster(&store, scenario, Overrides::default());
+        recovered.unwrap().grant_delay.as_secs_f64()
+    };
+    grant_delay("");
+    store
+        .invoke(Transaction::put(
+            HEARTBEAT_KEY,
+            encode_time(HybridTimestamp::MIN).to_vec(),
+        ))
+        .unwrap();
+    assert_eq!(grant_delay("lease-interval = '20s'\nmax-skew = '3s'"), 0.0);
+    assert!((21.0..=23.0).contains(&grant_delay("")));
+}
+
+#[test]
+fn only_the_user_shortens_a_retention() {
+    let store = MemoryStore::new();
+    start(&store, "retain = '7d'\nretain_sizes = '90d'", false).unwrap();
+    let known = ClusterMetadata::read(&store)
+        .unwrap()
+        .unwrap()
+        .to_settings(&store)
+        .unwrap();
+    let (unknown, forever) = (Settings::default(), UNKNOWN_RETENTION.as_secs() / 86_400);
+    for (stored, retain, origin, days) in [
+        (&known, "1d", Origin::BuiltIn, [7, 90]),
+        (&known, "1d", Origin::File, [1, 90]),
+        (&unknown, "1d", Origin::BuiltIn, [forever; 2]),
+        (&unknown, "1d", Origin::Flag, [1, 30]),
+        (&unknown, "50d", Origin::Flag, [50, 50]),
+    ] {
+        let mut given = Settings::default();
+        given.set("retain", retain, origin).unwrap();
+        let kept = continue_with(stored, &given)
+            .unwrap()
+            .to_scenario()
+            .unwrap()
+            .store;
+        assert_eq!(
+            [kept.retain, kept.retain_sizes].map(|it| it.as_secs() / 86_400),
+            days
+        );
+    }
 }
 
 /// Ids and partitions of the tables.
@@ -172,7 +228,9 @@ fn change_keeps_the_first_tables_and_reports_the_others() {
     ] {
         let store = store_with_changed_tables();
         let overrides = Overrides {
-            given: KeptSetting::in_scenario_file(text),
+            settings: SettingsFile::parse(text, Origin::File, &[])
+                .unwrap()
+                .settings,
             change_cluster: true,
             ..Overrides::default()
         };

@@ -1,6 +1,4 @@
 //! The dashboard of `leasehold run` in a real browser.
-//!
-//! Needs `chromedriver` (Debian's `chromium-driver`). Without it the tests are skipped, except if `CI` is set.
 
 use std::process::{Command, Stdio};
 
@@ -40,15 +38,6 @@ impl Cluster {
     }
 }
 
-fn browser() -> Option<Browser> {
-    let browser = Browser::open();
-    if browser.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "chromedriver not found");
-        println!("skipped: chromedriver not found");
-    }
-    browser
-}
-
 /// An expression for the text of an element.
 fn text(id: &str) -> String {
     format!("document.getElementById('{id}').textContent")
@@ -79,8 +68,9 @@ const COUNT_BLANK_FRAMES: &str = "(window.blankFrames = 0, (function check() {
 })())";
 
 #[test]
+#[ignore = "needs chromedriver"]
 fn page_follows_the_cluster_and_injects_faults() {
-    let Some(browser) = browser() else { return };
+    let browser = Browser::open();
     let cluster = Cluster::start(&["--allow-faults"]);
     browser.visit(&cluster.url);
     let is_healthy = format!("{} === 'All 1,000 partitions served'", text("headline"));
@@ -164,8 +154,9 @@ fn page_follows_the_cluster_and_injects_faults() {
 }
 
 #[test]
+#[ignore = "needs chromedriver"]
 fn page_asks_for_the_token_and_hides_forbidden_controls() {
-    let Some(browser) = browser() else { return };
+    let browser = Browser::open();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery-staple\n").unwrap();
@@ -192,8 +183,9 @@ fn page_asks_for_the_token_and_hides_forbidden_controls() {
 }
 
 #[test]
+#[ignore = "needs chromedriver"]
 fn page_shows_the_traffic_with_node_processes() {
-    let Some(browser) = browser() else { return };
+    let browser = Browser::open();
     let server = serve_simulation(120);
     exchange::show(&server.view, 10);
     browser.visit(&server.url);
@@ -216,8 +208,9 @@ fn page_shows_the_traffic_with_node_processes() {
 }
 
 #[test]
+#[ignore = "needs chromedriver"]
 fn page_shows_the_load_and_the_hottest_tables() {
-    let Some(browser) = browser() else { return };
+    let browser = Browser::open();
     let server = serve_simulation(60);
     load::show(&server.view);
     browser.visit(&server.url);

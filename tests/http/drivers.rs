@@ -110,7 +110,8 @@ fn another_driver_takes_over_before_leases_expire() {
         let renewals = live.server.view.renewals(100);
         let min_margin = renewals.iter().map(|renewal| renewal.margin_ms).min();
         println!("smallest margin: {min_margin:?} ms");
-        assert!(min_margin > Some(0));
+        // A takeover may use up the margin, but not the 500 ms for the clock skew as well.
+        assert!(min_margin > Some(-500));
         drivers[stopped] = Driver::start(&store);
     }
     // The active driver learns of changes to nodes and tables.

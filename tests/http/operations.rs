@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use leasehold::daemon::recovery::ClusterMetadata;
 use leasehold::daemon::recovery::OpenStore;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::mvcc::Limits;
@@ -63,7 +64,7 @@ fn node_can_be_paused() {
 #[test]
 fn node_with_a_wrong_clock_loses_its_leases() {
     let live = Live::start(&format!(
-        "{SMALL}\n[clocks]\nmax_offset_ms = 0\nbound_ms = 5000"
+        "{SMALL}\n[clocks]\nclock-skew = '0s'\nclock-bound = '5s'"
     ));
     let step = json!({"do": "step-clock", "target": "node3", "step_ms": 700});
     send(&live, "POST", "/v1/operations", &step, 202);
@@ -148,6 +149,28 @@ fn store_settings_change_while_running() {
 }
 
 #[test]
+fn requests_without_an_effect_are_refused() {
+    let live = Live::start(&format!("{SMALL}\nreplicas = 1"));
+    let lease = get(&live.server.url, "/v1/leases/table/2/3");
+    let is_first = lease["lease"]["holder_name"] == "node1";
+    let other = json!({"candidate": if is_first { "node2" } else { "node1" }});
+    let refusal = send(&live, "POST", "/v1/leases/table/2/3/stop", &other, 409);
+    assert!(refusal.contains("has no replica"), "{refusal}");
+    for (operation, status) in [
+        (json!({"do": "pause-driver", "target": "node1"}), 400),
+        (json!({"do": "corrupt-packets"}), 409),
+        (json!({"do": "crash-driver", "down": "1000d"}), 202),
+        (json!({"do": "pause-driver"}), 409),
+    ] {
+        send(&live, "POST", "/v1/operations", &operation, status);
+    }
+    let unknown = call(&live.server.url, "GET", "/v1/leases?holder=node9", "");
+    assert_eq!(unknown.status, 404);
+    let reversed = call(&live.server.url, "GET", "/v1/batches?since=2&until=1", "");
+    assert_eq!(reversed.status, 400);
+}
+
+#[test]
 fn invalid_changes_are_refused() {
     let live = Live::start(SMALL);
     for (method, path, body, message) in [
@@ -213,6 +236,22 @@ fn invalid_changes_are_refused() {
     let large = Value::String("x".repeat(100_000));
     send(&live, "POST", "/v1/operations", &large, 413);
     assert_eq!(live.server.view.status().accepted, 20);
+}
+
+#[test]
+fn changed_format_is_stored() {
+    let live = Live::start(SMALL);
+    send(
+        &live,
+        "PATCH",
+        "/v1/store",
+        &json!({"format": "naive"}),
+        202,
+    );
+    let store = &**live.server.view.store();
+    let metadata = ClusterMetadata::read(store).unwrap().unwrap();
+    let stored = metadata.to_settings(store).unwrap().to_scenario().unwrap();
+    assert_eq!(stored.store.format.name(), "naive");
 }
 
 #[test]

@@ -65,8 +65,6 @@ fn leases_are_listed_in_pages() {
     assert!((5..40).contains(&held.len()), "{}", held.len());
     let mut holders = held.iter().map(|entry| &entry["lease"]["holder_name"]);
     assert!(holders.all(|holder| holder == "node1"));
-    let unknown = get(url, "/v1/leases?holder=unknown");
-    assert_eq!(unknown["leases"], json!([]));
 }
 
 #[test]

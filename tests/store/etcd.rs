@@ -1,5 +1,5 @@
 //! The etcd store: outages, latency, limits, access, and servers with other clients. Each test starts its own
-//! servers. Without etcd the tests are skipped, except if `CI` is set.
+//! servers.
 
 mod connections;
 mod latency;

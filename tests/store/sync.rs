@@ -3,7 +3,7 @@
 //!
 //! Each value of the child contains its revision. The order in the trace must be: the write of the value ends,
 //! an `fdatasync` or `fsync` of the same file begins and ends, the acknowledgement is written.
-//! `sync_file_range`, which sled calls itself, is not sufficient. Without `strace` the test is skipped.
+//! `sync_file_range`, which sled calls itself, is not sufficient.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -51,18 +51,8 @@ fn child_writer() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn sync_precedes_each_acknowledgement() {
-    let Ok(probe) = Command::new("strace")
-        .args(["-o", "/dev/null", "true"])
-        .status()
-    else {
-        println!("skipped: strace not found");
-        return;
-    };
-    if !probe.success() {
-        println!("skipped: strace has no permission to trace");
-        return;
-    }
     let synced = acknowledgements(&trace(false));
     assert_eq!(synced.len() as u64, TRANSACTIONS);
     assert!(synced.values().all(|synced| *synced), "{synced:?}");
@@ -92,7 +82,8 @@ fn trace(skip_sync: bool) -> String {
     if skip_sync {
         command.env(SKIP_SYNC, "1");
     }
-    assert!(command.status().unwrap().success());
+    let status = command.status().expect("strace must be installed");
+    assert!(status.success());
     std::fs::read_to_string(file).unwrap()
 }
 

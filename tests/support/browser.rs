@@ -20,15 +20,15 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Opens a window. Returns `None` if `chromedriver` is not installed.
-    pub fn open() -> Option<Self> {
+    /// Opens a window.
+    pub fn open() -> Self {
         let mut driver = Command::new("chromedriver")
             .arg("--port=0")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .ok()?;
+            .expect("chromedriver must be installed");
         let output = BufReader::new(driver.stdout.take().unwrap());
         let mut browser = Self {
             _driver: RunningProcess(driver),
@@ -50,7 +50,7 @@ impl Browser {
         }}});
         let session = post(&url, &capabilities);
         browser.session = format!("{url}/{}", session["sessionId"].as_str().unwrap());
-        Some(browser)
+        browser
     }
 
     /// Opens a page and waits until it is loaded.

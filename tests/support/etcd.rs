@@ -13,20 +13,6 @@ use tempfile::TempDir;
 
 use super::{TIMEOUT, eventually};
 
-/// Whether etcd is installed. Without it the tests are skipped, except if `CI` is set.
-pub fn is_installed() -> bool {
-    let found = Command::new("etcd")
-        .arg("--version")
-        .stdout(Stdio::null())
-        .status()
-        .is_ok();
-    assert!(found || std::env::var_os("CI").is_none(), "etcd not found");
-    if !found {
-        println!("skipped: etcd not found (Debian: etcd-server)");
-    }
-    found
-}
-
 /// An etcd cluster.
 pub struct Etcd {
     members: Vec<Member>,
@@ -65,6 +51,8 @@ impl Etcd {
     }
 
     fn build(scheme: &str, count: usize, arguments: &[&str]) -> Self {
+        let version = Command::new("etcd").arg("--version").output();
+        version.expect("etcd must be installed");
         let ports: Vec<_> = (0..2 * count).map(|_| free_port()).collect();
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let (clients, peers) = ports.split_at(count);

@@ -70,8 +70,9 @@ impl Drop for RunningProcess {
 
 /// Sends a signal, such as `TERM`, to a process.
 pub fn send_signal(pid: u32, name: &str) {
-    let status = Command::new("kill")
-        .args([format!("-{name}"), pid.to_string()])
+    // The program `kill` is not installed everywhere.
+    let status = Command::new("sh")
+        .args(["-c", &format!("kill -{name} {pid}")])
         .status();
     assert!(status.unwrap().success());
 }

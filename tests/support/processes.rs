@@ -18,11 +18,11 @@ const SCENARIO: &str = "
 tables = 8
 partitions = 5
 [timings]
-lease_interval_ms = 2000
-tick_ms = 100
-max_skew_ms = 200
-heartbeat_ms = 200
-takeover_ms = 600
+lease-interval = '2s'
+tick = '100ms'
+max-skew = '200ms'
+heartbeat = '200ms'
+takeover = '600ms'
 ";
 
 /// Whether all groups have leases of nodes that are up.

@@ -1,13 +1,11 @@
-//! Flags that several commands share: cluster, store, listening address and token, exchange with
-//! nodes, load.
+//! Flags that several commands share: settings, store, listening address and token, protocol versions.
 
-pub(crate) mod cluster;
-pub(crate) mod config_file;
+pub(crate) mod given;
+pub(crate) mod settings;
 pub(crate) mod store;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -15,11 +13,8 @@ use tokio::net::TcpListener;
 
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::{CommandError, Context};
-use crate::cluster::scenario::{Exchange, Scenario};
-use crate::exchange::compression::CompressionLevel;
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
-use crate::placement::balance::BalancePolicy;
 use crate::server::auth::Access;
 
 /// Default port of `leasehold run`.
@@ -218,57 +213,6 @@ impl ProtocolArgs {
     }
 }
 
-/// How the driver batches, compresses and queues packets for nodes.
-#[derive(Debug, Args)]
-pub(crate) struct ExchangeArgs {
-    #[command(flatten)]
-    protocol: ProtocolArgs,
-    /// Compression of packets to nodes on other machines: none, fast (LZ4) or high (Zstandard)
-    /// [default: the scenario's, or fast]
-    #[arg(long, value_name = "LEVEL")]
-    exchange_compression: Option<CompressionLevel>,
-    /// Send a packet as soon as N lease rows are queued. -1: the driver decides [default: the
-    /// scenario's, or -1]
-    #[arg(long, value_name = "N")]
-    exchange_min_rows: Option<i64>,
-    /// Send a packet as soon as N bytes are queued. -1: the driver decides [default: the
-    /// scenario's, or -1]
-    #[arg(long, value_name = "N")]
-    exchange_min_bytes: Option<i64>,
-    /// Send a packet at the latest after this time, for example 5ms [default: the scenario's, or
-    /// 5ms]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
-    exchange_flush: Option<Duration>,
-    /// Maximum number of unacknowledged bytes per node. A single packet may be larger [default: the
-    /// scenario's, or 4194304]
-    #[arg(long, value_name = "BYTES")]
-    exchange_queue: Option<u64>,
-}
-
-impl ExchangeArgs {
-    /// Overrides the settings of a scenario with the given flags.
-    pub(crate) fn apply(&self, to: &mut Exchange) {
-        let versions = self.protocol.versions(VersionRange {
-            min: to.min_version,
-            max: to.max_version,
-        });
-        let flush = self.exchange_flush.map(|time| time.as_millis() as u64);
-        *to = Exchange {
-            compression: self.exchange_compression.unwrap_or(to.compression),
-            min_rows: self.exchange_min_rows.unwrap_or(to.min_rows),
-            min_bytes: self.exchange_min_bytes.unwrap_or(to.min_bytes),
-            flush_ms: flush.unwrap_or(to.flush_ms),
-            queue_bytes: self.exchange_queue.unwrap_or(to.queue_bytes),
-            min_version: versions.min,
-            max_version: versions.max,
-            ..to.clone()
-        };
-        if to.external_nodes {
-            to.host = Some(self.protocol.host());
-        }
-    }
-}
-
 fn parse_version(text: &str) -> Result<Version, String> {
     let version = text.parse().ok();
     let supported = version.filter(|version| SUPPORTED_VERSIONS.contains(*version));
@@ -298,26 +242,4 @@ fn host_name() -> String {
 #[cfg(not(unix))]
 fn host_name() -> String {
     std::env::var("COMPUTERNAME").unwrap_or_else(|_| "localhost".to_owned())
-}
-
-/// Simulated client requests, and balancing of leases by load.
-#[derive(Debug, Args)]
-pub(crate) struct LoadArgs {
-    /// Simulated client requests per second of cluster time. `leasehold hot` shows their cost
-    /// [default: the scenario's, or 0]
-    #[arg(long, value_name = "N")]
-    requests: Option<u32>,
-    /// Whether to move leases from overloaded nodes to others: off or load [default: the
-    /// scenario's, or off]
-    #[arg(long, value_name = "BY", value_parser = name_parser(BalancePolicy::ALL, BalancePolicy::name))]
-    balance: Option<BalancePolicy>,
-}
-
-impl LoadArgs {
-    /// Overrides the settings of a scenario with the given flags.
-    pub fn apply(&self, scenario: &mut Scenario) {
-        let (load, balance) = (&mut scenario.load, &mut scenario.balance);
-        load.requests = self.requests.unwrap_or(load.requests);
-        balance.by = self.balance.unwrap_or(balance.by);
-    }
 }

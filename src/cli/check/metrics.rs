@@ -34,7 +34,7 @@ fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distri
             &measures.lease_gaps,
         ),
         (
-            "left on leases at renewal",
+            "margin of a renewal",
             "margins_us",
             &measures.renewal_margins,
         ),
@@ -113,7 +113,7 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 12] {
             measures.missed_renewals,
         ),
         (
-            "renewals with less time left than the clock skew",
+            "other renewals without a margin",
             "close_renewals",
             measures.close_renewals,
         ),
@@ -171,19 +171,37 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
 
 /// One sentence on how often and for how long partitions were not served.
 pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
+    const LONG_WAIT_US: u64 = 30_000_000;
     match measures.unserved.max() {
         None if measures.unserved_at_end > 0 => {
             let partitions = counted(measures.unserved_at_end, "partition");
             format!("{partitions} had not been served yet at the end.")
         }
-        None => "All partitions were served all the time.".to_owned(),
+        None => match measures
+            .first_served
+            .max()
+            .filter(|wait| *wait > LONG_WAIT_US)
+        {
+            Some(wait) => format!(
+                "No outage, but new partitions waited up to {} for a lease.",
+                precise_duration(wait)
+            ),
+            None => "All partitions were served all the time.".to_owned(),
+        },
         Some(max) => format!(
-            "Partitions were not served {}, for at most {}.",
+            "Partitions were not served {}, for at most {}.{}",
             match measures.unserved.count() {
                 1 => "once".to_owned(),
                 times => format!("{} times", count(times)),
             },
-            precise_duration(max)
+            precise_duration(max),
+            match measures.unserved_at_end {
+                0 => String::new(),
+                partitions => format!(
+                    "\nThis counts only until the end, which left {} unserved.",
+                    counted(partitions, "partition")
+                ),
+            }
         ),
     }
 }

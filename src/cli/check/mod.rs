@@ -16,17 +16,18 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::args::cluster::{ClusterArgs, command_line};
-use crate::cli::args::name_parser;
+use crate::cli::args::given::Given;
+use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::check::progress::{Progress, last_events, print_transcript};
 use crate::cli::check::report::{CampaignInfo, ViolationReport};
 use crate::cli::check::stores::SimulatedStore;
 use crate::cli::output::{self, CommandError, print_message, warn};
 use crate::cli::signals::EndSignal;
-use crate::cli::{live, scenarios, stored_cluster};
+use crate::cli::{live, scenarios};
 use crate::cluster::context::Micros;
-use crate::cluster::scenario::{Layout, Operation, Scenario};
-use crate::codec::Format;
+use crate::cluster::scenario::{Action, Operation, Scenario};
+use crate::cluster::settings::Origin;
+use crate::model::duration::duration_text;
 use crate::model::ids::GroupId;
 use crate::sim::campaign::{Campaign, RunResult, Summary, run_duration, set_run_duration};
 use crate::sim::check::liveness_bound;
@@ -60,7 +61,7 @@ use crate::sim::transcript::Filter;
   leasehold check --replay 17 --save seed17.toml    saves the faults of seed 17 as a scenario")]
 pub(crate) struct Check {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
-    /// a cluster without other faults]
+    /// or --config a cluster without other faults]
     scenario: Option<String>,
     /// Begin with the nodes, tables and leases of this data directory. It is not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
@@ -83,18 +84,10 @@ pub(crate) struct Check {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
         conflicts_with = "replay")]
     time_limit: Option<Duration>,
-    #[command(flatten)]
-    cluster: ClusterArgs,
     /// Number of threads [default: the number of CPU cores]
     #[arg(long, value_name = "N", conflicts_with = "replay",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Format of new batches, instead of the scenario's
-    #[arg(long, value_name = "FORMAT")]
-    format: Option<Format>,
-    /// Layout of the store, full or delta, instead of the scenario's
-    #[arg(long, value_name = "LAYOUT", value_parser = name_parser(Layout::ALL, Layout::name))]
-    layout: Option<Layout>,
     /// Store of the simulated clusters
     #[arg(long, value_enum, default_value_t = SimulatedStore::Memory)]
     store: SimulatedStore,
@@ -137,25 +130,37 @@ pub(crate) struct Check {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[arg(skip)]
+    given: Given,
 }
 
 /// Name in messages of the scenario that has only the operations of `--do`.
 const UNNAMED: &str = "what-if";
 
 impl Check {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        let scenario = self.scenario()?;
+    pub(crate) fn run(mut self, given: Given) -> Result<(), CommandError> {
+        self.given = given;
+        let basis = self.basis()?;
         match self.replay {
-            Some(seed) => self.replay(&scenario, seed),
-            None => self.run_campaign(&scenario),
+            Some(seed) => self.replay(&basis, seed),
+            None => self.run_campaign(&basis),
         }
     }
 
     /// Name or file of the scenario. `None` if there are only the operations of `--do`.
     fn scenario_name(&self) -> Option<&str> {
-        self.scenario
+        let file = self
+            .given
+            .scenario
             .as_deref()
-            .or(self.operations.is_empty().then_some("swarm"))
+            .or(self.given.config.as_deref());
+        file.or(self.default_scenario())
+    }
+
+    /// The scenario of a command line without a file and without operations.
+    fn default_scenario(&self) -> Option<&'static str> {
+        let has_file = self.given.scenario.is_some() || self.given.config.is_some();
+        (!has_file && self.operations.is_empty()).then_some("swarm")
     }
 
     /// Adds the operations of `--do`.
@@ -170,32 +175,32 @@ impl Check {
             if self.data.is_none() && !text.split_whitespace().any(|word| word == "at") {
                 operation.at = Duration::from_secs(liveness_bound(scenario).div_ceil(1_000_000));
             }
+            if let Some(reason) = why_ineffective(&operation, scenario) {
+                return Err(CommandError::Usage(format!("--do '{text}': {reason}")));
+            }
             scenario.operations.push(operation);
         }
         Ok(())
     }
 
     /// The scenario with the settings of the command line, validated.
-    fn scenario(&self) -> Result<Scenario, CommandError> {
-        let (mut scenario, text) = scenarios::load_or_default(self.scenario_name())?;
+    fn basis(&self) -> Result<Basis, CommandError> {
+        let default = self
+            .default_scenario()
+            .map(|name| scenarios::load(name, &[]));
+        let mut given = default.transpose()?.unwrap_or_default().settings;
+        given.add_layer(&self.given.settings)?;
+        let Basis {
+            mut scenario,
+            settings,
+        } = Basis::load(self.data.as_deref())?.with(&given)?;
         let name = self.scenario_name().unwrap_or(UNNAMED);
-        let mut interval = None;
-        if let Some(data) = &self.data {
-            interval = stored_cluster::load(data, &mut scenario, &text)?;
-        }
         // The limits of a built-in scenario are those of its own settings.
-        if scenarios::is_built_in(name) && !self.scenario_flags().is_empty() {
+        if settings.origin("expect") == Origin::BuiltIn && !self.scenario_flags().is_empty() {
             scenario.expectations.clear();
         }
-        scenario.store.format = self.format.unwrap_or(scenario.store.format);
-        scenario.store.layout = self.layout.unwrap_or(scenario.store.layout);
-        if let Some(swarm) = &mut scenario.swarm {
-            swarm.is_format_fixed = self.format.is_some();
-            swarm.is_layout_fixed = self.layout.is_some();
-        }
-        self.cluster
-            .or_lease_interval(interval)
-            .apply(&mut scenario)?;
+        let invalid = |error| self.given.error(error);
+        scenario.validate_timings().map_err(invalid)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {
                 let min = output::short_duration(min);
@@ -205,14 +210,13 @@ impl Check {
             })?;
         }
         self.store.restrict(&mut scenario);
-        let invalid = |error| CommandError::Usage(format!("scenario {name}: {error}"));
         scenario.validate().map_err(invalid)?;
         self.add_operations(&mut scenario)?;
         (scenario
             .validate()
             .and_then(|()| self.store.validate(&scenario)))
         .map_err(invalid)?;
-        let end = run_duration(&scenario).min(scenario.heal.unwrap_or(Duration::MAX));
+        let end = end_of_operations(&scenario);
         for operation in scenario.operations.iter().filter(|it| it.at >= end) {
             warn(format!(
                 "the run ends before {}: this operation never happens: {operation}",
@@ -226,10 +230,10 @@ impl Check {
             .any(|it| it.step_ms.is_some_and(|step| step.unsigned_abs() > bound))
         {
             warn(format!(
-                "clocks stay within {bound} ms: for a larger step, set `bound_ms` in [clocks] of a scenario"
+                "clocks stay within {bound} ms: for a larger step, set `clock-bound` in a scenario"
             ));
         }
-        Ok(scenario)
+        Ok(Basis { scenario, settings })
     }
 
     fn seeds(&self, scenario: &Scenario) -> Range<u64> {
@@ -241,7 +245,8 @@ impl Check {
         }
     }
 
-    fn run_campaign(&self, scenario: &Scenario) -> Result<(), CommandError> {
+    fn run_campaign(&self, basis: &Basis) -> Result<(), CommandError> {
+        let scenario = &basis.scenario;
         let interrupt = Interrupt::on_signal()?;
         let seeds = self.seeds(scenario);
         let seed_count = seeds.end - seeds.start;
@@ -265,7 +270,7 @@ impl Check {
         let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
         let failed = summary.failed.clone();
         let violation = failed.map(|result| self.investigate(scenario, result, &interrupt.is_set));
-        self.print(&info, &summary, violation.as_ref())?;
+        self.print(basis, &info, &summary, violation.as_ref())?;
         exit_result(&info, &interrupt, violation.as_ref())
     }
 
@@ -279,11 +284,9 @@ impl Check {
     ) -> CampaignInfo<'_> {
         CampaignInfo {
             scenario: self.scenario_name().unwrap_or(UNNAMED),
-            data_flags: self
-                .data
-                .as_ref()
-                .map(|_| self.cluster_flags())
-                .unwrap_or_default(),
+            data_flags: self.data_flags(),
+            model: scenario.model,
+            store_majority: scenario.store_majority(summary.measures.most_nodes_down),
             show_objects: self.data.is_some() || !self.operations.is_empty(),
             expectations: match summary.seeds > 0 && summary.failed.is_none() {
                 true => evaluate(&scenario.expectations, summary),
@@ -291,7 +294,9 @@ impl Check {
             },
             has_random_schedule: scenario.swarm.is_some(),
             arguments: self
-                .scenario_name()
+                .scenario
+                .as_deref()
+                .or(self.default_scenario())
                 .map(|name| format!(" {name}"))
                 .unwrap_or_default()
                 + &self.scenario_flags(),
@@ -309,42 +314,55 @@ impl Check {
 
     /// The given flags that change the scenario, as on the command line, each after a space.
     fn scenario_flags(&self) -> String {
-        let run_for = self.run_for.map(|it| format!("{}ms", it.as_millis()));
-        let others = [
-            ("for", run_for),
-            ("format", self.format.map(|it| it.name().to_owned())),
-            ("layout", self.layout.map(|it| it.name().to_owned())),
-        ];
-        let operations = self
-            .operations
+        let mut flags = self.given.flags.clone();
+        flags.extend(self.given.config.clone().map(|file| ("config", file)));
+        flags.extend(
+            self.data
+                .as_ref()
+                .map(|data| ("data", data.display().to_string())),
+        );
+        flags.extend(self.run_for.map(|time| ("for", duration_text(time))));
+        flags.extend(self.operations.iter().map(|text| ("do", text.clone())));
+        flags
             .iter()
-            .map(|text| ("do", Some(quoted(text))));
-        self.cluster_flags() + &command_line(others.into_iter().chain(operations))
+            .map(|(name, value)| flag(name, value))
+            .collect()
     }
 
-    /// Those of them that describe the cluster.
-    fn cluster_flags(&self) -> String {
-        let data = self
-            .data
-            .as_ref()
-            .map(|data| quoted(&data.to_string_lossy()));
-        command_line([("data", data)]) + &self.cluster.command_line()
+    /// Those of them that a saved scenario can't replace.
+    fn data_flags(&self) -> String {
+        let Some(data) = &self.data else {
+            return String::new();
+        };
+        let replicas = self
+            .given
+            .flags
+            .iter()
+            .find(|(name, _)| *name == "replicas");
+        let replicas = replicas.map(|(name, value)| flag(name, value));
+        flag("data", &data.to_string_lossy()) + &replicas.unwrap_or_default()
     }
 
     fn print(
         &self,
+        basis: &Basis,
         info: &CampaignInfo<'_>,
         summary: &Summary,
         violation: Option<&ViolationReport>,
     ) -> Result<(), CommandError> {
         expectations::warn_of_weak_results(&info.expectations, summary);
         match self.json {
-            true => output::print_json(&report::to_json(info, summary, violation)),
-            false => output::print(&report::to_text(info, summary, violation)),
+            true => output::print_json(
+                &basis.add_to_json(SIMULATED, report::to_json(info, summary, violation)),
+            ),
+            false => output::print(
+                &(basis.to_text(SIMULATED) + &report::to_text(info, summary, violation)),
+            ),
         }
     }
 
-    fn replay(&self, scenario: &Scenario, seed: u64) -> Result<(), CommandError> {
+    fn replay(&self, basis: &Basis, seed: u64) -> Result<(), CommandError> {
+        let scenario = &basis.scenario;
         let drawn = scenario.for_seed(seed);
         if let Some(file) = &self.save {
             report::save_scenario(&drawn, file, self.force)?;
@@ -358,7 +376,7 @@ impl Check {
         };
         let progress = Progress::start(Some(1), None);
         let result = match self.trace {
-            true => print_transcript(&campaign, seed, self.filter(scenario)?)?,
+            true => print_transcript(&campaign, seed, self.filter(&drawn)?)?,
             false => campaign.run_seed(seed, &mut ())?,
         };
 
@@ -377,7 +395,7 @@ impl Check {
             scenario_file: None,
         });
         if !self.trace {
-            self.print(&info, &summary, violation.as_ref())?;
+            self.print(basis, &info, &summary, violation.as_ref())?;
         }
         exit_result(&info, &interrupt, violation.as_ref())
     }
@@ -394,6 +412,11 @@ impl Check {
             return Err(CommandError::Usage(
                 "--from must be before --until".to_owned(),
             ));
+        }
+        if let Some(group) = self.group.filter(|group| !may_exist(*group, scenario)) {
+            return Err(CommandError::Usage(format!(
+                "--group: the cluster has no {group}; tables count from 1, partitions from 0"
+            )));
         }
         Ok(Filter {
             group: self.group,
@@ -432,6 +455,38 @@ impl Check {
     }
 }
 
+/// The time from which no operation runs.
+fn end_of_operations(scenario: &Scenario) -> Duration {
+    run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
+}
+
+/// Why an operation would change nothing if it were added to the schedule of a scenario.
+fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
+    let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
+    let slows_clock = (operation.step_ms.or(operation.ppm)).is_some_and(i64::is_negative);
+    if operation.at >= end_of_operations(scenario) {
+        Some("it is too late for this run: give an earlier `at` or a longer --for")
+    } else if is_first && operation.action == Action::StartNode {
+        Some("all nodes are up: put a `crash-node` before it")
+    } else if is_first && slows_clock && scenario.clocks.max_offset_ms == 0 {
+        Some("a simulated clock is never behind true time: set the other clocks forward instead")
+    } else {
+        None
+    }
+}
+
+/// Whether a group exists at the start, or an operation may create it.
+fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
+    let objects = match &scenario.initial_state {
+        Some(state) => state.objects.clone(),
+        None => scenario.cluster.objects(),
+    };
+    match objects.get(&(group.kind(), group.object())) {
+        Some(partitions) => group.partition() < *partitions,
+        None => (scenario.operations.iter()).any(|it| it.action == Action::CreateTables),
+    }
+}
+
 fn exit_result(
     info: &CampaignInfo<'_>,
     interrupt: &Interrupt,
@@ -444,9 +499,15 @@ fn exit_result(
     }
 }
 
-/// A text as one word of a shell command.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
+/// A flag and its value for a shell command, after a space.
+fn flag(name: &str, value: &str) -> String {
+    match value
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-./".contains(c))
+    {
+        true => format!(" --{name} {value}"),
+        false => format!(" --{name} '{}'", value.replace('\'', r"'\''")),
+    }
 }
 
 fn micros(time: Duration) -> Micros {

@@ -11,7 +11,9 @@ use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
 };
 use crate::cluster::scenario::{Action, Scenario};
+use crate::placement::rules::{Model, StoreMajority};
 use crate::sim::campaign::{RunResult, Summary};
+use crate::sim::check::Invariant;
 use crate::sim::check::Violation;
 use crate::sim::expectations::ExpectationResult;
 use crate::sim::shrink::ShrinkResult;
@@ -25,6 +27,9 @@ pub(crate) struct CampaignInfo<'a> {
     pub arguments: String,
     /// The flags for a stored cluster, each after a space. A scenario file does not contain its leases.
     pub data_flags: String,
+    pub model: Model,
+    /// Whether the model's store could write while the most nodes were down. The simulated one always can.
+    pub store_majority: StoreMajority,
     pub expectations: Vec<ExpectationResult>,
     /// Whether to name the affected tables and zones.
     pub show_objects: bool,
@@ -120,6 +125,7 @@ pub(crate) fn to_text(
     if summary.seeds > 0 {
         let outages = metrics::describe_outages(&summary.measures);
         let _ = writeln!(text, "{outages}");
+        text.push_str(&describe_store_majority(info));
         if !info.has_random_schedule && has_few_outages(summary) {
             text.push_str(if info.show_objects {
                 PLAN_HINT
@@ -150,6 +156,16 @@ pub(crate) fn to_text(
             wrapped_list(unchecked.into_iter().map(str::to_owned))
         );
     }
+    let exempt: Vec<_> = exemptions(info.model).collect();
+    if !exempt.is_empty() {
+        let title = format!("not kept by {}", info.model.name());
+        let table = Table::of(&exempt)
+            .left(&title, |(name, _)| (*name).to_owned())
+            .left("reason (none of them concerns safety)", |(_, reason)| {
+                (*reason).to_owned()
+            });
+        let _ = writeln!(text, "{}", table.text());
+    }
     if info.show_histograms {
         text.push_str(&metrics::histograms(&summary.measures));
     }
@@ -158,6 +174,20 @@ pub(crate) fn to_text(
         text.push_str(&describe_report(info, found));
     }
     text
+}
+
+/// A warning if the real store would have stopped. Otherwise empty.
+fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
+    let verb = match info.store_majority {
+        StoreMajority::Kept => return String::new(),
+        StoreMajority::Uncertain => "can stop",
+        StoreMajority::Lost => "stops",
+    };
+    format!(
+        "NOT SIMULATED: with so many nodes down at once, the store of {} {verb}.\n\
+         All leases then lapse, until a majority of the store's nodes is up again.\n",
+        info.model.name()
+    )
 }
 
 /// Whether partitions were not served, but the runs had few faults.
@@ -186,6 +216,11 @@ fn checks_table(summary: &Summary) -> String {
         .right("seeds", |(_, (_, seeds))| count(*seeds))
         .right("% of seeds", |(_, (_, seeds))| decimal(percent(*seeds), 1))
         .text()
+}
+
+/// The names of the invariants that a model does not keep, and why.
+fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
+    (Invariant::ALL.iter()).filter_map(move |it| Some((it.name(), it.exemption(model.rules())?)))
 }
 
 /// The invariants that no event of any run could violate.
@@ -283,6 +318,8 @@ pub(crate) fn to_json(
         "trace_hash": format!("{:016x}", summary.trace_hash),
         "operations": operations,
         "checks": checks,
+        "not_kept": exemptions(info.model).collect::<Value>(),
+        "store_majority": info.store_majority,
         "measures": metrics::to_json(&summary.measures),
         "expectations": info.expectations,
         "violation": found.map(|found| report_to_json(info, found)),

@@ -8,34 +8,38 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use crate::cli::args::cluster::ClusterArgs;
+use crate::cli::args::given::Given;
+use crate::cli::basis::Basis;
 use crate::cli::input::{Input, Payload};
+use crate::cli::live;
 use crate::cli::output::{
     CommandError, Context, Table, bytes, count, counted, decimal, fraction_of_naive, print,
     print_json, short_duration,
 };
-use crate::cli::{live, stored_cluster};
 use crate::cluster::scenario::{ClusterShape, Scenario};
 use crate::codec::delta::DeltaLog;
 use crate::codec::samples::Sample;
 use crate::codec::{self, Format, breakdown, naive_size};
 use crate::model::batch::LeaseBatch;
+use crate::model::ids::{GroupId, GroupKind};
 use crate::model::workload::{GeneratedRenewal, RenewalGenerator, WorkloadConfig};
 use crate::placement::record::SizeRow;
+use crate::placement::rules::Rules;
 
 /// Compare size and speed of the formats on one batch
 ///
 /// The batch is a file, that of a data directory, a named workload, or generated for a cluster of the
 /// given size. Its tables
 /// were created one after the other, and the leases of a table start together, as `leasehold run`
-/// grants them. Of the flags for a cluster, --replicas, --drivers and --max-skew do not change a
-/// batch.
+/// grants them. Of the flags for a cluster, --replicas, --drivers and --max-skew do
+/// not change a batch.
 ///
-/// +zstd means that the format is compressed with zstd, level 1. --wide and --json measure times too,
-/// which takes some seconds. They are medians of interleaved runs.
+/// +zstd means that the format is compressed with zstd, level 1. --brief, --wide and --json measure
+/// times too, which takes some seconds. They are medians of interleaved runs.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold compare batch.bin\n  \
+    leasehold compare --workload reference --brief\n  \
     leasehold compare --workload steady --wide\n  \
     leasehold compare --data mine\n  \
     leasehold compare --workload pauses\n  \
@@ -44,31 +48,28 @@ use crate::placement::record::SizeRow;
     leasehold compare --lease-interval 20s            longer leases are renewed less often")]
 pub(crate) struct Compare {
     /// File with a stored batch. `-` is standard input
-    #[arg(conflicts_with_all = ["workload", "tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
+    #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
     file: Option<PathBuf>,
     /// Data directory whose latest leases are the batch
     #[arg(long, value_name = "DIR",
-          conflicts_with_all = ["file", "workload", "tables", "partitions", "nodes", "replicas", "drivers",
-                                "age", "churn"])]
+          conflicts_with_all = ["file", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
     data: Option<PathBuf>,
     /// Named workload. Synthetic: reference, steady, churn, failover, large. From a simulated
     /// cluster: pauses, forty-nodes, table-churn, restart-storm, creations, zones
-    #[arg(long, conflicts_with_all = ["tables", "partitions", "nodes", "replicas", "drivers", "age", "churn"])]
+    #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
-    #[command(flatten)]
-    cluster: ClusterArgs,
     /// Generated batch: maximum age of the tables [default: 10d]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     age: Option<Duration>,
     /// Generated batch: percentage of recently changed leases [default: 0]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
     churn: Option<u64>,
-    /// Layout delta: write a full snapshot every K renewals
-    #[arg(long, value_name = "K", default_value_t = 64, value_parser = clap::value_parser!(u32).range(2..=1024))]
-    snapshot_every: u32,
     /// Layout delta: number of leases granted in each renewal [default: 0.1 % of the leases]
     #[arg(long, value_name = "N")]
     changed: Option<usize>,
+    /// Show only bytes and times of three formats: naive, the oldest compact one that can store the batch, and columnar
+    #[arg(long, conflicts_with_all = ["wide", "json", "snapshot-every", "changed", "lease-interval"])]
+    brief: bool,
     /// Measure times and show them
     #[arg(long, conflicts_with = "json")]
     wide: bool,
@@ -76,6 +77,22 @@ pub(crate) struct Compare {
     #[arg(long)]
     json: bool,
 }
+
+/// The flags that describe a generated batch.
+const GENERATOR_FLAGS: [&str; 9] = [
+    "tables",
+    "partitions",
+    "zones",
+    "zone-partitions",
+    "nodes",
+    "replicas",
+    "drivers",
+    "age",
+    "churn",
+];
+
+/// The settings on which the bytes per day rest.
+const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
 
 const MAX_LEASES: u64 = 4_000_000;
 const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
@@ -86,42 +103,56 @@ const ZSTD_LEVEL: i32 = 1;
 const MAX_MEASURING_TIME: Duration = Duration::from_secs(3);
 
 impl Compare {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        let mut scenario = Scenario::default();
-        let mut interval = None;
-        if let Some(data) = &self.data {
-            interval = stored_cluster::load(data, &mut scenario, "")?;
+    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+        // A settings file may name a data directory although the command line names a batch.
+        let has_batch = self.file.is_some() || self.workload.is_some();
+        let data = self.data.as_deref().filter(|_| !has_batch);
+        let mut basis = Basis::load(data)?.with(&given.settings)?;
+        basis.scenario.swarm = None;
+        if has_batch {
+            basis.scenario.cluster.tables = 0;
+        }
+        if data.is_some() {
             live::abort_on_signal()?;
         }
-        self.cluster
-            .or_lease_interval(interval)
-            .apply(&mut scenario)?;
+        let mut scenario = basis.scenario.clone();
+        scenario.operations.clear();
         // Only the leases matter, so the nodes need not be valid for a simulation.
         let stored = scenario.initial_state.take();
         scenario.node_names.clear();
-        (scenario.validate()).map_err(|error| CommandError::Usage(error.to_string()))?;
+        scenario.validate().map_err(|error| given.error(error))?;
         let batch = match stored {
             Some(state) => within_limit(state.leases.clone(), "--data")?,
             None => self.batch(&scenario.cluster)?,
         };
-        let with_times = self.wide || self.json;
-        let renewal_interval_ms = scenario.timings.renewal_interval_ms();
-        let comparison = Comparison::new(&batch, renewal_interval_ms, with_times);
+        let with_times = self.brief || self.wide || self.json;
+        let comparison = Comparison::new(&batch, &scenario, with_times);
+        if self.brief {
+            return print(&comparison.brief_text());
+        }
         let changed = self.changed.unwrap_or(batch.len().div_ceil(1000));
         let renewals = RenewalComparison::new(
             &batch,
             changed,
-            self.snapshot_every,
+            scenario.store.snapshot_every,
             &comparison,
             with_times,
         );
         if self.json {
             let mut json = comparison.json();
             json["delta"] = renewals.json();
-            print_json(&json)
+            print_json(&basis.add_to_json(SETTINGS, json))
         } else {
+            let note = match data {
+                Some(_) => {
+                    "`sizes` and `plan` also count the header of each stored record, and that older\n\
+                     leases take more bytes.\n"
+                }
+                None => "",
+            };
             print(&format!(
-                "{}\n{}",
+                "{}{}{note}\n{}",
+                basis.to_text(SETTINGS),
                 comparison.text(self.wide),
                 renewals.text(self.wide)
             ))
@@ -154,15 +185,29 @@ impl Compare {
             churn: self.churn.map(|percent| percent * 10),
             ..WorkloadConfig::new(43)
         };
-        let leases = u64::from(config.tables) * u64::from(config.partitions);
+        let zones = WorkloadConfig {
+            tables: cluster.zones,
+            partitions: cluster.zone_partitions,
+            ..config.clone()
+        };
+        let leases = cluster.objects().into_values().map(u64::from).sum();
         if leases > MAX_LEASES {
             let (leases, limit) = (count(leases), count(MAX_LEASES));
             return Err(CommandError::Usage(format!(
-                "--tables times --partitions is {leases} leases, above the limit of this command, \
-                 {limit}"
+                "the cluster has {leases} leases, above the limit of this command, {limit}"
             )));
         }
-        Ok(config.generate())
+        let tables = config.generate();
+        if cluster.zones == 0 {
+            return Ok(tables);
+        }
+        let mut leases: Vec<_> = zones.generate().leases().collect();
+        for lease in &mut leases {
+            lease.group = GroupId::first_of(GroupKind::Zone, lease.group.object())
+                .with_partition(lease.group.partition());
+        }
+        leases.extend(tables.leases());
+        LeaseBatch::from_leases(&leases).context("--zones")
     }
 }
 
@@ -224,6 +269,7 @@ struct Comparison {
     /// Estimated lower limit for the size of this batch.
     entropy_bytes: u64,
     writes_per_day: f64,
+    rules: Rules,
     /// Seconds for one copy of the rows. All times are 0 if they were not measured.
     copy_s: f64,
     entries: Vec<(FormatVariant, Result<Entry, String>)>,
@@ -239,7 +285,7 @@ struct Entry {
 
 impl Comparison {
     /// Determines the sizes, and on request the times.
-    fn new(batch: &LeaseBatch, renewal_interval_ms: u64, with_times: bool) -> Self {
+    fn new(batch: &LeaseBatch, scenario: &Scenario, with_times: bool) -> Self {
         let serialized: Vec<_> = FormatVariant::all()
             .map(|variant| (variant, variant.serialize(batch)))
             .collect();
@@ -271,7 +317,8 @@ impl Comparison {
             granted_within_ms: granted_within_ms(batch),
             naive_bytes: naive_size(batch),
             entropy_bytes: breakdown::estimate_size(batch),
-            writes_per_day: 86_400_000.0 / renewal_interval_ms as f64,
+            writes_per_day: 86_400_000.0 / scenario.timings.renewal_interval_ms() as f64,
+            rules: scenario.model.rules(),
             copy_s: copy,
             entries,
         }
@@ -279,6 +326,31 @@ impl Comparison {
 
     fn per_lease(&self, amount: f64) -> Option<f64> {
         (self.leases > 0).then(|| amount / self.leases as f64)
+    }
+
+    /// Bytes that the driver sends to the store in a day.
+    fn sent_per_day(&self, entry: &Entry) -> f64 {
+        let batches = 1 + usize::from(self.rules.sends_previous_batch);
+        (batches * entry.bytes) as f64 * self.writes_per_day
+    }
+
+    fn brief_text(&self) -> String {
+        let plain = self.entries.iter().filter(|(variant, _)| !variant.zstd);
+        let mut rows: Vec<_> = plain
+            .filter_map(|(variant, entry)| Some((variant.format, entry.as_ref().ok()?)))
+            .collect();
+        rows.dedup_by_key(|(format, _)| (*format == Format::Naive, *format == Format::Columnar));
+        let time = |seconds: f64| format!("{} µs", decimal(seconds * 1e6, 1));
+        let title = counted(self.leases as u64, "lease");
+        Table::of(&rows)
+            .left(&title, |(format, _)| format.to_string())
+            .right("bytes", |(_, it)| count(it.bytes as u64))
+            .right("of naive", |(_, it)| {
+                fraction_of_naive(it.bytes as u64, self.naive_bytes as u64)
+            })
+            .right("serialize", |(_, it)| time(it.serialize_s))
+            .right("deserialize", |(_, it)| time(it.deserialize_s))
+            .text()
     }
 
     fn json(&self) -> Value {
@@ -296,6 +368,7 @@ impl Comparison {
                     "serialize_per_copy_of_rows": entry.serialize_s / self.copy_s,
                     "deserialize_per_copy_of_rows": entry.deserialize_s / self.copy_s,
                     "bytes_per_day": (entry.bytes as f64 * self.writes_per_day).round() as u64,
+                    "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
                 }),
                 Err(error) => json!({"format": variant.name(), "error": error}),
             })
@@ -321,22 +394,35 @@ impl Comparison {
             match entry {
                 Ok(entry) => rows.push((variant, entry)),
                 Err(_) if variant.zstd => {}
-                Err(error) => errors.push_str(&format!("\n{}: {error}", variant.name())),
+                Err(error) => errors.push_str(&format!(
+                    "\n{}: {}",
+                    variant.name(),
+                    error.replace("; ", ";\n  ").replace(": ", ":\n  ")
+                )),
             }
         }
         if !errors.is_empty() {
             errors.push('\n');
         }
+        let sends_more = self.rules.sends_previous_batch;
+        let stored = if sends_more {
+            "stored\nper day"
+        } else {
+            "per day"
+        };
         let table = Table::of(&rows)
             .left("format", |(variant, _)| variant.name())
             .right("bytes", |(_, it)| count(it.bytes as u64))
             .right("per lease", |(_, it)| each(it.bytes as f64))
+            .only_if(wide || !sends_more)
             .right("of naive", |(_, it)| {
                 fraction_of_naive(it.bytes as u64, self.naive_bytes as u64)
             })
-            .right("per day", |(_, it)| {
+            .right(stored, |(_, it)| {
                 bytes(it.bytes as f64 * self.writes_per_day)
             })
+            .right("sent\nper day", |(_, it)| bytes(self.sent_per_day(it)))
+            .only_if(sends_more)
             .right("serialize\nµs", |(_, it)| decimal(it.serialize_s * 1e6, 1))
             .only_if(wide)
             .right("ns per\nlease", |(_, it)| each(it.serialize_s * 1e9))
@@ -364,9 +450,12 @@ impl Comparison {
             false => String::new(),
         };
         format!(
-            "{} granted within {}, written {} times a day\n\n{}\nentropy (estimate): {} bytes\n{copy}{errors}",
+            "{} granted {}, written {} times a day\n\n{}\nentropy (estimate): {} bytes\n{copy}{errors}",
             counted(self.leases as u64, "lease"),
-            short_duration(Duration::from_millis(self.granted_within_ms)),
+            match self.granted_within_ms {
+                0 => "at once".to_owned(),
+                time => format!("within {}", short_duration(Duration::from_millis(time))),
+            },
             decimal(self.writes_per_day, 0),
             table.text(),
             count(self.entropy_bytes),
@@ -475,7 +564,10 @@ impl RenewalComparison {
         Self {
             snapshot_every,
             writes_per_day: comparison.writes_per_day,
-            bookkeeping_bytes: SizeRow::of_renewal(batch).overhead_bytes(),
+            bookkeeping_bytes: match comparison.rules.stores_size_rows {
+                true => SizeRow::of_renewal(batch).overhead_bytes(),
+                false => 0,
+            },
             series: changes
                 .map(|changed| RenewalSeries::new(batch, changed, snapshot_every, with_times))
                 .collect(),
@@ -527,12 +619,17 @@ impl RenewalComparison {
             .only_if(wide)
             .right("apply\nµs", |it| decimal(it.apply_s * 1e6, 2))
             .only_if(wide);
+        let bookkeeping = match self.bookkeeping_bytes {
+            0 => String::new(),
+            _ => format!(
+                "\nkeys, size rows and heartbeats add {} per day\n",
+                bytes(self.bookkeeping_bytes_per_day())
+            ),
+        };
         format!(
-            "layout delta, a snapshot (columnar) every {} renewals\n\n{}\n\
-             keys, size rows and heartbeats add {} per day\n",
+            "layout delta, a snapshot (columnar) every {} renewals\n\n{}{bookkeeping}",
             self.snapshot_every,
             table.text(),
-            bytes(self.bookkeeping_bytes_per_day()),
         )
     }
 
@@ -603,6 +700,22 @@ fn now() -> Instant {
 mod tests {
     use super::*;
     use crate::cli::output::assert_fits_80_columns;
+    use crate::model::workload::Workload;
+    use crate::placement::rules::Model;
+
+    #[test]
+    fn model_decides_what_is_sent_and_stored_with_a_batch() {
+        let batch = Workload::Steady.with_tables(1);
+        for (model, copies) in [(Model::Leasehold, 1), (Model::Ignite3, 2)] {
+            let comparison = Comparison::new(&batch, &Scenario::of_model(model, 3), false);
+            let naive = &comparison.json()["formats"][0];
+            let stored = naive["bytes_per_day"].as_u64().unwrap();
+            assert_eq!(naive["sent_bytes_per_day"], copies * stored);
+            assert_eq!(comparison.text(false).contains("sent"), copies > 1);
+            let renewals = RenewalComparison::new(&batch, 0, 2, &comparison, false).text(false);
+            assert_eq!(renewals.contains("size rows"), model == Model::Leasehold);
+        }
+    }
 
     #[test]
     fn default_tables_fit_80_columns() {
@@ -612,18 +725,23 @@ mod tests {
             serialize_s: 0.0,
             deserialize_s: 0.0,
         };
-        let comparison = Comparison {
+        let mut comparison = Comparison {
             leases: 1_000_000,
             granted_within_ms: MAX_AGE.as_millis() as u64 - 3_600_000,
             naive_bytes: size,
             entropy_bytes: size as u64,
             writes_per_day: 864_000.0,
+            rules: Model::Leasehold.rules(),
             copy_s: 0.0,
             entries: FormatVariant::all()
                 .map(|variant| (variant, Ok(entry(variant))))
                 .collect(),
         };
-        assert_fits_80_columns(&comparison.text(false));
+        assert_fits_80_columns(&comparison.brief_text());
+        for model in Model::ALL {
+            comparison.rules = model.rules();
+            assert_fits_80_columns(&comparison.text(false));
+        }
         let series = RenewalSeries {
             changed: 1_000_000,
             snapshot_bytes: size,

@@ -2,7 +2,7 @@
 
 mod page;
 mod report;
-mod store_latency;
+mod side_by_side;
 mod sweep;
 
 use std::num::NonZeroUsize;
@@ -13,26 +13,25 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::{Value, json};
 
-use crate::cli::args::cluster::ClusterArgs;
-use crate::cli::args::name_parser;
+use crate::cli::args::given::Given;
+use crate::cli::basis::{Basis, SIMULATED};
+use crate::cli::live;
 use crate::cli::output::{self, CommandError, Context, StatusLineGuard, count, print_message};
 use crate::cli::plan::report::Report;
-use crate::cli::plan::store_latency::StoreLatency;
-use crate::cli::{live, scenarios, stored_cluster};
-use crate::cluster::context::{MICROS_PER_MILLI, micros};
-use crate::cluster::scenario::{Layout, MAX_DELAY_US, Scenario, parse_bytes};
-use crate::codec::Format;
+use crate::cluster::context::MICROS_PER_MILLI;
+use crate::cluster::scenario::{Scenario, parse_bytes};
+use crate::cluster::settings::Origin;
 use crate::daemon::clock::{monotonic, wall_clock};
 use crate::plan::cliffs::{Cause, lapses_without_fault};
-use crate::plan::failures::Failure;
+use crate::plan::failures::{Failure, busiest_node};
 use crate::plan::margin::Margin;
 use crate::plan::storage::{Capacity, StorageForecast};
 use crate::plan::sweep::{Cell, Sweep};
 use crate::plan::trial::Trial;
 use crate::sim::SimulationError;
 
-const SURROUNDINGS: &str = "Store, network and clocks";
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
 
@@ -46,12 +45,14 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// The cluster is that of a data directory, of a scenario without its faults, or of the flags. The
 /// report shows how much time is left on a lease at its renewal, at which latency, pause, clock skew
-/// and loss leases begin to lapse, what the crash of a node, a driver or an availability zone costs,
-/// and when the store reaches its limits. --sweep compares many settings instead.
+/// and loss leases begin to lapse, what the crash of a node, a driver or an availability zone and a
+/// planned stop cost, and when the store reaches its limits. --sweep compares many settings instead.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold plan                                    25,000 leases, default timings
   leasehold plan --data mine --tables-per-day 20    an imported cluster that grows
+  leasehold plan --model ignite-3,leasehold         both drivers under the same failures
+  leasehold plan --model ignite-3 --sweep detection=2s..30s
   leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
   leasehold store-bench --store sled --json > disk.json
   leasehold plan --store-latency disk.json
@@ -62,8 +63,6 @@ pub(crate) struct Plan {
     /// Use the nodes, tables and leases of this data directory. It is not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes", "age"])]
     data: Option<PathBuf>,
-    #[command(flatten)]
-    cluster: ClusterArgs,
     /// Nodes that fail together. Can be repeated [default: every third node, if there are more than 3]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
@@ -71,27 +70,6 @@ pub(crate) struct Plan {
     #[arg(long)]
     json: bool,
 
-    /// Time of a write: 20ms, or p50=5ms,p99=200ms,max=1s, or a file from `store-bench --json`
-    /// [default: the scenario's, or 1ms]
-    #[arg(long, help_heading = SURROUNDINGS, value_name = "LATENCY")]
-    store_latency: Option<StoreLatency>,
-    /// Delay of a message, one way [default: the scenario's, or up to 2ms]
-    #[arg(long, help_heading = SURROUNDINGS, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    network_delay: Option<Duration>,
-    /// Actual difference between the clocks [default: all that --max-skew allows]
-    #[arg(long, help_heading = SURROUNDINGS, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    clock_skew: Option<Duration>,
-
-    /// Format of batches [default: the scenario's, the data directory's, or columnar]
-    #[arg(long, help_heading = STORAGE, value_name = "FORMAT")]
-    format: Option<Format>,
-    /// Layout of the store [default: the scenario's, the data directory's, or delta]
-    #[arg(long, help_heading = STORAGE, value_name = "LAYOUT", value_parser = name_parser(Layout::ALL, Layout::name))]
-    layout: Option<Layout>,
-    /// How long the store keeps replaced batches [default: the scenario's, or 10m]
-    #[arg(long, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
-          conflicts_with = "sweep")]
-    retain: Option<Duration>,
     /// Maximum age of the tables. Leases of different ages take more bytes
     #[arg(long, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
           default_value = "10d")]
@@ -99,18 +77,19 @@ pub(crate) struct Plan {
     /// Number of new tables per day, for the dates at which limits are reached
     #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
     tables_per_day: Option<f64>,
-    /// Largest request that the store accepts. The default is etcd's
-    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes,
-          default_value = "1.5MiB", conflicts_with = "sweep")]
-    max_request_bytes: u64,
-    /// Largest size of the store. The default is etcd's
-    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes,
-          default_value = "2GiB", conflicts_with = "sweep")]
-    quota_bytes: u64,
+    /// The same for new zones, in a cluster in which only zones have leases
+    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    zones_per_day: Option<f64>,
+    /// Largest request that the store accepts [default: etcd's 1.5MiB; with ignite-3 no limit]
+    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    max_request_bytes: Option<u64>,
+    /// Largest size of the store [default: etcd's 2GiB; with ignite-3 no limit]
+    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    quota_bytes: Option<u64>,
 
-    /// Compare ranges of one or two of lease-interval, max-skew, store-latency and network-delay. A
+    /// Compare ranges of one or two of lease-interval, max-skew, detection, store-latency and network-delay. A
     /// range has N values, by default 8, which grow by a constant factor
-    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…")]
+    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…", conflicts_with = "retain")]
     sweep: Option<Sweep>,
     /// Print CSV, a line for each combination
     #[arg(long, help_heading = SWEEP, requires = "sweep", conflicts_with = "json")]
@@ -124,7 +103,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         if let Some(file) = self
             .html
             .as_ref()
@@ -132,58 +111,44 @@ impl Plan {
         {
             return Err(output::already_exists(file));
         }
-        let scenario = self.scenario()?;
+        let stored = Basis::load(self.data.as_deref())?;
+        let models = given.for_each_model()?;
+        let bases = models.iter().map(|given| Self::basis(&stored, given));
+        let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
-        let clock_skew_ms = self
-            .clock_skew
-            .map(|skew| micros(skew).div_ceil(MICROS_PER_MILLI));
-        let trial = Trial::new(&scenario, clock_skew_ms, self.age);
-        match &self.sweep {
-            Some(sweep) => self.print_sweep(&trial, sweep),
-            None => self.print_report(&trial),
+        let has_only_zones = bases.iter().any(|it| it.scenario.has_only_zone_leases());
+        let mut trials = Vec::new();
+        for Basis { scenario, settings } in &mut bases {
+            // All models get the same leases.
+            if has_only_zones {
+                scenario.cluster.tables = 0;
+            }
+            let clock_skew_ms =
+                (settings.is_given("clock-skew")).then_some(scenario.clocks.max_offset_ms);
+            let trial = Trial::new(scenario, clock_skew_ms, self.age);
+            scenario.clocks.max_offset_ms = trial.clock_skew_ms();
+            trials.push(trial);
+        }
+        match (&self.sweep, &bases[..], &trials[..]) {
+            (None, ..) => self.print_reports(&bases, &trials),
+            (Some(sweep), [basis], [trial]) => self.print_sweep(basis, trial, sweep),
+            _ => Err(CommandError::Usage(
+                "--sweep takes one model: run it once for each".to_owned(),
+            )),
         }
     }
 
-    /// The scenario with the settings of the command line, validated.
-    fn scenario(&self) -> Result<Scenario, CommandError> {
-        let (mut scenario, text) = scenarios::load_or_default(self.scenario.as_deref())?;
-        scenario.operations.clear();
-        let mut interval = None;
-        if let Some(data) = &self.data {
-            interval = stored_cluster::load(data, &mut scenario, &text)?;
-        }
-        self.cluster
-            .or_lease_interval(interval)
-            .apply(&mut scenario)?;
-        let (store, network) = (&mut scenario.store, &mut scenario.network);
-        store.format = self.format.unwrap_or(store.format);
-        store.layout = self.layout.unwrap_or(store.layout);
-        store.retain = self.retain.unwrap_or(store.retain);
-        if let Some(latency) = self.store_latency {
-            latency.apply(network);
-        }
-        if let Some(delay) = self.network_delay.map(micros) {
-            (network.min_us, network.max_us) = (delay, delay);
-        }
-        for (flag, time) in [
-            ("--store-latency", network.store_max_us()),
-            ("--network-delay", network.max_us),
-        ] {
-            if time > MAX_DELAY_US {
-                return Err(CommandError::Usage(format!(
-                    "{flag} can be at most {}",
-                    report::short_time(MAX_DELAY_US)
-                )));
-            }
-        }
-        scenario
-            .validate()
-            .map_err(|error| CommandError::Usage(error.to_string()))?;
+    /// The cluster with the given settings and without faults, validated.
+    fn basis(stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
+        let mut basis = stored.with(&given.settings)?;
+        let scenario = &mut basis.scenario;
+        (scenario.operations, scenario.swarm) = (Vec::new(), None);
+        scenario.validate().map_err(|error| given.error(error))?;
         let state = scenario.initial_state.as_ref();
         let objects =
             state.map_or_else(|| scenario.cluster.objects(), |state| state.objects.clone());
         match objects.into_values().map(u64::from).sum() {
-            1..=MAX_PARTITIONS => Ok(scenario),
+            1..=MAX_PARTITIONS => Ok(basis),
             partitions => Err(CommandError::Usage(format!(
                 "the cluster has {} partitions, but this command takes 1 to {}",
                 count(partitions),
@@ -192,7 +157,29 @@ impl Plan {
         }
     }
 
-    fn print_report(&self, trial: &Trial) -> Result<(), CommandError> {
+    /// Prints the report of one model, or those of several side by side.
+    fn print_reports(&self, bases: &[Basis], trials: &[Trial]) -> Result<(), CommandError> {
+        let has_single_driver = trials.iter().any(|it| it.scenario.cluster.drivers == 1);
+        let reports = bases.iter().zip(trials).map(|(basis, trial)| {
+            self.report(basis, trial, self.failures(trial, has_single_driver)?)
+        });
+        match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
+            ([report], true) => output::print_json(&report.to_json()),
+            ([report], false) => output::print(&report.to_text()),
+            (reports, true) => {
+                let models: Value = reports.iter().map(Report::to_json).collect();
+                output::print_json(&json!({ "models": models }))
+            }
+            (reports, false) => output::print(&side_by_side::to_text(reports)),
+        }
+    }
+
+    fn report<'a>(
+        &self,
+        basis: &'a Basis,
+        trial: &'a Trial,
+        mut failures: Vec<Failure>,
+    ) -> Result<Report<'a>, CommandError> {
         let max_skew_ms = trial.scenario.timings.max_skew_ms;
         if trial.clock_skew_ms() > max_skew_ms {
             return Err(CommandError::Usage(format!(
@@ -200,18 +187,12 @@ impl Plan {
                  --max-skew to at least --clock-skew"
             )));
         }
-        let mut failures = self.failures(&trial.scenario)?;
-        failures.insert(0, Failure::of_busiest_node(trial));
-        failures.dedup();
+        let capacity = self.capacity(&trial.scenario)?;
         if lapses_without_fault(trial).context("simulation")? {
             failures.clear();
         }
-        let capacity = Capacity {
-            max_request_bytes: self.max_request_bytes,
-            quota_bytes: self.quota_bytes,
-            tables_per_day: self.tables_per_day,
-        };
-        let report = Report {
+        Ok(Report {
+            basis,
             trial,
             has_given_zones: !self.availability_zone.is_empty(),
             now_ms: match self.data {
@@ -223,17 +204,35 @@ impl Plan {
                 cause.find_cliff(trial)
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
-            storage: StorageForecast::of(trial, capacity),
-        };
-        match self.json {
-            true => output::print_json(&report.to_json()),
-            false => output::print(&report.to_text()),
-        }
+            storage: StorageForecast::of(trial, capacity).context("simulation")?,
+        })
     }
 
-    /// The failures of availability zones and of the driver.
-    fn failures(&self, scenario: &Scenario) -> Result<Vec<Failure>, CommandError> {
-        let (names, mut failures) = (scenario.process_names(), Vec::new());
+    /// The given limits or those of the model, and the growth that adds leases.
+    fn capacity(&self, scenario: &Scenario) -> Result<Capacity, CommandError> {
+        if self.zones_per_day.is_some() && scenario.cluster.tables > 0 {
+            let why = "--zones-per-day needs a cluster in which only zones have leases: use --tables-per-day";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        let defaults = scenario.model.defaults(scenario.cluster.nodes);
+        let tables_per_day = self
+            .tables_per_day
+            .filter(|_| !scenario.has_only_zone_leases());
+        Ok(Capacity {
+            max_request_bytes: self.max_request_bytes.or(defaults.max_request_bytes),
+            quota_bytes: self.quota_bytes.or(defaults.quota_bytes),
+            tables_per_day: self.zones_per_day.or(tables_per_day),
+        })
+    }
+
+    /// The crashes of a node, of availability zones and of the driver, and a planned stop.
+    fn failures(
+        &self,
+        trial: &Trial,
+        has_single_driver: bool,
+    ) -> Result<Vec<Failure>, CommandError> {
+        let (names, node) = (trial.scenario.process_names(), busiest_node(trial));
+        let mut failures = vec![Failure::Nodes(node.clone())];
         for zone in &self.availability_zone {
             let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
             let indexes = indexes
@@ -247,33 +246,67 @@ impl Plan {
                 nodes.map(|(_, name)| name.clone()).collect(),
             ));
         }
-        if failures.is_empty() && names.nodes().len() > 3 {
+        if self.availability_zone.is_empty() && names.nodes().len() > 3 {
             failures.push(Failure::Nodes(
                 names.nodes().iter().step_by(3).cloned().collect(),
             ));
         }
         failures.push(Failure::DriverWithStandby);
-        failures.extend((scenario.cluster.drivers == 1).then_some(Failure::OnlyDriver));
+        failures.extend(has_single_driver.then_some(Failure::OnlyDriver));
+        failures.push(Failure::PlannedStop(node));
+        failures.dedup();
         Ok(failures)
     }
 
-    fn print_sweep(&self, trial: &Trial, sweep: &Sweep) -> Result<(), CommandError> {
+    fn print_sweep(&self, basis: &Basis, trial: &Trial, sweep: &Sweep) -> Result<(), CommandError> {
+        let is_swept = |name| {
+            sweep
+                .columns
+                .iter()
+                .chain([&sweep.rows])
+                .any(|axis| axis.setting.name() == name)
+        };
+        if let Some(name) = SIMULATED
+            .iter()
+            .find(|name| is_swept(**name) && basis.settings.origin(name) == Origin::Flag)
+        {
+            return Err(CommandError::Usage(format!(
+                "--{name} is also in --sweep: remove one"
+            )));
+        }
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &|point| {
             Cell::of(trial, point)
         })?;
         sweep.recommend(&mut cells);
-        let settings = report::describe_settings(trial, Some(sweep));
+        let mut fixed = SIMULATED.to_vec();
+        fixed.retain(|name| match *name {
+            "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
+            "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
+            "retain" => false,
+            name => !is_swept(name),
+        });
+        let settings = basis.to_text(&fixed) + &report::describe_cluster(trial);
         // Each output is made even if the other one fails.
         let written = self.html.as_ref().map_or(Ok(()), |file| {
+            let values: Vec<_> = basis
+                .values(&fixed)
+                .map(|(name, value)| format!("{name} {value}"))
+                .collect();
+            let mut lines = vec![
+                report::describe_cluster(trial),
+                values.join(" · ") + " (* assumed)",
+            ];
+            lines.extend(basis.notes(&fixed).map(str::to_owned));
             output::write_file(
                 file,
-                page::to_html(&settings, sweep, &cells).as_bytes(),
+                page::to_html(&lines, sweep, &cells).as_bytes(),
                 self.force,
             )
         });
         written.and(match (self.json, self.csv) {
             (true, _) => {
-                output::print_json(&sweep::to_json(report::settings_to_json(trial), &cells))
+                let json = sweep::to_json(report::settings_to_json(trial), &cells);
+                output::print_json(&basis.add_to_json(&fixed, json))
             }
             (_, true) => output::print(&sweep::to_csv(&cells)),
             _ => output::print(&(settings + &sweep::to_text(sweep, &cells))),

@@ -10,7 +10,7 @@ use crate::plan::sweep::{Cell, Setting, Sweep, Verdict};
 /// Minimum vertical distance between the labels of two rows in the chart, percent of its height.
 const LABEL_DISTANCE: f64 = 4.0;
 
-pub(crate) fn to_html(settings: &str, sweep: &Sweep, cells: &[Cell]) -> String {
+pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> String {
     let errors = errors(cells).into_iter().map(|error| {
         format!(
             "<li><i class='invalid'></i>Invalid: {}.</li>",
@@ -20,10 +20,11 @@ pub(crate) fn to_html(settings: &str, sweep: &Sweep, cells: &[Cell]) -> String {
     let parts = [
         (
             "{settings}",
-            escape(settings.trim_end())
-                .replacen('\n', "<br>", 1)
-                .replace('\n', "  ")
-                .replace("  ", " · "),
+            settings
+                .iter()
+                .map(|it| escape(it))
+                .collect::<Vec<_>>()
+                .join("<br>"),
         ),
         ("{tight}", TIGHT.to_owned()),
         ("{sensible}", recommendation(sweep).to_owned()),

@@ -5,25 +5,31 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
     Table, bytes, count, counted, decimal, short_duration, table, utc, wrapped_list,
 };
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::Layout;
+use crate::model::ids::NodeName;
+use crate::placement::rules::{Model, StoreMajority};
 use crate::plan::cliffs::{Cause, Cliff};
-use crate::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, largest_object};
+use crate::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, Impact, largest_object};
 use crate::plan::margin::{Margin, Term};
 use crate::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
-use crate::plan::sweep::{Setting, Sweep};
 use crate::plan::trial::Trial;
 
 /// No date is printed for a limit that is further away: 100 years.
 const MAX_DAYS: f64 = 36_525.0;
 
 /// Longer node names are printed below the table of failures.
-const MAX_NAME_WIDTH: usize = 18;
+const MAX_NAME_WIDTH: usize = 14;
+
+/// Names of the [`outage_terms`].
+pub(crate) const TERMS: [&str; 4] = ["detection", "rest of the lease", "skew", "negotiation"];
 
 pub(crate) struct Report<'a> {
+    pub basis: &'a Basis,
     pub trial: &'a Trial,
     /// Time of the cluster's state, milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -38,19 +44,21 @@ pub(crate) struct Report<'a> {
 
 impl Report<'_> {
     pub fn to_json(&self) -> Value {
-        json!({
+        let report = json!({
             "settings": settings_to_json(self.trial),
             "time_ms": self.now_ms,
             "margin": self.margin,
             "cliffs": self.cliffs,
             "failures": self.failures,
+            "configuration_keys": self.trial.scenario.model.configuration_keys(),
             "storage": self.storage,
-        })
+        });
+        self.basis.add_to_json(SIMULATED, report)
     }
 
     pub fn to_text(&self) -> String {
         [
-            describe_settings(self.trial, None),
+            self.basis.to_text(SIMULATED) + &describe_cluster(self.trial),
             self.margin(),
             self.cliffs(),
             self.failures(),
@@ -70,10 +78,10 @@ impl Report<'_> {
         for (term, time) in margin.terms_us {
             let name = match term {
                 Term::RenewalPoint => "renewal point, half of it",
-                Term::Tick => "next tick, at most",
-                Term::Network => "network, driver to store to node",
-                Term::Store => "store, p99",
-                Term::ClockSkew => "clock skew",
+                Term::Tick => "wait for the next tick",
+                Term::Network => "network, driver to store",
+                Term::Store => "store, slowest write",
+                Term::ClockSkew => "allowed clock skew",
             };
             rows.push((
                 format!("- {name}"),
@@ -88,7 +96,7 @@ impl Report<'_> {
         rows.push((
             "= margin".to_owned(),
             margin.left_us,
-            if margin.left_us < 0 {
+            if margin.left_us < margin.delivery_us as i64 {
                 "leases can lapse"
             } else {
                 ""
@@ -98,47 +106,32 @@ impl Report<'_> {
             .left("MARGIN of a renewal", |(name, ..)| name.clone())
             .right("", |(_, time, _)| format!("{:.3} s", *time as f64 / 1e6))
             .left("", |(.., note)| (*note).to_owned());
-        let result = match margin.simulated_min_us {
-            Some(min) => format!("no lease lapsed; the lowest margin was {}", seconds(min)),
-            None => format!(
+        let result = match margin.has_lapsed {
+            false => "no lease lapsed".to_owned(),
+            true => format!(
                 "leases LAPSED: not served for {} of the time",
                 percent(margin.unserved_percent)
             ),
         };
-        let has_slow_tail =
-            self.trial.scenario.network.store_max_us() > self.trial.scenario.network.store_p99_us();
-        let reason = match margin.simulated_min_us {
-            None if margin.left_us >= 0 && has_slow_tail => {
-                "The store's slowest requests, above its p99, use up the margin.\n"
-            }
-            _ => "",
-        };
-        format!("{}In a simulated hour {result}.\n{reason}", sum.text())
+        format!(
+            "{}The renewal then takes up to {} to reach the holder.\n\
+             In a simulated hour {result}.\n",
+            sum.text(),
+            seconds(margin.delivery_us)
+        )
     }
 
     fn cliffs(&self) -> String {
         let network = &self.trial.scenario.network;
         let row = |cliff: &Cliff| {
-            let (name, now) = match cliff.cause {
-                Cause::StoreLatency => ("store latency", Some(network.store_p99_us())),
-                Cause::DriverPause => ("pause of the driver", None),
-                Cause::NetworkDelay => ("network delay, one way", Some(network.max_us)),
-                Cause::ClockSkew => (
-                    "clock skew of a node",
-                    Some(self.trial.clock_skew_ms() * MICROS_PER_MILLI),
-                ),
-                Cause::MessageLoss => ("messages lost, for an hour", None),
+            let assumed = match cliff.cause {
+                Cause::StoreLatency => seconds(network.store_p99_us()),
+                Cause::NetworkDelay => seconds(network.max_us),
+                Cause::ClockSkew => seconds(self.trial.clock_skew_ms() * MICROS_PER_MILLI),
+                Cause::DriverPause | Cause::MessageLoss => String::new(),
             };
-            let value = |value| match cliff.cause {
-                Cause::MessageLoss => format!("{value} %"),
-                _ => seconds(value * MICROS_PER_MILLI),
-            };
-            let cliff = match cliff.lapses_at {
-                Some(0) => "lapses even at 0".to_owned(),
-                Some(cliff) => value(cliff),
-                None => format!("none up to {}", value(cliff.searched_up_to)),
-            };
-            vec![name.to_owned(), now.map(seconds).unwrap_or_default(), cliff]
+            let (name, limit) = describe_cliff(cliff);
+            vec![name, assumed, limit]
         };
         table(
             &["CLIFFS", "assumed", "first lease lapses at"],
@@ -152,39 +145,97 @@ impl Report<'_> {
             return "FAILURES are not simulated: at the store's p99, leases lapse without any.\n"
                 .to_owned();
         };
-        let (mut rows, mut notes) = (Vec::new(), String::new());
-        for (
-            index,
-            FailureCost {
-                failure,
-                best,
-                worst,
-                without_majority,
-            },
-        ) in self.failures.iter().enumerate()
-        {
-            let name = match failure {
+        let rows = |cells: &dyn Fn(&FailureCost) -> Vec<String>| -> Vec<_> {
+            let rows = self.named_failures();
+            rows.map(|(name, cost)| [vec![name], cells(cost)].concat())
+                .collect()
+        };
+        let largest = format!("{kind} {id}\nback after");
+        let header = [
+            "FAILURES",
+            "partitions\nnot served",
+            "outage\nat best",
+            "outage\nat worst",
+            "all back\nafter",
+            &largest,
+        ];
+        let outages = table(
+            &header,
+            rows(&|FailureCost { best, worst, .. }| {
+                let back = |time: Option<Micros>| time.map_or("never".to_owned(), outage_time);
+                vec![
+                    count(worst.affected as u64),
+                    outage_time(best.unserved_us),
+                    outage_time(worst.unserved_us),
+                    back(worst.all_back_us),
+                    back(worst.largest_back_us),
+                ]
+            }),
+        );
+        let terms = table(
+            &[&["TERMS, at worst"][..], &TERMS].concat(),
+            rows(&|cost| outage_terms(&cost.worst).into()),
+        );
+        format!(
+            "{outages}Shown are the node with the most leases and the largest {kind}.\n{}{}\n{terms}{}\n{}",
+            self.store_notes(),
+            self.failure_notes(),
+            driver_notes(std::slice::from_ref(self)),
+            configuration_keys(self.trial.scenario.model)
+        )
+    }
+
+    /// The failures with their names in tables.
+    pub fn named_failures(&self) -> impl Iterator<Item = (String, &FailureCost)> {
+        self.failures.iter().enumerate().map(|(index, cost)| {
+            let name = match &cost.failure {
                 Failure::DriverWithStandby => "driver, with a standby".to_owned(),
                 Failure::OnlyDriver => format!("only driver, for {} s", DRIVER_DOWNTIME.as_secs()),
-                Failure::Nodes(nodes) => match &nodes[..] {
-                    [node] if node.len() <= MAX_NAME_WIDTH => format!("node {node}"),
-                    _ => {
-                        let name = if index == 0 {
-                            "node".to_owned()
-                        } else {
-                            format!("availability zone {index}")
-                        };
-                        let items = [format!("{name}:")]
-                            .into_iter()
-                            .chain(nodes.iter().map(|it| it.to_string()));
-                        let _ = writeln!(notes, "{}", wrapped_list(items));
-                        name
-                    }
+                Failure::PlannedStop(_) => "planned stop of a node".to_owned(),
+                Failure::Nodes(nodes) => match short_name(nodes) {
+                    Some(node) => format!("crash of {node}"),
+                    None if index == 0 => "crash of a node".to_owned(),
+                    None => format!("availability zone {index}"),
                 },
             };
+            (name, cost)
+        })
+    }
+
+    /// The failures that can stop the store.
+    pub fn store_notes(&self) -> String {
+        let model = self.trial.scenario.model.name();
+        let notes = self.named_failures().filter_map(|(name, cost)| {
+            let (verb, condition) = match cost.store_majority {
+                StoreMajority::Kept => return None,
+                StoreMajority::Uncertain => (
+                    "can stop",
+                    "if half of its nodes are down, which is not simulated",
+                ),
+                StoreMajority::Lost => ("stops", "because half of its nodes or more are down"),
+            };
+            Some(format!(
+                "{name} {verb} the store of {model}:\n  all leases lapse {condition}\n"
+            ))
+        });
+        notes.collect()
+    }
+
+    /// The nodes of the failures, the partitions that lose their replicas, and what is assumed about both.
+    pub fn failure_notes(&self) -> String {
+        let mut notes = String::new();
+        for (name, cost) in self.named_failures() {
+            if let Failure::Nodes(nodes) = &cost.failure
+                && short_name(nodes).is_none()
+            {
+                let items = [format!("{name}:")]
+                    .into_iter()
+                    .chain(nodes.iter().map(|it| it.to_string()));
+                let _ = writeln!(notes, "{}", wrapped_list(items));
+            }
             for (partitions, what) in [
-                (worst.lost, "without any replica"),
-                (*without_majority, "without a majority of replicas"),
+                (cost.without_replica, "without any replica"),
+                (cost.without_majority, "without a majority"),
             ] {
                 if partitions > 0 {
                     let _ = writeln!(
@@ -194,23 +245,6 @@ impl Report<'_> {
                     );
                 }
             }
-            let time = |time: Option<Micros>| match time {
-                None => "never".to_owned(),
-                Some(0) => "-".to_owned(),
-                Some(time) => format!("{:.2} s", time as f64 / 1e6),
-            };
-            let times = [
-                Some(best.unserved_us),
-                Some(worst.unserved_us),
-                worst.all_back_us,
-                worst.largest_back_us,
-            ];
-            rows.push(
-                [name, count(worst.affected as u64)]
-                    .into_iter()
-                    .chain(times.map(time))
-                    .collect(),
-            );
         }
         if self.failures.iter().any(|it| it.without_majority > 0) {
             notes.push_str(
@@ -236,89 +270,101 @@ impl Report<'_> {
                 "Assumed: {replicas} per partition, placed regardless of availability zones."
             );
         }
-        let largest = format!("{kind} {id}\nback after");
-        let header = [
-            "FAILURES\ncrash of",
-            "partitions\nnot served",
-            "outage\nat best",
-            "outage\nat worst",
-            "all back\nafter",
-            &largest,
-        ];
-        format!(
-            "{}Shown are the node with the most leases and the largest {kind}.\n{notes}",
-            table(&header, rows)
-        )
+        notes
     }
 
     fn sizes(&self) -> String {
         let (storage, store) = (&self.storage, &self.trial.scenario.store);
         let retained = format!("history\nof {}", short_duration(store.retain));
-        let row = |it: &FormatCost| {
-            let sizes = [
-                it.bytes_per_renewal,
-                it.bytes_per_day,
-                it.bytes_per_month,
-                it.bytes_retained,
-            ];
-            [format_name(it)]
-                .into_iter()
-                .chain(sizes.map(|size| bytes(size as f64)))
-                .collect()
-        };
-        format!(
-            "{}{} renewals a day. The store grows until its history is complete.\n\
-             Keys, size rows and heartbeats add {} a day, up to {} after {}.\n",
-            table(
-                &[
-                    "BYTES\n* is in use",
-                    "renewal,\nnow",
-                    "next\nday",
-                    "next\n30 days",
-                    &retained
-                ],
-                storage.formats.iter().map(row)
+        let rules = self.trial.scenario.rules();
+        let size = |size: u64| bytes(size as f64);
+        let mut text = Table::of(&storage.formats)
+            .left("BYTES stored\n* is in use", format_name)
+            .right("renewal,\nnow", |it| size(it.bytes_per_renewal))
+            .right("next\nday", |it| size(it.bytes_per_day))
+            .right("next\n30 days", |it| size(it.bytes_per_month))
+            .right(&retained, |it| size(it.bytes_retained))
+            .right("SENT,\nnext day", |it| size(it.sent_bytes_per_day))
+            .only_if(rules.sends_previous_batch)
+            .text();
+        let renewals = decimal(storage.renewals_per_day, 0);
+        let _ = writeln!(
+            text,
+            "{renewals} renewals a day. The store grows until its history is complete."
+        );
+        let _ = match rules.stores_size_rows {
+            true => writeln!(
+                text,
+                "Keys, size rows and heartbeats add {} a day, up to {} after {}.",
+                size(storage.overhead_bytes_per_day),
+                size(storage.overhead_bytes_retained),
+                short_duration(store.retain_sizes.max(store.retain))
             ),
-            decimal(storage.renewals_per_day, 0),
-            bytes(storage.overhead_bytes_per_day as f64),
-            bytes(storage.overhead_bytes_retained as f64),
-            short_duration(store.retain_sizes.max(store.retain)),
-        )
+            false => writeln!(
+                text,
+                "Only batches are counted, no keys and no other data of the store."
+            ),
+        };
+        if rules.sends_previous_batch {
+            let _ = writeln!(
+                text,
+                "A request has the old and the new batch. Requests per renewal: {:.1}.",
+                storage.requests_per_batch
+            );
+        }
+        text
     }
 
-    fn limits(&self) -> String {
-        let capacity = &self.storage.capacity;
-        let columns = if capacity.tables_per_day.is_some() {
-            "tables, date"
+    pub fn limits(&self) -> String {
+        let (capacity, scenario) = (&self.storage.capacity, &self.trial.scenario);
+        let objects = if scenario.cluster.tables == 0 {
+            "zones"
         } else {
             "tables"
         };
-        let request = format!(
-            "request of {}\n{columns}",
-            bytes(capacity.max_request_bytes as f64)
-        );
-        let quota = format!("quota of {}\n{columns}", bytes(capacity.quota_bytes as f64));
-        let row = |it: &FormatCost| {
-            vec![
-                format_name(it),
-                self.crossing(it.request_limit),
-                self.crossing(it.quota),
-            ]
-        };
-        let growth = match capacity.tables_per_day {
-            Some(rate) => format!(
-                "Dates count from {}. New tables per day: {rate}.",
-                date(self.now_ms)
-            ),
-            None => "For dates, add --tables-per-day N.".to_owned(),
-        };
-        format!(
-            "{}{growth}\n",
-            table(
-                &["LIMITS of the store\nare exceeded with", &request, &quota],
-                self.storage.formats.iter().map(row)
+        let header = |name, limit: Option<u64>| {
+            let date = capacity.tables_per_day.map_or("", |_| ", date");
+            format!(
+                "{name} of {}\n{objects}{date}",
+                bytes(limit.unwrap_or(0) as f64)
             )
-        )
+        };
+        let (request, quota) = (
+            header("request", capacity.max_request_bytes),
+            header("quota", capacity.quota_bytes),
+        );
+        let cell =
+            |crossing: Option<Crossing>| crossing.map(|it| self.crossing(it)).unwrap_or_default();
+        let mut text = match capacity.max_request_bytes.or(capacity.quota_bytes) {
+            None => {
+                "LIMITS of the store: none. Set yours with --max-request-bytes or --quota-bytes.\n"
+                    .to_owned()
+            }
+            Some(_) => Table::of(&self.storage.formats)
+                .left("LIMITS of the store\nare exceeded with", format_name)
+                .right(&request, |it| cell(it.request_limit))
+                .only_if(capacity.max_request_bytes.is_some())
+                .right(&quota, |it| cell(it.quota))
+                .only_if(capacity.quota_bytes.is_some())
+                .text(),
+        };
+        if scenario.has_only_zone_leases() {
+            text.push_str("New tables add no leases: they share those of their zones.\n");
+        }
+        let Some(rate) = capacity.tables_per_day else {
+            return format!("{text}For growth and dates, add --{objects}-per-day N.\n");
+        };
+        let _ = writeln!(
+            text,
+            "New {objects} per day, from {}: {rate}.",
+            date(self.now_ms)
+        );
+        if let Some(chosen) = self.storage.chosen() {
+            let size =
+                chosen.bytes_per_renewal as f64 + 365.0 * rate * chosen.bytes_per_further_table;
+            let _ = writeln!(text, "A year later, a renewal stores {}.", bytes(size));
+        }
+        text
     }
 
     fn crossing(&self, crossing: Crossing) -> String {
@@ -337,50 +383,104 @@ impl Report<'_> {
     }
 }
 
-/// The cluster and its settings, except those that a sweep changes.
-pub(crate) fn describe_settings(trial: &Trial, sweep: Option<&Sweep>) -> String {
-    let (cluster, timings, network) = (
-        &trial.scenario.cluster,
-        &trial.scenario.timings,
-        &trial.scenario.network,
-    );
-    let store = match [
-        network.store_us,
-        network.store_p99_us(),
-        network.store_max_us(),
-    ]
-    .map(short_time)
-    {
-        [p50, _, max] if p50 == max => p50,
-        [p50, p99, max] => format!("p50={p50},p99={p99},max={max}"),
+/// The name of a cliff's cause, and where leases begin to lapse.
+pub(crate) fn describe_cliff(cliff: &Cliff) -> (String, String) {
+    let name = match cliff.cause {
+        Cause::StoreLatency => "store latency",
+        Cause::DriverPause => "pause of the driver",
+        Cause::NetworkDelay => "network delay, one way",
+        Cause::ClockSkew => "clock skew of a node",
+        Cause::MessageLoss => "messages lost, for an hour",
     };
-    let axes = sweep
-        .iter()
-        .flat_map(|sweep| sweep.columns.iter().chain([&sweep.rows]));
-    let settings = [
-        (
-            Setting::LeaseInterval,
-            short_time(timings.lease_interval_ms * MICROS_PER_MILLI),
-        ),
-        (
-            Setting::MaxSkew,
-            short_time(timings.max_skew_ms * MICROS_PER_MILLI),
-        ),
-        (Setting::StoreLatency, store),
-        (Setting::NetworkDelay, short_time(network.max_us)),
-    ];
-    let fixed = settings
-        .iter()
-        .filter(|(setting, _)| axes.clone().all(|axis| axis.setting != *setting));
-    let (store, skew) = (&trial.scenario.store, trial.clock_skew_ms());
-    let skew = (skew != timings.max_skew_ms)
-        .then(|| format!("clock-skew {}", short_time(skew * MICROS_PER_MILLI)));
-    let others = skew.into_iter().chain([
-        format!("format {}", store.format),
-        format!("layout {}", store.layout.name()),
-    ]);
+    let value = |value| match cliff.cause {
+        Cause::MessageLoss => format!("{value} %"),
+        _ => seconds(value * MICROS_PER_MILLI),
+    };
+    let limit = match cliff.lapses_at {
+        Some(0) => "lapses even at 0".to_owned(),
+        Some(cliff) => value(cliff),
+        None => format!("none up to {}", value(cliff.searched_up_to)),
+    };
+    (name.to_owned(), limit)
+}
+
+/// How to read the failures of a driver in these reports.
+pub(crate) fn driver_notes(reports: &[Report<'_>]) -> String {
+    let mut notes =
+        "If a driver crashes, detection lasts until a driver is active again.\n".to_owned();
+    let models = reports.iter().map(|it| it.trial.scenario.model);
+    for model in models.filter(|model| model.rules().store_elects_driver) {
+        let _ = writeln!(
+            notes,
+            "A driver of {} runs on a node, whose own leases are lost as in a crash.\n\
+             An election that takes longer than the margin interrupts all partitions.",
+            model.name()
+        );
+    }
+    notes
+}
+
+/// The name of a single node, if it fits into a table.
+fn short_name(nodes: &[NodeName]) -> Option<&NodeName> {
+    nodes
+        .first()
+        .filter(|node| nodes.len() == 1 && node.len() <= MAX_NAME_WIDTH)
+}
+
+pub(crate) fn outage_time(time: Micros) -> String {
+    match time {
+        0 => "-".to_owned(),
+        time => format!("{:.2} s", time as f64 / 1e6),
+    }
+}
+
+/// The values of the [`TERMS`].
+pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
+    let terms = impact.terms_us;
+    [
+        terms.detection,
+        terms.rest_of_lease,
+        terms.skew,
+        terms.negotiation,
+    ]
+    .map(outage_time)
+}
+
+/// The table of the settings that change each term.
+pub(crate) fn configuration_keys(model: Model) -> String {
+    let keys = model.configuration_keys();
+    let mut rows = Vec::new();
+    for (term, keys) in TERMS.into_iter().zip([
+        keys.detection,
+        keys.rest_of_lease,
+        keys.skew,
+        keys.negotiation,
+    ]) {
+        rows.push((
+            term,
+            *keys
+                .first()
+                .unwrap_or(&"none: it takes fixed ticks, and writes to the store"),
+        ));
+        rows.extend(keys.iter().skip(1).map(|key| ("", *key)));
+    }
+    rows.extend(
+        keys.lost_offer
+            .iter()
+            .map(|key| ("  of a lost offer", *key)),
+    );
+    let header = format!("setting of {}", model.name());
+    Table::of(&rows)
+        .left("TO CHANGE", |(term, _)| (*term).to_owned())
+        .left(&header, |(_, key)| (*key).to_owned())
+        .text()
+}
+
+/// The size of the cluster, in one line.
+pub(crate) fn describe_cluster(trial: &Trial) -> String {
+    let cluster = &trial.scenario.cluster;
     format!(
-        "{} of {} on {}, {}\n{}\n",
+        "{} of {} on {}, {}\n",
         counted(trial.state.leases.len() as u64, "lease"),
         counted(
             trial.state.objects.len() as u64,
@@ -392,11 +492,6 @@ pub(crate) fn describe_settings(trial: &Trial, sweep: Option<&Sweep>) -> String 
         ),
         counted(cluster.nodes.into(), "node"),
         counted(cluster.drivers.into(), "driver"),
-        wrapped_list(
-            fixed
-                .map(|(setting, value)| format!("{} {value}", setting.name()))
-                .chain(others)
-        ),
     )
 }
 

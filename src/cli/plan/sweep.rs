@@ -22,7 +22,7 @@ const FIELDS: [&str; 6] = [
     "bytes_per_day",
 ];
 
-pub(crate) const TIGHT: &str = "no margin is left if store and network take twice as long";
+pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and takes twice as long";
 
 /// What the recommended cells are.
 pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {

@@ -13,9 +13,11 @@ use crate::cli::output::{
     stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
 };
 use crate::cli::query::{Client, Source, SourceArgs, read_error};
+use crate::cluster::scenario::ProcessNames;
+use crate::daemon::recovery::ClusterMetadata;
 use crate::daemon::view::{LeaseInfo, Status};
 use crate::metastorage::store::Metastorage;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, IdError, NodeName, ObjectId};
 use crate::model::lease::LeaseState;
 use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, decode_time, sizes};
 use crate::server::api::{self, Batches, LeaseDetails, LeaseEntry};
@@ -31,7 +33,7 @@ const PAGE_SIZE: &str = "10000";
 /// Queries the instance that runs on the data directory. If there is none, reads the directory
 /// itself. The state of a lease at the last stored time is accepted, waiting (not yet accepted by
 /// its holder), denied (it will not be prolonged) or expired. The exit code is 1 if the given group
-/// has no lease.
+/// or table has no lease.
 ///
 /// Times are relative to cluster time, which can differ from the clock of this machine.
 ///
@@ -39,15 +41,16 @@ const PAGE_SIZE: &str = "10000";
 /// reconnect, because events in between can't be read again: read all leases, then watch again.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    leasehold leases table/7/3\n  \
+    leasehold leases table/7\n  \
     leasehold leases table/7/3 --at 10m\n  \
     leasehold leases --revision 1200\n  \
     leasehold leases --holder node1 --json\n  \
     leasehold leases --watch\n  \
     leasehold leases --store etcd://127.0.0.1:2379/prod")]
 pub(crate) struct Leases {
-    /// Show only this group, for example table/7/3 or zone/1/0
-    group: Option<GroupId>,
+    /// Show only this table, zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "GROUP", value_parser = parse_selection)]
+    selection: Option<Selection>,
     #[command(flatten)]
     source: SourceArgs,
     /// Show only leases of this node
@@ -78,6 +81,7 @@ impl Leases {
         let holder = self.holder.as_deref();
         if self.watch {
             let client = self.source.instance()?;
+            self.check_holder(|| fetch_nodes(&client))?;
             return self.follow(&client);
         }
         let source = self.source.open()?;
@@ -87,11 +91,8 @@ impl Leases {
             Some(_) => describe_past_time(out, time, revision),
             None => describe_time(out, &source, time, revision),
         };
-        let Some(group) = self.group else {
-            let mut listing = match &source {
-                Source::Instance(client) => fetch_all(client, holder, revision)?,
-                Source::Store(store) => read_all(&**store, holder, revision)?,
-            };
+        let Some(Selection::Group(group)) = self.selection else {
+            let mut listing = self.list(&source, revision)?;
             if let Some((_, time)) = at {
                 listing.time = time;
                 for entry in &mut listing.leases {
@@ -114,6 +115,7 @@ impl Leases {
             lease = LeaseDetails::new(lease.revision, time, lease.lease);
         }
         if let Some(holder) = holder.filter(|name| **name != *lease.lease.holder_name) {
+            self.check_holder(|| nodes(&source))?;
             return Err(CommandError::Failed(format!(
                 "{group} is not held by {holder}, but by {}",
                 lease.lease.holder_name
@@ -127,6 +129,75 @@ impl Leases {
             }
         })
     }
+
+    /// The selected leases, now or at a revision.
+    fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
+        let holder = self.holder.as_deref();
+        let listing = match source {
+            Source::Instance(client) => fetch_all(client, holder, revision),
+            Source::Store(store) => read_all(&**store, holder, revision),
+        };
+        // A node that was removed from the cluster can still have leases.
+        if !listing.as_ref().is_ok_and(|it| !it.leases.is_empty()) {
+            self.check_holder(|| nodes(source))?;
+        }
+        let mut listing = listing?;
+        listing.leases.retain(|it| self.selects(it.lease.group));
+        match self.selection {
+            Some(Selection::Object(object)) if listing.leases.is_empty() => {
+                let on = holder.map(|it| format!(" on {it}")).unwrap_or_default();
+                Err(CommandError::Failed(format!("{object} has no lease{on}")))
+            }
+            _ => Ok(listing),
+        }
+    }
+
+    fn selects(&self, group: GroupId) -> bool {
+        self.selection.is_none_or(|selection| match selection {
+            Selection::Object(object) => object == group.into(),
+            Selection::Group(selected) => selected == group,
+        })
+    }
+
+    /// Checks that `--holder` is one of the cluster's nodes.
+    fn check_holder(
+        &self,
+        nodes: impl FnOnce() -> Result<Vec<NodeName>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let Some(holder) = &self.holder else {
+            return Ok(());
+        };
+        ProcessNames::check_node(holder, nodes()?)
+            .map_err(|reason| CommandError::Usage(format!("--holder: {reason}")))
+    }
+}
+
+fn nodes(source: &Source) -> Result<Vec<NodeName>, CommandError> {
+    match source {
+        Source::Instance(client) => fetch_nodes(client),
+        Source::Store(store) => {
+            let metadata = ClusterMetadata::read(&**store)?;
+            let nodes = metadata.into_iter().flat_map(|it| it.nodes);
+            Ok(nodes.map(|node| node.name).collect())
+        }
+    }
+}
+
+fn fetch_nodes(client: &Client) -> Result<Vec<NodeName>, CommandError> {
+    let status: Status = client.get("/v1/status", &[])?;
+    Ok(status.nodes.into_iter().map(|node| node.name).collect())
+}
+
+/// All partitions of a table or zone, or one.
+#[derive(Clone, Copy, Debug)]
+enum Selection {
+    Object(ObjectId),
+    Group(GroupId),
+}
+
+fn parse_selection(text: &str) -> Result<Selection, IdError> {
+    let object = text.parse().map(Selection::Object);
+    object.or_else(|_| text.parse().map(Selection::Group))
 }
 
 /// A cluster time until now.
@@ -426,7 +497,7 @@ impl Leases {
                 }
                 Event::Other => continue,
             };
-            if self.group.is_some_and(|group| group != change.lease.group)
+            if !self.selects(change.lease.group)
                 || (self.holder.as_deref()).is_some_and(|name| *name != *change.lease.holder_name)
             {
                 continue;

@@ -10,8 +10,9 @@ use crate::cli::output::{
     renewals_among_them, short_duration, stdout_is_terminal, utc, utc_seconds, write_json_array,
 };
 use crate::cli::query::{Client, Source, SourceArgs, read_error};
+use crate::daemon::imported::ImportedCluster;
 use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::{self, SizeSummary};
+use crate::placement::record::sizes;
 use crate::server::api::Batches;
 
 /// Rows on a terminal without `--last` or `--since`.
@@ -25,7 +26,7 @@ const MAX_TERMINAL_ROWS: usize = 20;
 ///
 /// A snapshot has all leases, a delta the changes since the previous batch. "changed" counts the
 /// leases that changed other than by being prolonged. "of naive" compares the stored bytes with the
-/// naive format.
+/// naive format. The sums and the rates per day are those of the rows that are shown.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --last 100\n  \
@@ -66,15 +67,16 @@ impl Sizes {
             None => shorten.then_some(MAX_TERMINAL_ROWS),
         };
         let since = (self.since).map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        let mut is_imported = false;
         let batches = match self.source.open()? {
             Source::Instance(client) => fetch_rows(&client, last, since)?,
             Source::Store(store) => {
+                is_imported = matches!(ImportedCluster::read(&*store), Ok(Some(_)));
                 let rows = match since {
                     Some(span) => sizes::read_span(&*store, span),
                     None => sizes::read(&*store, 0, None, last),
                 };
-                let rows = rows.map_err(read_error)?;
-                Batches::new(&*store, rows)
+                Batches::from(rows.map_err(read_error)?)
             }
         };
         print_with(|out| {
@@ -84,6 +86,12 @@ impl Sizes {
                 print_csv(out, &batches.rows)
             } else {
                 print_table(out, &batches, self.wide)?;
+                if is_imported {
+                    writeln!(
+                        out,
+                        "Size rows and heartbeats are leasehold's: Ignite stores none."
+                    )?;
+                }
                 if shorten && batches.rows.len() == MAX_TERMINAL_ROWS {
                     writeln!(
                         out,
@@ -121,9 +129,6 @@ fn fetch_rows(
     let mut rows = Vec::new();
     while let Some(since) = next_time {
         let page: Batches = client.get(PATH, &[("since", &since.to_string())])?;
-        if rows.is_empty() && page.next.is_none() && last.is_none() {
-            return Ok(page);
-        }
         rows.extend(page.rows);
         next_time = page.next;
     }
@@ -188,10 +193,11 @@ fn print_table(out: &mut impl Write, batches: &Batches, wide: bool) -> io::Resul
         })
         .write(out)?;
     writeln!(out)?;
-    print_summary(out, &batches.summary)
+    print_summary(out, batches)
 }
 
-fn print_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
+fn print_summary(out: &mut impl Write, batches: &Batches) -> io::Result<()> {
+    let summary = &batches.summary;
     let (Some(first), Some(last)) = (summary.first_time, summary.last_time) else {
         return writeln!(out, "No batch is stored.");
     };
@@ -224,7 +230,15 @@ fn print_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> 
             None => String::new(),
         }
     )?;
+    let total = (summary.stored_bytes).saturating_add(summary.bookkeeping_bytes);
+    writeln!(
+        out,
+        "with keys, size rows and heartbeats: {} per batch",
+        bytes(total as f64 / summary.rows.max(1) as f64)
+    )?;
     let bookkeeping = summary.bookkeeping_bytes as f64 / summary.rows.max(1) as f64;
+    // The rates do not include the first row.
+    let has_snapshots = batches.rows.iter().skip(1).any(|row| !row.is_delta());
     match (
         summary.rate_period_ms,
         summary.batches_per_day,
@@ -233,17 +247,18 @@ fn print_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> 
     ) {
         (Some(period), Some(batches), Some(stored), Some(naive)) => writeln!(
             out,
-            "\nper day, at the rate of the {} between the last snapshots:\n\
-             {} with snapshots, and {} for keys, size rows and heartbeats\n\
+            "\nper day, at the rate of these {}:\n\
+             {} {} snapshots, and {} for keys, size rows and heartbeats\n\
              {} in the naive format",
             duration(period),
             bytes(stored),
+            if has_snapshots { "with" } else { "without" },
             bytes(batches * bookkeeping),
             bytes(naive)
         ),
         _ => writeln!(
             out,
-            "per day: known when two snapshots at least a minute apart are stored"
+            "per day: needs the batches of at least a minute, such as --since 1h"
         ),
     }
 }

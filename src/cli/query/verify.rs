@@ -1,12 +1,15 @@
 //! `leasehold verify`: checks everything in a store.
 
 use std::io::{self, Write};
-use std::time::Duration;
 
 use clap::Args;
 
 use crate::cli::output::{CommandError, count, counted, print_with, write_json};
 use crate::cli::query::{DataArgs, OpenStoreError};
+use crate::daemon::recovery::ClusterMetadata;
+use crate::metastorage::store::Metastorage;
+use crate::model::duration::parse_millis;
+use crate::model::timings::Timings;
 use crate::placement::record::verify::{Finding, VerifyReport, verify};
 
 /// Check all stored data for damage
@@ -24,25 +27,30 @@ pub(crate) struct Verify {
     #[command(flatten)]
     data: DataArgs,
     /// Maximum clock skew of the cluster. Accepted leases of a group must be at least this far
-    /// apart
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "500ms",
-        value_parser = humantime::parse_duration
-    )]
-    max_skew: Duration,
+    /// apart [default: the lowest with which the cluster has run, or 500ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
+    max_skew: Option<u64>,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
+/// The default applies also to damaged metadata, so that the rest is still verified.
+fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
+    let settings = ClusterMetadata::read(store)
+        .ok()
+        .and_then(|metadata| metadata?.settings);
+    settings.map_or(Timings::default().max_skew_ms, |it| it.lowest_max_skew_ms)
+}
+
 impl Verify {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let max_skew = u64::try_from(self.max_skew.as_millis()).unwrap_or(u64::MAX);
         let report = match self.data.open() {
-            Ok(store) => verify(&*store, max_skew)
-                .map_err(|error| CommandError::Failed(error.to_string()))?,
+            Ok(store) => verify(
+                &*store,
+                self.max_skew.unwrap_or_else(|| lowest_max_skew_ms(&*store)),
+            )
+            .map_err(|error| CommandError::Failed(error.to_string()))?,
             Err(OpenStoreError::Damaged(why)) => VerifyReport {
                 damaged: 1,
                 damage: vec![Finding {

@@ -8,6 +8,7 @@ use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, ProcessClock};
 use crate::cluster::scenario::{CrashPoint, Process};
 use crate::model::ids::NodeName;
+use crate::model::timings::Timings;
 use crate::model::topology::{Assignments, ReaderVersion, Topology};
 use crate::placement::driver::PlacementDriver;
 use crate::placement::leadership::Role;
@@ -30,6 +31,8 @@ pub(crate) struct DriverProcess {
     pub blocked_until: Micros,
     /// What the driver's release can read.
     pub reader_version: ReaderVersion,
+    /// Time of the next tick. A tick that was queued for an earlier time is dropped.
+    pub next_tick_at: Micros,
     /// The last batch write, and the time of its first attempt.
     last_write: Option<(RequestId, Micros)>,
 }
@@ -61,6 +64,7 @@ impl DriverProcess {
             crash_trigger: None,
             blocked_until: 0,
             reader_version,
+            next_tick_at: 0,
             last_write: None,
         }
     }
@@ -105,8 +109,12 @@ impl DriverProcess {
             sizes_ms: scenario.store.retain_sizes.as_millis() as u64,
         };
         let format = scenario.store.storage_format();
-        let mut driver =
-            PlacementDriver::new(scenario.timings, retention, format, self.reader_version);
+        let timings = Timings {
+            takeover_ms: scenario.takeover_ms(),
+            ..scenario.timings
+        };
+        let mut driver = PlacementDriver::new(timings, retention, format, self.reader_version);
+        driver.set_rules(scenario.rules());
         driver.set_assignments(assignments);
         driver.set_balance_config(scenario.balance);
         self.running = Some(driver);
@@ -114,7 +122,7 @@ impl DriverProcess {
     }
 
     /// Queues the first inputs of a generation.
-    pub fn schedule_first_inputs(&self, ctx: &mut Context, topology: &Topology) {
+    pub fn schedule_first_inputs(&mut self, ctx: &mut Context, topology: &Topology) {
         for input in [Input::Topology(topology.clone()), Input::Start] {
             ctx.schedule(ctx.now, self.event(input));
         }
@@ -123,13 +131,18 @@ impl DriverProcess {
     }
 
     /// Queues the next tick.
-    pub fn schedule_tick(&self, ctx: &mut Context) {
-        let interval = ctx.scenario.timings.tick_ms * MICROS_PER_MILLI;
+    pub fn schedule_tick(&mut self, ctx: &mut Context) {
+        self.schedule_tick_after(ctx, ctx.scenario.timings.tick_ms * MICROS_PER_MILLI);
+    }
+
+    /// Queues a tick instead of the next one. Further ticks count from it.
+    pub fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Micros) {
+        self.next_tick_at = ctx.now + delay;
         let tick = Event::Tick {
             index: self.index,
             generation: self.generation,
         };
-        ctx.schedule(ctx.now + interval, tick);
+        ctx.schedule(self.next_tick_at, tick);
     }
 
     /// Stops the driver. It loses all state, and events that it has not handled.

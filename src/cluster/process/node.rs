@@ -1,5 +1,6 @@
 //! A node of the cluster: its replica, its clock, and its state as a member.
 
+use crate::cluster::catalog::Catalog;
 use crate::cluster::connections::Connections;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, WatchedBatch};
@@ -10,7 +11,7 @@ use crate::cluster::serving::NodeLeases;
 use crate::exchange::endpoint::ConnectionId;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
 use crate::model::topology::ReaderVersion;
 use crate::placement::load_meter::LoadMeter;
@@ -33,6 +34,8 @@ pub struct NodeProcess {
     pub(crate) mailbox: Mailbox,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
+    /// Time before the expiration of a lease from which requests wait for its renewal, milliseconds.
+    early_stop_ms: u64,
     /// What the node's release can read.
     pub(crate) reader_version: ReaderVersion,
     down_since: Option<Micros>,
@@ -73,6 +76,7 @@ impl NodeProcess {
             external: None,
             mailbox: Mailbox::default(),
             uses_push: exchange.external_nodes || index < exchange.nodes as usize,
+            early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
             reader_version: scenario.cluster.reader_version,
             down_since: Some(0),
             leaving_since: None,
@@ -117,6 +121,14 @@ impl NodeProcess {
         self.down_since.or(self.leaving_since)
     }
 
+    /// Whether the node's lease of a group should be renewed. It ends as planned if the node is about to stop, its
+    /// replica has moved, or the group was dropped.
+    pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
+        self.leaving_since.is_none()
+            && catalog.contains(group)
+            && catalog.assignment(group).has_replica_on(&self.name)
+    }
+
     /// The leases from which the node decides what it serves, or since when it can't serve, because it is down or
     /// paused. A node in another process is assumed to have the latest ones while it sends something.
     pub(crate) fn leases<'a>(
@@ -141,7 +153,7 @@ impl NodeProcess {
         let running = self.running.as_ref().filter(|_| !self.is_paused());
         let replica = &running.ok_or(now)?.replica;
         Ok(NodeLeases {
-            physical: replica.time(physical).physical(),
+            physical: replica.time(physical).physical() + self.early_stop_ms,
             id: replica.incarnation().id,
             revision: replica.revision(),
             batch: replica.batch(),
@@ -325,7 +337,7 @@ impl NodeProcess {
 
     /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.
     pub(crate) fn serve_request(&mut self, now: Micros, request: &Request) -> bool {
-        let physical = self.physical(now);
+        let physical = self.physical(now) + self.early_stop_ms;
         let running = self.running.as_mut().filter(|_| !self.mailbox.is_paused());
         let Some(running) = running.filter(|it| it.replica.serves(request.group, physical)) else {
             return false;

@@ -13,9 +13,9 @@ pub struct Expectation {
     /// The percentile of the values that must be within the limits, 0 to 100. By default all values must.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percentile: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "at-least")]
     at_least: Option<Quantity>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "at-most")]
     at_most: Option<Quantity>,
 }
 
@@ -56,6 +56,8 @@ impl Expectation {
                 Err("`at_least` is more than `at_most`".to_owned())
             }
             (min, max) => Ok(min
+                // A renewal that is too late counts as a margin of 0.
+                .map(|min| min.max((self.measure == Measure::Margin).into()))
                 .map(Limit::AtLeast)
                 .into_iter()
                 .chain(max.map(Limit::AtMost))
@@ -84,7 +86,7 @@ impl Expectation {
 pub enum Measure {
     /// Each time in which no node served a partition.
     Unserved,
-    /// Time left on the leases at each renewal.
+    /// The margin of each renewal.
     Margin,
     /// Size of the batches of each run, scaled to 24 hours.
     BytesPerDay,
@@ -152,6 +154,10 @@ mod tests {
         assert_eq!(
             both.unwrap(),
             [Limit::AtLeast(1_500_000), Limit::AtMost(2_000_000)]
+        );
+        assert_eq!(
+            limits("measure = 'margin', at_least = 0").unwrap(),
+            [Limit::AtLeast(1)]
         );
         let size = limits("measure = 'bytes-per-day', at_most = '1.5 MiB'");
         assert_eq!(size.unwrap(), [Limit::AtMost(1_572_864)]);

@@ -1,7 +1,9 @@
-//! Scenario files: the cluster to simulate, and what happens to it.
+//! Scenarios: the cluster to simulate, and what happens to it.
 //!
-//! The format is TOML. Every setting has a default. For an unknown setting the error names the nearest valid one.
+//! Their serialized form is that of JSON reports and of messages between processes. For files see
+//! [`settings`](crate::cluster::settings).
 
+mod effect;
 mod expectation;
 mod initial_state;
 mod operation;
@@ -15,15 +17,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::scenario::settings::check_range;
+use crate::cluster::scenario::settings::check_time;
+use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
 use crate::model::timings::Timings;
 use crate::placement::balance::BalanceConfig;
+use crate::placement::rules::{Model, Rules, StoreMajority};
 
 pub use crate::cluster::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
 pub use crate::cluster::scenario::initial_state::InitialState;
 pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm};
 pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
+pub(crate) use crate::cluster::scenario::settings::nearest_name_hint;
 pub use crate::cluster::scenario::settings::{
     Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_DELAY_US, MAX_GROUPS,
     NetworkSettings, ScenarioError, StoreSettings, nearest_name,
@@ -44,6 +49,8 @@ pub struct Scenario {
         skip_serializing_if = "Option::is_none"
     )]
     pub duration: Option<Duration>,
+    /// Whose placement driver is simulated.
+    pub model: Model,
     /// Seed of all random draws.
     pub seed: u64,
     /// Time at which all faults end. The cluster must then recover within a bound.
@@ -52,6 +59,9 @@ pub struct Scenario {
         skip_serializing_if = "Option::is_none"
     )]
     pub heal: Option<Duration>,
+    /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub crash_at_heal: bool,
     /// Names of the first nodes. The others are numbered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_names: Vec<NodeName>,
@@ -92,8 +102,10 @@ impl Default for Scenario {
         Self {
             description: String::new(),
             duration: None,
+            model: Model::default(),
             seed: 1,
             heal: None,
+            crash_at_heal: false,
             cluster: ClusterShape::default(),
             timings: Timings::default(),
             store: StoreSettings::default(),
@@ -113,30 +125,47 @@ impl Default for Scenario {
 }
 
 impl Scenario {
-    /// Parses and validates a scenario file.
-    ///
-    /// # Errors
-    /// If the text is not TOML, has unknown settings or wrong types, or fails [`validate`](Self::validate).
-    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let scenario = Self::parse_unvalidated(text)?;
-        scenario.validate()?;
-        Ok(scenario)
+    /// The default settings of a model, for a cluster with this number of nodes.
+    pub fn of_model(model: Model, nodes: u32) -> Self {
+        let defaults = model.defaults(nodes);
+        let mut scenario = Self {
+            model,
+            ..Self::default()
+        };
+        scenario.cluster.nodes = nodes;
+        scenario.cluster.replicas = scenario.cluster.replicas.min(nodes);
+        scenario.cluster.drivers = defaults.drivers;
+        scenario.failures.detection_ms = defaults.detection_ms;
+        scenario.failures.election_ms = defaults.election_ms;
+        scenario.store.format = defaults.storage.format;
+        scenario.store.retain = defaults.retain;
+        if defaults.storage.snapshot_every == 1 {
+            scenario.store.layout = Layout::Full;
+        }
+        scenario
     }
 
-    /// Parses a scenario file. The caller may override settings, and then validates it.
-    ///
-    /// # Errors
-    /// If the text is not TOML, or has unknown settings or wrong types.
-    pub fn parse_unvalidated(text: &str) -> Result<Self, ScenarioError> {
-        Ok(toml::from_str(text)?)
+    /// The rules of the model.
+    pub const fn rules(&self) -> Rules {
+        self.model.rules()
     }
 
-    /// The scenario as the text of a scenario file.
-    ///
-    /// # Errors
-    /// If the scenario can't be written as TOML. A valid scenario can.
-    pub fn to_toml(&self) -> Result<String, ScenarioError> {
-        toml::to_string(self).map_err(|error| ScenarioError(error.to_string()))
+    /// Time without a heartbeat after which a driver takes over, milliseconds. A single voter elects itself at once.
+    pub(crate) const fn takeover_ms(&self) -> u64 {
+        match self.rules().store_elects_driver && self.cluster.drivers == 1 {
+            true => 0,
+            false => self.timings.takeover_ms,
+        }
+    }
+
+    /// Whether the store can write while this number of nodes is down.
+    pub fn store_majority(&self, down: usize) -> StoreMajority {
+        (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+    }
+
+    /// Whether new tables get no leases, because they share those of their zones.
+    pub const fn has_only_zone_leases(&self) -> bool {
+        self.rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
     }
 
     /// The names of the nodes and drivers.
@@ -150,11 +179,36 @@ impl Scenario {
         self.clocks.bound_ms.unwrap_or(default)
     }
 
+    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving. The
+    /// argument counts from then until the old expiration. Microseconds; negative if it is too late.
+    ///
+    /// A holder's clock may be ahead by the maximum skew. If holders always stop that much early, the actual skew of
+    /// their clocks is added.
+    pub fn margin_us(&self, until_expiration_us: i64) -> i64 {
+        let ahead_ms = match self.rules().stops_serving_early {
+            true => self.clocks.max_offset_ms,
+            false => 0,
+        };
+        let early_ms = self.timings.max_skew_ms.saturating_add(ahead_ms);
+        until_expiration_us.saturating_sub_unsigned(early_ms.saturating_mul(1_000))
+    }
+
+    /// Checks the timings of the protocol and the times that follow a failure.
+    pub(crate) fn validate_timings(&self) -> Result<(), ScenarioError> {
+        let timings = self.timings.validate_with(self.rules().requires_margin);
+        timings.map_err(|error| ScenarioError(error.to_string()))?;
+        self.failures.validate()
+    }
+
     /// Checks ranges, and settings that depend on each other.
     pub fn validate(&self) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError(reason));
         self.cluster.validate()?;
         self.store.validate(&self.cluster)?;
+        self.validate_timings()?;
+        if self.exchange.external_nodes {
+            self.validate_for_several_processes()?;
+        }
         self.network.validate()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
@@ -169,7 +223,13 @@ impl Scenario {
             ));
         }
         let bound_ms = self.clock_bound_ms();
-        check_range("clocks.bound_ms", bound_ms, 0..=MAX_CLOCK_BOUND_MS)?;
+        check_time(
+            "clock-skew",
+            self.clocks.max_offset_ms,
+            0..=MAX_CLOCK_BOUND_MS,
+            millis_text,
+        )?;
+        check_time("clock-bound", bound_ms, 0..=MAX_CLOCK_BOUND_MS, millis_text)?;
         self.exchange.validate(&self.cluster)?;
         self.load.validate()?;
         let balance = self.balance.validate();
@@ -199,20 +259,21 @@ impl Scenario {
         }
         let names = self.process_names();
         for operation in &self.operations {
-            let action = operation.action;
-            if self.exchange.external_nodes && action.targets_node() {
-                return invalid(format!(
-                    "operation: `{action}` needs simulated nodes, but the nodes run in processes of their own"
-                ));
-            }
-            if action == Action::Hotspot && self.load.requests == 0 {
-                return invalid(format!(
-                    "operation: `{action}` needs clients: set `requests` in [load]"
-                ));
-            }
             operation.validate(&names)?;
+            self.check_effect(operation, &names)?;
         }
-        (self.timings.validate()).map_err(|error| ScenarioError(error.to_string()))
+        Ok(())
+    }
+
+    /// Checks that nodes or drivers can run in processes of their own.
+    pub(crate) fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
+        match self.rules() == Rules::default() {
+            true => Ok(()),
+            false => Err(ScenarioError(format!(
+                "the model {} needs all nodes and drivers in one process: run the cluster with --model leasehold",
+                self.model.name()
+            ))),
+        }
     }
 
     /// Checks that no operation needs a simulated store.
@@ -255,7 +316,7 @@ mod tests {
 
     #[test]
     fn written_scenario_parses_to_the_same() {
-        let text = "description = 'x'\nseed = 7\nheal = '13m'\nduration = '14m'\n[clocks]\nbound_ms = 9\n\
+        let text = "description = 'x'\nseed = 7\nheal = '13m'\nduration = '14m'\n[clocks]\nclock-bound = '9ms'\n\
                     [store]\nformat = 'naive'\n[swarm]\n[[operation]]\nat = '1500ms'\n\
                     do = 'drop'\nfrom = 'driver1'\nfor = '2s'\npercent = 30\n";
         let scenario = Scenario::parse(text).unwrap();
@@ -267,7 +328,7 @@ mod tests {
     fn unknown_names_hint_at_the_nearest() {
         for (text, hint) in [
             ("[cluster]\ntabels = 3", "did you mean `tables`?"),
-            ("[timing]\ntick_ms = 3", "did you mean `timings`?"),
+            ("[timing]\ntick = '3ms'", "did you mean `timings`?"),
             (
                 "[[operation]]\nat = '1s'\ndo = 'restart'",
                 "did you mean `restart-node`?",
@@ -283,18 +344,18 @@ mod tests {
     fn invalid_settings_are_errors() {
         for (text, reason) in [
             (
-                "[cluster]\nnodes = 2",
+                "[cluster]\nnodes = 2\nreplicas = 3",
                 "replicas = 3 is more than nodes = 2",
             ),
-            ("[timings]\nlease_interval_ms = 2000", "must be at least"),
+            ("[timings]\nlease-interval = '2s'", "at least 3750ms"),
             ("duration = '5 parsecs'", "not a duration"),
             (
                 "[cluster]\nzones = 1\n[store]\nformat = 'naive'",
                 "carries tables only",
             ),
             (
-                "[network]\nmax_us = 20000000",
-                "network.max_us = 20000000 is outside 0..=15000000",
+                "[network]\nnetwork-delay = '20s'",
+                "network-delay = 20s must be from 0s to 15s",
             ),
             (
                 "[[operation]]\nat = '1s'\nevery = '1ns'\ndo = 'resign'",

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::scenario::process::ProcessNames;
-use crate::cluster::scenario::settings::{self, ScenarioError, check_range};
+use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
+use crate::cluster::scenario::settings::{self, ScenarioError, check_range, check_time};
+use crate::model::duration::millis_text;
 use crate::model::topology::ReaderVersion;
 
 /// Minimum period of an operation.
@@ -20,7 +21,7 @@ const MAX_COUNT: u32 = 100_000;
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
 /// Maximum step of a clock, milliseconds: one hour.
-const MAX_STEP_MS: i64 = 3_600_000;
+const MAX_STEP_MS: u64 = 3_600_000;
 
 /// Maximum drift of a clock, parts per million.
 const MAX_PPM: i64 = 100_000;
@@ -83,7 +84,12 @@ pub struct Operation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// Step of a clock, milliseconds. Negative: backwards.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        rename = "step",
+        default,
+        with = "settings::signed_millis",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub step_ms: Option<i64>,
     /// Drift of a clock, parts per million. Negative: slow.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,7 +98,7 @@ pub struct Operation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<CrashPoint>,
     /// What the new release can read.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "reader-version")]
     pub reader_version: Option<ReaderVersion>,
 }
 
@@ -147,7 +153,7 @@ impl Operation {
         self.percent.unwrap_or(20)
     }
 
-    /// Checks that the settings are valid, that the action takes them, and that the processes exist.
+    /// Checks that the settings are valid, that the action takes them, and that it can act on the processes.
     pub(crate) fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError(format!("operation: {reason}")));
         let action = self.action;
@@ -161,6 +167,12 @@ impl Operation {
             };
             return invalid(format!("`{action}` has no `{name}`: it takes {accepted}"));
         }
+        for (name, value) in self.given_settings() {
+            let may_be_zero = ["node", "target", "from", "to", "down"].contains(&name);
+            if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s")) {
+                return invalid(format!("`{self}` has no effect: `{name}` must not be 0"));
+            }
+        }
         if self.every.is_some_and(|every| every < MIN_PERIOD) {
             let min = humantime::format_duration(MIN_PERIOD);
             return invalid(format!("`every` must be at least {min}"));
@@ -170,17 +182,31 @@ impl Operation {
             return invalid(format!("`delay` is at most {max}"));
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
-        check_range("operation.percent", self.percent(), 0..=100)?;
-        let step_ms = self.step_ms.unwrap_or(0);
-        check_range("operation.step_ms", step_ms, -MAX_STEP_MS..=MAX_STEP_MS)?;
+        check_range("operation.percent", self.percent(), 1..=100)?;
+        let step_ms = self.step_ms.unwrap_or(0).unsigned_abs();
+        check_time("operation.step", step_ms, 0..=MAX_STEP_MS, millis_text)?;
         check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
-        if let Some(Err(reason)) = self.node.as_deref().map(|name| names.node(name)) {
-            return invalid(reason);
+        self.validate_processes(names).or_else(invalid)
+    }
+
+    fn validate_processes(&self, names: &ProcessNames) -> Result<(), String> {
+        if let Some(name) = &self.node {
+            names.node(name)?;
         }
-        let mut processes = [&self.target, &self.from, &self.to].into_iter().flatten();
-        processes
-            .find_map(|name| names.select(name).err())
-            .map_or(Ok(()), invalid)
+        let select = |name: &Option<String>| names.select(name.as_deref().unwrap_or("all"));
+        let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
+        let needed = match select(&self.target)? {
+            ProcessSelector::One(Process::Driver(_)) => return Ok(()),
+            _ if self.action.targets_driver() && self.target.is_some() => {
+                "one driver: write driver1, or no target for the active one"
+            }
+            ProcessSelector::One(Process::Store) => "nodes or drivers as its target",
+            _ if from == to && from != ProcessSelector::All => {
+                "a link with messages: processes of the same kind exchange none. Write `to all`"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("`{self}` needs {needed}"))
     }
 
     /// Checks that the operation does not need a simulated store.
@@ -211,7 +237,7 @@ impl Operation {
             ("delay", time(self.delay)),
             ("count", text(&self.count)),
             ("percent", text(&self.percent)),
-            ("step_ms", text(&self.step_ms)),
+            ("step", self.step_ms.map(|step| format!("{step}ms"))),
             ("ppm", text(&self.ppm)),
             ("point", self.point.map(|point| point.name().to_owned())),
             ("reader_version", text(&self.reader_version)),
@@ -251,17 +277,29 @@ impl FromStr for Operation {
         {
             words.insert(1, name);
         }
-        words.splice(..0, ["at", "0s", "do"]);
+        words.splice(..0, ["do"]);
         let mut table = toml::Table::new();
         for pair in words.chunks(2) {
             let [name, value] = *pair else {
                 let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
                 return Err(ScenarioError(reason.to_owned()));
             };
+            if name == "step_ms" {
+                return Err(ScenarioError(format!(
+                    "`step_ms` was replaced: write `step {value}ms`"
+                )));
+            }
             let number = value.parse::<i64>().ok();
-            let number = number.filter(|_| ["count", "percent", "step_ms", "ppm"].contains(&name));
-            table.insert(name.to_owned(), number.map_or(value.into(), Into::into));
+            let number = number.filter(|_| ["count", "percent", "ppm"].contains(&name));
+            let value = number.map_or(value.into(), Into::into);
+            if table.insert(name.to_owned(), value).is_some() {
+                return Err(ScenarioError(match name {
+                    "do" => "an operation has one action: repeat --do for another".to_owned(),
+                    _ => format!("`{name}` is given twice: remove one"),
+                }));
+            }
         }
+        table.entry("at").or_insert("0s".into());
         table.try_into().map_err(ScenarioError::from)
     }
 }
@@ -367,7 +405,7 @@ actions! {
     /// Messages are held back, and arrive together at the end.
     Clog "clog" ["from", "to", "for"],
     /// Clocks step, within the bound on clocks.
-    StepClock "step-clock" ["target", "step_ms"],
+    StepClock "step-clock" ["target", "step"],
     /// Clocks run fast or slow, within the bound on clocks.
     DriftClock "drift-clock" ["target", "ppm"],
     /// The store crashes, loses what it had not synced, and comes back.
@@ -431,6 +469,14 @@ impl Action {
         names_node || self == Self::RollingRestart
     }
 
+    /// Whether the action affects one driver.
+    pub const fn targets_driver(self) -> bool {
+        matches!(
+            self,
+            Self::CrashDriver | Self::RestartDriver | Self::PauseDriver | Self::BlockBatches
+        )
+    }
+
     /// Whether the action is a fault. Otherwise it is a change that an operator could make.
     pub const fn is_fault(self) -> bool {
         !matches!(
@@ -473,15 +519,9 @@ pub struct Swarm {
     pub always: Vec<Action>,
     /// Whether delays, clocks, layout, format and replicas are drawn, too.
     pub settings: bool,
-    /// Whether the scenario's format is kept nevertheless.
+    /// Names of the settings that keep the scenario's value nevertheless.
     #[serde(skip)]
-    pub is_format_fixed: bool,
-    /// Whether the scenario's layout is kept nevertheless.
-    #[serde(skip)]
-    pub is_layout_fixed: bool,
-    /// Whether the scenario's number of replicas is kept nevertheless.
-    #[serde(skip)]
-    pub are_replicas_fixed: bool,
+    pub fixed: Vec<&'static str>,
 }
 
 impl Default for Swarm {
@@ -493,9 +533,7 @@ impl Default for Swarm {
             without: Vec::new(),
             always: Vec::new(),
             settings: true,
-            is_format_fixed: false,
-            is_layout_fixed: false,
-            are_replicas_fixed: false,
+            fixed: Vec::new(),
         }
     }
 }

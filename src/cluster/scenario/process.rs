@@ -41,6 +41,15 @@ pub enum ProcessSelector {
 }
 
 impl ProcessSelector {
+    /// All processes of the same kind as the selected ones.
+    pub(super) fn kind(self) -> Self {
+        match self {
+            Self::One(Process::Node(_)) => Self::Nodes,
+            Self::One(Process::Driver(_)) => Self::Drivers,
+            other => other,
+        }
+    }
+
     /// Whether a process is selected.
     pub fn covers(self, process: Process) -> bool {
         match self {
@@ -105,12 +114,29 @@ impl ProcessNames {
             let is_ambiguous = self.nodes.iter().any(|node| number(node, "node").is_some());
             index(name, "node", self.nodes.len()).filter(|_| !is_ambiguous)
         };
-        (named.or_else(numbered)).ok_or_else(|| {
-            format!(
-                "there is no node `{name}`; the nodes are {}",
-                self.list_nodes()
-            )
-        })
+        (named.or_else(numbered)).ok_or_else(|| self.unknown_node(name))
+    }
+
+    /// Checks that a name is among those of a cluster's nodes, if they are known.
+    ///
+    /// # Errors
+    /// If it is not.
+    pub fn check_node(name: &str, nodes: Vec<NodeName>) -> Result<(), String> {
+        match nodes.is_empty() || nodes.iter().any(|node| **node == *name) {
+            true => Ok(()),
+            false => Err(Self { nodes, drivers: 0 }.unknown_node(name)),
+        }
+    }
+
+    fn unknown_node(&self, name: &str) -> String {
+        let nodes = self.list_nodes();
+        format!("there is no node `{name}`; the nodes are {nodes}")
+    }
+
+    /// The processes that a setting of a valid operation names; otherwise all.
+    pub(crate) fn select_or_all(&self, name: Option<&str>) -> ProcessSelector {
+        let named = name.and_then(|name| self.select(name).ok());
+        named.unwrap_or_default()
     }
 
     /// The processes with a name: `all`, `nodes`, `drivers`, `store`, `driver2`, or that of a [`node`](Self::node).

@@ -15,6 +15,7 @@ use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
+use crate::model::duration::{micros_text, millis_text, parse_duration, parse_millis};
 use crate::model::ids::GroupKind;
 use crate::model::topology::ReaderVersion;
 use crate::placement::storage_policy::StorageFormat;
@@ -31,6 +32,9 @@ pub const MAX_DELAY_US: u64 = 15_000_000;
 /// Maximum time-out of a store request, milliseconds.
 const MAX_TIMEOUT_MS: u64 = 600_000;
 
+/// Maximum of each time that follows a failure, milliseconds.
+const MAX_FAILURE_MS: u64 = 600_000;
+
 /// Maximum number of client requests per second.
 const MAX_REQUESTS: u32 = 1_000_000;
 
@@ -43,7 +47,14 @@ const MAX_SKEW: f64 = 4.0;
 /// Reason why a scenario is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
-pub struct ScenarioError(pub(super) String);
+pub struct ScenarioError(pub(crate) String);
+
+impl ScenarioError {
+    /// Whether an operation is invalid, or does not fit the other settings.
+    pub fn is_about_operation(&self) -> bool {
+        self.0.starts_with("operation")
+    }
+}
 
 impl From<toml::de::Error> for ScenarioError {
     fn from(error: toml::de::Error) -> Self {
@@ -62,7 +73,7 @@ pub fn nearest_name<T: AsRef<str>>(given: &str, valid: impl Iterator<Item = T>) 
 }
 
 /// Extends serde's message about an unknown name: returns a hint at the nearest valid one.
-fn nearest_name_hint(message: &str) -> String {
+pub(crate) fn nearest_name_hint(message: &str) -> String {
     let mut quoted = message.split('`').skip(1).step_by(2);
     let is_unknown = message.starts_with("unknown field") || message.starts_with("unknown variant");
     let (true, Some(given)) = (is_unknown, quoted.next()) else {
@@ -83,6 +94,22 @@ pub(super) fn check_range<T: PartialOrd + Display>(
     let (min, max) = range.into_inner();
     let reason = format!("{name} = {value} is outside {min}..={max}");
     Err(ScenarioError(reason))
+}
+
+/// Checks that a time is within its range. `text` writes a time of that unit.
+pub(super) fn check_time(
+    name: &str,
+    time: u64,
+    range: RangeInclusive<u64>,
+    text: fn(u64) -> String,
+) -> Result<(), ScenarioError> {
+    if range.contains(&time) {
+        return Ok(());
+    }
+    let [time, min, max] = [time, *range.start(), *range.end()].map(text);
+    Err(ScenarioError(format!(
+        "{name} = {time} must be from {min} to {max}"
+    )))
 }
 
 /// Size of the cluster.
@@ -211,7 +238,7 @@ impl StoreSettings {
     pub(super) fn validate(&self, shape: &ClusterShape) -> Result<(), ScenarioError> {
         if !(2..=MAX_SNAPSHOT_EVERY).contains(&self.snapshot_every) {
             return Err(ScenarioError(format!(
-                "snapshot_every = {} is outside 2..={MAX_SNAPSHOT_EVERY}: to store every batch in full, \
+                "snapshot-every = {} is outside 2..={MAX_SNAPSHOT_EVERY}: to store every batch in full, \
                  choose the layout `full`",
                 self.snapshot_every
             )));
@@ -321,13 +348,18 @@ impl NetworkSettings {
     }
 
     pub(super) fn validate(&self) -> Result<(), ScenarioError> {
-        check_range("network.max_us", self.max_us, 0..=MAX_DELAY_US)?;
-        check_range("network.min_us", self.min_us, 0..=self.max_us)?;
-        check_range("network.store_us", self.store_us, 0..=MAX_DELAY_US)?;
+        let check = |name, time, range| check_time(name, time, range, micros_text);
+        check("network-delay", self.max_us, 0..=MAX_DELAY_US)?;
+        check("the minimum of network-delay", self.min_us, 0..=self.max_us)?;
         let (p99, max) = (self.store_p99_us(), self.store_max_us());
-        check_range("network.store_p99_us", p99, self.store_us..=MAX_DELAY_US)?;
-        check_range("network.store_max_us", max, p99..=MAX_DELAY_US)?;
-        check_range("network.timeout_ms", self.timeout_ms, 1..=MAX_TIMEOUT_MS)
+        check("store-latency", max, 0..=MAX_DELAY_US)?;
+        check("p99 of store-latency", p99, self.store_us..=max)?;
+        check_time(
+            "store-timeout",
+            self.timeout_ms,
+            1..=MAX_TIMEOUT_MS,
+            millis_text,
+        )
     }
 }
 
@@ -463,6 +495,16 @@ pub struct Failures {
     pub catch_up_ms: u64,
 }
 
+impl Failures {
+    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
+        let check = |name, time| check_time(name, time, 0..=MAX_FAILURE_MS, millis_text);
+        check("detection", self.detection_ms)?;
+        check("join", self.join_ms)?;
+        check("election", self.election_ms)?;
+        check("catch-up", self.catch_up_ms)
+    }
+}
+
 impl Default for Failures {
     fn default() -> Self {
         Self {
@@ -480,12 +522,7 @@ pub(super) mod duration {
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(from)?;
-        humantime::parse_duration(&text).map_err(|error| {
-            D::Error::custom(format!(
-                "`{text}` is not a duration ({error}): write for example \"2500ms\", \"10m\" or \
-                 \"30d\""
-            ))
-        })
+        parse_duration(&text).map_err(D::Error::custom)
     }
 
     pub fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
@@ -506,6 +543,25 @@ pub(super) mod optional_duration {
             Some(value) => duration::serialize(value, to),
             None => to.serialize_none(),
         }
+    }
+}
+
+/// Optional milliseconds as text with a sign, for example `-500ms`.
+pub(super) mod signed_millis {
+    use super::*;
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
+        let text = String::deserialize(from)?;
+        let (sign, time) = text
+            .strip_prefix('-')
+            .map_or((1, &*text), |time| (-1, time));
+        Ok(Some(
+            sign * parse_millis(time).map_err(D::Error::custom)? as i64,
+        ))
+    }
+
+    pub fn serialize<S: Serializer>(value: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
+        value.map(|millis| format!("{millis}ms")).serialize(to)
     }
 }
 

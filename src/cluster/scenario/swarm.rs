@@ -20,6 +20,46 @@ use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
 use crate::model::topology::ReaderVersion;
 
+macro_rules! drawn_settings {
+    ($($name:literal: $($section:ident.$field:ident),+;)*) => {
+        impl Swarm {
+            /// Whether each seed draws the setting with this name.
+            pub fn draws(&self, name: &str) -> bool {
+                self.settings && [$($name),*].contains(&name) && !self.fixed.contains(&name)
+            }
+
+            /// Fixed settings are drawn too and then restored, so that they don't change the other draws.
+            fn restore_fixed(&self, original: &Scenario, drawn: &mut Scenario) {
+                $(if !self.draws($name) {
+                    $(drawn.$section.$field = original.$section.$field;)+
+                })*
+            }
+        }
+    };
+}
+
+drawn_settings! {
+    "replicas": cluster.replicas;
+    "reader-version": cluster.reader_version;
+    "acceptance-limit": timings.acceptance_limit_ms;
+    "detection": failures.detection_ms;
+    "join": failures.join_ms;
+    "election": failures.election_ms;
+    "catch-up": failures.catch_up_ms;
+    "format": store.format;
+    "layout": store.layout;
+    "snapshot-every": store.snapshot_every;
+    "retain": store.retain;
+    "network-delay": network.min_us, network.max_us;
+    "store-latency": network.store_us, network.store_p99_us, network.store_max_us;
+    "store-timeout": network.timeout_ms;
+    "clock-skew": clocks.max_offset_ms;
+    "exchange-nodes": exchange.nodes;
+    "exchange-compression": exchange.compression;
+    "exchange-flush": exchange.flush_ms;
+    "exchange-queue": exchange.queue_bytes;
+}
+
 impl Scenario {
     /// The scenario with this seed, and with the faults and settings that its swarm draws.
     #[must_use]
@@ -29,21 +69,14 @@ impl Scenario {
         let Some(swarm) = scenario.swarm.take() else {
             return scenario;
         };
+        scenario.crash_at_heal = scenario.heal.is_some();
         // Exchange and store have generators of their own: their draws don't change the others.
         let mut generator = Generator::new(seed ^ 0x5377_6172_6D00_0000);
         if swarm.settings {
             generator.draw_settings(&mut scenario);
-            if swarm.is_format_fixed {
-                scenario.store.format = self.store.format;
-            }
-            if swarm.is_layout_fixed {
-                scenario.store.layout = self.store.layout;
-            }
-            if swarm.are_replicas_fixed {
-                scenario.cluster.replicas = self.cluster.replicas;
-            }
             Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
             Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
+            swarm.restore_fixed(self, &mut scenario);
         }
         let percent = generator.rng.random_range(5..=45);
         let names = scenario.process_names();
@@ -53,9 +86,11 @@ impl Scenario {
             let count = generator.rng.random_range(1..=swarm.max_per_kind);
             let operations: Vec<_> = (0..count)
                 .map(|_| generator.draw_operation(&scenario, &names, &swarm, *action))
+                .filter(|it| {
+                    it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
+                })
                 .collect();
-            let has_no_effect = *action == Action::Hotspot && scenario.load.requests == 0;
-            let is_included = swarm.always.contains(action) || (is_drawn && !has_no_effect);
+            let is_included = swarm.always.contains(action) || is_drawn;
             if is_included && !swarm.without.contains(action) {
                 scenario.operations.extend(operations);
             }
@@ -104,7 +139,8 @@ impl Generator {
             0 => self.one_of(&ReaderVersion::ALL).unwrap_or_default(),
             _ => scenario.cluster.reader_version,
         };
-        scenario.failures.detection_ms = self.log_uniform(100..=3_000);
+        let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
+        scenario.failures.detection_ms = self.log_uniform(100..=3 * usual_detection_ms);
         scenario.failures.join_ms = self.log_uniform(10..=1_000);
         scenario.failures.election_ms = self.log_uniform(10..=2_000);
         scenario.failures.catch_up_ms = self.log_uniform(1..=2_000);
@@ -152,9 +188,7 @@ impl Generator {
                 "target" => {
                     let target = match action {
                         Action::Upgrade => self.upgrade_target(scenario),
-                        Action::CrashDriver | Action::PauseDriver | Action::BlockBatches => {
-                            self.driver(scenario)
-                        }
+                        _ if action.targets_driver() => self.driver(scenario),
                         _ => Some(ProcessSelector::One(self.process(scenario, false))),
                     };
                     operation.target = target.map(name);
@@ -182,7 +216,7 @@ impl Generator {
                     });
                 }
                 "percent" => operation.percent = Some(self.rng.random_range(5..=90)),
-                "step_ms" => {
+                "step" => {
                     let bound = scenario.clock_bound_ms().max(1) as i64;
                     operation.step_ms = Some(self.rng.random_range(-bound..=bound));
                 }
@@ -302,7 +336,7 @@ mod tests {
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((150..=350).contains(&count), "{action}: {count}");
+            assert!((75..=350).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

@@ -68,7 +68,7 @@ impl HistoryChecker {
             {
                 violations.push(format!(
                     "{group}: the accepted lease with start {start} begins within {} ms of {until}, \
-                     the expiration of an earlier accepted lease",
+                     the expiration of an earlier accepted lease (if the cluster had a lower skew, set --max-skew)",
                     self.max_skew
                 ));
             }

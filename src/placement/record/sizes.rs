@@ -176,33 +176,6 @@ pub fn read_span(store: &dyn Metastorage, span_ms: u64) -> Result<Vec<SizeRow>, 
     read(store, newest_time.saturating_sub(span_ms), None, None)
 }
 
-/// Number of rows that are read at once to find two snapshots.
-const SNAPSHOT_SEARCH_ROWS: usize = 256;
-
-/// Maximum number of rows that are read to find two snapshots. There are at most 1,023 deltas
-/// between them.
-const MAX_SNAPSHOT_SEARCH_ROWS: usize = 2_304;
-
-/// Sums up rows in ascending order of time, as [`read`] returns them. If they don't contain two
-/// snapshots, reads earlier rows for the rates per day, which stay unknown if that fails. May block.
-pub fn summarize(store: &dyn Metastorage, rows: &[SizeRow]) -> SizeSummary {
-    let mut summary = SizeSummary::of(rows);
-    let mut earlier: Vec<SizeRow> = Vec::new();
-    while summary.stored_bytes_per_day.is_none() && earlier.len() < MAX_SNAPSHOT_SEARCH_ROWS {
-        let Some(first) = earlier.first().or(rows.first()) else {
-            break;
-        };
-        let page = read(store, 0, Some(first.time), Some(SNAPSHOT_SEARCH_ROWS));
-        let Some(mut page) = page.ok().filter(|page| !page.is_empty()) else {
-            break;
-        };
-        page.append(&mut earlier);
-        earlier = page;
-        summary.set_daily_rates(earlier.iter().chain(rows));
-    }
-    summary
-}
-
 /// Sums of some size rows. Unknown values are null.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
@@ -237,8 +210,8 @@ pub struct SizeSummary {
     pub mean_stored_bytes: Option<f64>,
     /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
-    /// Period of the rates per day, milliseconds: the time between the last two snapshots that are at least a minute
-    /// apart. Null until two are stored, as are the rates.
+    /// Period of the rates per day, milliseconds: the time from the first row to the last. Null if that is less than a
+    /// minute, as are the rates.
     pub rate_period_ms: Option<u64>,
     /// Number of batches per day.
     pub batches_per_day: Option<f64>,
@@ -250,20 +223,16 @@ pub struct SizeSummary {
 
 const MS_PER_DAY: f64 = 86_400_000.0;
 
-/// Shortest period for the rates per day, milliseconds. A new cluster writes several snapshots in its first
-/// seconds.
+/// Shortest period for the rates per day, milliseconds. A few seconds say nothing about a day.
 const MIN_RATE_PERIOD_MS: u64 = 60_000;
 
 impl SizeSummary {
     /// Sums up rows in ascending order of time.
-    pub fn of<'a>(
-        rows: impl IntoIterator<Item = &'a SizeRow, IntoIter: Clone + DoubleEndedIterator>,
-    ) -> Self {
-        let rows = rows.into_iter();
+    pub fn of(rows: &[SizeRow]) -> Self {
         let mut summary = Self::default();
         let mut last_renewal = None;
         let mut renewal_bytes: u64 = 0;
-        for row in rows.clone() {
+        for row in rows {
             summary.first_time = summary.first_time.or(Some(row.time));
             summary.rows += 1;
             summary.last_time = Some(row.time);
@@ -291,30 +260,16 @@ impl SizeSummary {
         summary
     }
 
-    /// Sets the rates per day from rows in ascending order of time: those of the last period between two snapshots.
-    /// So they include the right share of snapshots, and not the first grants of a new cluster.
-    fn set_daily_rates<'a>(&mut self, rows: impl DoubleEndedIterator<Item = &'a SizeRow>) {
-        let mut end = None;
-        let (mut batches, mut stored, mut naive) = (0, 0_u64, 0_u64);
-        for row in rows.rev() {
-            if !row.is_delta() {
-                let end = *end.get_or_insert(row.time);
-                let elapsed = end.saturating_sub(row.time);
-                if elapsed >= MIN_RATE_PERIOD_MS {
-                    let per_day = |total| Some(divide(total, elapsed)? * MS_PER_DAY);
-                    self.rate_period_ms = Some(elapsed);
-                    self.batches_per_day = per_day(batches);
-                    self.stored_bytes_per_day = per_day(stored);
-                    self.naive_bytes_per_day = per_day(naive);
-                    return;
-                }
-            }
-            if end.is_some() {
-                batches += 1;
-                stored = stored.saturating_add(row.stored_bytes);
-                naive = naive.saturating_add(row.naive_bytes);
-            }
-        }
+    /// Scales the sums to a day. The first row only marks the start: N rows span N - 1 intervals.
+    fn set_daily_rates(&mut self, rows: &[SizeRow]) {
+        let [first, .., last] = rows else { return };
+        let period = Some(last.time.saturating_sub(first.time));
+        let period = period.filter(|period| *period >= MIN_RATE_PERIOD_MS);
+        let per_day = |total| Some(divide(total, period?)? * MS_PER_DAY);
+        self.rate_period_ms = period;
+        self.batches_per_day = per_day(self.rows - 1);
+        self.stored_bytes_per_day = per_day(self.stored_bytes - first.stored_bytes);
+        self.naive_bytes_per_day = per_day(self.naive_bytes - first.naive_bytes);
     }
 }
 
@@ -344,7 +299,7 @@ mod tests {
 
     #[test]
     fn summary_without_period_has_no_daily_rates() {
-        assert_eq!(SizeSummary::of([]), SizeSummary::default());
+        assert_eq!(SizeSummary::of(&[]), SizeSummary::default());
         let one = SizeSummary::of(&[row(7, "grant", 100)]);
         assert_eq!(one.mean_stored_bytes, Some(100.0));
         assert_eq!(one.stored_bytes_per_day, None);
@@ -365,7 +320,7 @@ mod tests {
         assert_eq!((summary.stored_bytes, summary.naive_bytes), (600, 6_000));
         assert_eq!(summary.ratio, Some(10.0));
         let per_day = summary.stored_bytes_per_day.unwrap();
-        let expected = 200.0 / 61_000.0 * MS_PER_DAY;
+        let expected = 500.0 / 64_000.0 * MS_PER_DAY;
         assert!((per_day - expected).abs() < 1.0, "{per_day}");
     }
 
@@ -384,30 +339,6 @@ mod tests {
             ..Transaction::default()
         };
         store.invoke(transaction).unwrap();
-    }
-
-    #[test]
-    fn daily_rates_include_the_share_of_snapshots() {
-        let store = MemoryStore::new();
-        // Each second a delta of 10 bytes, and instead of every 300th a snapshot of 3,010 bytes.
-        let per_day = |rows: &[SizeRow]| summarize(&store, rows).stored_bytes_per_day;
-        for second in 0..700 {
-            let mut row = row(1 + second * 1_000, "renewal", 3_010);
-            if second % 300 != 0 {
-                (row.format, row.stored_bytes) = (DELTA_FORMAT.to_owned(), 10);
-            }
-            put(&store, HybridTimestamp::new(row.time, 0).unwrap(), &row);
-            if [0, 299, 300, 599, 699].contains(&second) {
-                let last = read(&store, 0, None, Some(3)).unwrap();
-                let expected = (second >= 300).then_some(20.0 * 86_400.0);
-                assert_eq!(per_day(&last), expected, "{second}");
-            }
-        }
-        assert_eq!(
-            per_day(&read(&store, 0, None, None).unwrap()),
-            Some(20.0 * 86_400.0)
-        );
-        assert_eq!(per_day(&[]), None);
     }
 
     #[test]

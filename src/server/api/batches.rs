@@ -55,16 +55,19 @@ pub async fn list(
     app.respond_json(move |view| {
         let store = &**view.store();
         let ListParameters { last, since, until } = parameters;
+        if until.is_some() && since > until {
+            return Err(ApiError::bad_request("`since` must not be after `until`"));
+        }
         if let (Some(since), None) = (since, last) {
             let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
             return Ok(Batches {
                 next,
-                ..Batches::new(store, rows)
+                ..Batches::from(rows)
             });
         }
         let last = last.map_or(DEFAULT_ROWS, NonZeroUsize::get).min(MAX_ROWS);
         let rows = sizes::read(store, since.unwrap_or(0), until, Some(last))?;
-        Ok(Batches::new(store, rows))
+        Ok(Batches::from(rows))
     })
     .await
 }

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use crate::cluster::scenario::ProcessNames;
 use crate::daemon::view::View;
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
@@ -42,7 +43,7 @@ pub struct ListParameters {
     /// Number of leases per page, at most 10,000.
     #[schemars(extend("default" = DEFAULT_PAGE_SIZE))]
     limit: Option<NonZeroUsize>,
-    /// Only leases of this node.
+    /// Only leases of this node. 404 if there is no such node.
     holder: Option<String>,
     /// Returns the leases that were stored at this revision. Default: the current ones.
     revision: Option<NonZero<Revision>>,
@@ -55,7 +56,7 @@ pub async fn list(
 ) -> Result<Response, ApiError> {
     let Some(at) = parameters.revision else {
         return app
-            .respond_json(move |view| Ok(current_page(view, &parameters)))
+            .respond_json(move |view| current_page(view, &parameters))
             .await;
     };
     // Decodes all leases.
@@ -64,26 +65,45 @@ pub async fn list(
         let (state, time) = read_at(view, at.get())?;
         let none = || ApiError::not_found(format!("no batch is stored at or before revision {at}"));
         let state = state.ok_or_else(none)?;
-        let page = page(state.delta_log.batch(), state.revision, time, &parameters);
+        let page = page(
+            view,
+            state.delta_log.batch(),
+            state.revision,
+            time,
+            &parameters,
+        )?;
         Ok(Json(page).into_response())
     };
     app.respond_large(bytes, Box::new(respond)).await
 }
 
-fn current_page(view: &View, parameters: &ListParameters) -> Leases {
+fn current_page(view: &View, parameters: &ListParameters) -> Result<Leases, ApiError> {
     let time = view.status().time;
     let Some(update) = view.leases() else {
-        return page(&LeaseBatch::default(), 0, time, parameters);
+        return page(view, &LeaseBatch::default(), 0, time, parameters);
     };
-    let mut page = page(&update.batch, update.revision, time, parameters);
+    let mut page = page(view, &update.batch, update.revision, time, parameters)?;
     let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
     for (entry, changed) in page.leases.iter_mut().zip(changed) {
         entry.changed = Some(changed);
     }
-    page
+    Ok(page)
 }
 
-fn page(batch: &LeaseBatch, revision: Revision, time: u64, parameters: &ListParameters) -> Leases {
+fn page(
+    view: &View,
+    batch: &LeaseBatch,
+    revision: Revision,
+    time: u64,
+    parameters: &ListParameters,
+) -> Result<Leases, ApiError> {
+    // A node that was removed from the cluster can still have leases.
+    if let Some(holder) = parameters.holder.as_deref()
+        && !batch.dictionary().names().iter().any(|it| **it == *holder)
+    {
+        let nodes = view.status().nodes.into_iter().map(|node| node.name);
+        ProcessNames::check_node(holder, nodes.collect()).map_err(ApiError::not_found)?;
+    }
     let limit = (parameters.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
     let mut page = Leases {
         revision,
@@ -108,7 +128,7 @@ fn page(batch: &LeaseBatch, revision: Revision, time: u64, parameters: &ListPara
     if rows.next().is_some() {
         page.next = page.leases.last().map(|entry| entry.lease.group);
     }
-    page
+    Ok(page)
 }
 
 #[derive(Deserialize, JsonSchema)]

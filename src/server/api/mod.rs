@@ -22,11 +22,10 @@ use crate::daemon::node::statistics::Windows;
 use crate::daemon::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
 use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
-use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
 use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::{self, SizeSummary};
+use crate::placement::record::sizes::SizeSummary;
 use crate::sketch::key::Key;
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 
@@ -81,17 +80,6 @@ pub struct Batches {
     /// The value of `since` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-}
-
-impl Batches {
-    /// Rows of a store, with their summary. May block.
-    pub fn new(store: &dyn Metastorage, rows: Vec<SizeRow>) -> Self {
-        Self {
-            summary: sizes::summarize(store, &rows),
-            rows,
-            next: None,
-        }
-    }
 }
 
 impl From<Vec<SizeRow>> for Batches {

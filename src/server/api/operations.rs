@@ -46,6 +46,12 @@ pub async fn run_operation(
         return Err(ApiError::bad_request(detail));
     }
     body.insert("at".to_owned(), "0s".into());
+    if let Some(step) = body.remove("step_ms").filter(|step| !step.is_null()) {
+        let step = step
+            .as_i64()
+            .ok_or_else(|| ApiError::bad_request("`step_ms` must be a whole number"))?;
+        body.insert("step".to_owned(), format!("{step}ms").into());
+    }
     let operation: Operation = serde_json::from_value(Value::Object(body))
         .map_err(|error| ApiError::bad_request(format!("invalid operation: {error}")))?;
     let description = operation.to_string();

@@ -1,11 +1,11 @@
 // @ts-check
-// The charts of stored sizes and of the time left at renewal.
+// The charts of stored sizes and of the margin of renewals.
 
 import { chart, drawLabels, drawLevel, ink, range, rem, showValues, valueAt } from './chart.js';
 import { cluster } from './cluster.js';
 import { element } from './dom.js';
 import { bytes, clock, duration, ratio } from './format.js';
-import { leastTimeLeft } from './time-left.js';
+import { lowestMargin } from './time-left.js';
 import { batches, renewals } from './time-series.js';
 
 /** @typedef {{ bytes: Record<string, number | null>, entropy: number }} Formats */
@@ -101,29 +101,25 @@ function startMarginChart() {
     draw: (u) => {
       const [margin, delay] = [valueAt(margins, null), valueAt(delays, null)];
       if (margin === null || delay === null) return;
-      const limit = cluster.timings.max_skew_ms;
-      drawLevel(u, limit / 1e3, '--bad');
+      drawLevel(u, 0, '--bad');
       drawLabels(u, [
-        { value: margin, text: `left ${duration(margin * 1e3)}`, ink: '--accent', strong: true, term: 'margin' },
+        { value: margin, text: `margin ${duration(margin * 1e3)}`, ink: '--accent', strong: true, term: 'margin' },
         { value: delay, text: `late ${duration(delay * 1e3)}`, ink: '--late' },
-        { value: limit / 1e3, text: `limit ${duration(limit)}`, ink: '--bad', term: 'limit' },
       ]);
     },
     onCursor: (row) => {
       const [margin, delay] = [valueAt(margins, row), valueAt(delays, row)];
       if (margin === null || delay === null) return;
-      const least = leastTimeLeft(range()[0] * 1e3);
-      const isSafe = least.left >= cluster.timings.max_skew_ms;
-      element('margins-now').dataset.bad = String(row === null && !isSafe);
-      const values = `${duration(margin * 1e3)} left, ${duration(delay * 1e3)} late`;
-      showValues('margins-now', times, row, row === null ? describeSafety(least, isSafe) : values);
+      const least = lowestMargin(range()[0] * 1e3);
+      element('margins-now').dataset.bad = String(row === null && least.margin <= 0);
+      const values = `margin ${duration(margin * 1e3)}, ${duration(delay * 1e3)} late`;
+      showValues('margins-now', times, row, row === null ? describeSafety(least) : values);
     },
   });
 }
 
-/** @param {{ left: number, time: number }} least @param {boolean} isSafe */
-function describeSafety({ left, time }, isSafe) {
-  if (isSafe) return `Safe: at least ${duration(left)} left`;
-  if (left > 0) return `Not safe at ${clock(time)}: only ${duration(left)} left`;
-  return `Too late: leases expired at ${clock(time + left)}`;
+/** @param {{ margin: number, time: number }} least */
+function describeSafety({ margin, time }) {
+  if (margin > 0) return `Safe: at least ${duration(margin)}`;
+  return `Not safe at ${clock(time)}: ${duration(-margin)} too late`;
 }

@@ -76,8 +76,8 @@ function summarize() {
   if (left < cluster.timings.lease_interval_ms / 4) {
     return { level: 'warn', title: 'The renewal of the leases is late', details: `${duration(Math.max(0, left))} left` };
   }
-  if (margin !== null && margin < cluster.timings.max_skew_ms) {
-    return { level: 'warn', title: 'The last renewal was late', details: `${duration(margin)} left on the leases` };
+  if (margin !== null && margin <= 0) {
+    return { level: 'warn', title: 'The last renewal was late', details: 'It had no margin' };
   }
   if (groups === 0) return { level: 'good', title: 'No partitions', details: plural(status.nodes.length, 'node') };
   const all = `All ${plural(groups, 'partition')} served`;

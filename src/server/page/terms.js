@@ -12,10 +12,9 @@ const EXPLANATIONS = {
   entropy: 'Estimate of the smallest possible size of the present leases.',
   delta: 'A batch that contains only what has changed since the one before.',
   snapshot: 'A batch that contains all leases.',
-  margin: 'Time that was left on the leases when their renewal was stored.',
-  limit:
-    'The maximum difference between two clocks of the cluster. If less time is left at a renewal, a node with a fast ' +
-    'clock may have stopped serving.',
+  margin:
+    'Time left on the leases when their renewal was stored, minus the maximum clock skew. Below zero, a node with a ' +
+    'fast clock may have stopped serving.',
 };
 
 const MARGIN = 8;

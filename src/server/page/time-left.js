@@ -11,20 +11,21 @@ export function timeLeftNow() {
 }
 
 /**
- * The least time that was left since a time, and when. Milliseconds.
- * @param {number} start @returns {{ left: number, time: number }}
+ * The lowest margin since a time, and when. A renewal that is missing counts too. Milliseconds.
+ * @param {number} start @returns {{ margin: number, time: number }}
  */
-export function leastTimeLeft(start) {
-  let least = { left: timeLeftNow(), time: clusterTime() };
-  const compare = (/** @type {number} */ left, /** @type {number} */ time) => {
-    if (time >= start && left < least.left) least = { left, time };
+export function lowestMargin(start) {
+  const { lease_interval_ms: interval, max_skew_ms: skew } = cluster.timings;
+  let least = { margin: timeLeftNow() - skew, time: clusterTime() };
+  const compare = (/** @type {number} */ margin, /** @type {number} */ time) => {
+    if (time >= start && margin < least.margin) least = { margin, time };
   };
   const [times, margins] = renewals.columns;
   times.forEach((time, i) => compare((margins[i] ?? 0) * 1e3, (time ?? 0) * 1e3));
   if (batches.hasGaps) return least;
   // Each batch prolongs the leases. Only the pause between two batches shows that leases have expired.
   batches.columns[0].reduce((previous, time) => {
-    compare(cluster.timings.lease_interval_ms - ((time ?? 0) - (previous ?? 0)) * 1e3, (time ?? 0) * 1e3);
+    compare(interval - skew - ((time ?? 0) - (previous ?? 0)) * 1e3, (time ?? 0) * 1e3);
     return time;
   }, batches.columns[0][0] ?? 0);
   return least;

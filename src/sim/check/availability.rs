@@ -16,6 +16,7 @@ use crate::model::diff::LeaseUpdate;
 use crate::model::ids::{NodeId, NodeName};
 use crate::placement::messages::{StoreReply, StoreRequest};
 use crate::placement::negotiation::{candidates, is_candidate};
+use crate::placement::rules::Rules;
 use crate::sim::check::liveness::recovery_time;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
@@ -177,7 +178,9 @@ impl AvailabilityCheck {
             }
             Event::Operation(index) => {
                 let operation = cluster.scenario().operations.get(*index);
-                if operation.is_some_and(|operation| disturbs(operation.action)) {
+                if operation
+                    .is_some_and(|operation| disturbs(operation.action, cluster.scenario().rules()))
+                {
                     self.disturbed_at = now;
                 }
                 Ok(())
@@ -433,7 +436,7 @@ impl AvailabilityCheck {
             return Ok(());
         };
         counts.count(Invariant::HealthyDriverKept);
-        let takeover = cluster.scenario().timings.takeover_ms;
+        let takeover = cluster.scenario().takeover_ms();
         // Drivers measure time in whole milliseconds.
         if now + MICROS_PER_MILLI >= last + takeover * MICROS_PER_MILLI {
             return Ok(());
@@ -460,14 +463,16 @@ impl AvailabilityCheck {
 }
 
 /// Whether an operation may prevent renewals although the cluster reports no fault afterwards.
-fn disturbs(action: Action) -> bool {
-    matches!(
-        action,
-        Action::ConcurrentWrite
-            | Action::Compact
-            | Action::MoveAssignments
-            | Action::CrashDriver
-            | Action::RestartDriver
-            | Action::Upgrade
-    )
+fn disturbs(action: Action, rules: Rules) -> bool {
+    // A renewal has to wait for the write of a denial.
+    (action == Action::Resign && rules.writes_only_at_ticks)
+        || matches!(
+            action,
+            Action::ConcurrentWrite
+                | Action::Compact
+                | Action::MoveAssignments
+                | Action::CrashDriver
+                | Action::RestartDriver
+                | Action::Upgrade
+        )
 }

@@ -20,7 +20,7 @@ use crate::sim::transcript::format_clock;
 /// The bound of the protocol is lease interval + skew + takeover + 2 × (negotiation + 2 ticks + 2
 /// store latencies), from the time when all processes have the current topology. To this time, the
 /// function adds a detection or a join, the next safe time of the store, and the time-out of a
-/// pending request.
+/// pending request. The bound does not cover an offer that was lost and is not repeated.
 pub fn liveness_bound(scenario: &Scenario) -> Micros {
     recovery_time(scenario, 0)
 }
@@ -44,9 +44,18 @@ pub(crate) fn recovery_time(scenario: &Scenario, store_delay: Micros) -> Micros 
 /// Time from the end of all faults until the last check of [`Invariant::Liveness`], microseconds.
 pub fn max_recovery_time(scenario: &Scenario) -> Micros {
     match scenario.balance.by {
-        BalancePolicy::Off => liveness_bound(scenario),
-        BalancePolicy::Load => 2 * liveness_bound(scenario),
+        BalancePolicy::Off => first_check_time(scenario),
+        BalancePolicy::Load => first_check_time(scenario) + liveness_bound(scenario),
     }
+}
+
+/// [`liveness_bound`] after faults that can lose an offer.
+fn first_check_time(scenario: &Scenario) -> Micros {
+    let lost_offer_ms = match scenario.rules().repeats_offers {
+        true => 0,
+        false => scenario.timings.acceptance_limit_ms,
+    };
+    liveness_bound(scenario).saturating_add(lost_offer_ms.saturating_mul(MICROS_PER_MILLI))
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +77,7 @@ impl LivenessCheck {
             return Ok(());
         };
         let (now, scenario) = (cluster.now(), cluster.scenario());
-        if !self.is_bound_reached && now >= healed_at + liveness_bound(scenario) {
+        if !self.is_bound_reached && now >= healed_at + first_check_time(scenario) {
             self.is_bound_reached = true;
             counts.count(Invariant::Liveness);
             self.unheld = cluster.catalog().groups().collect();

@@ -28,6 +28,7 @@ use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::diff::LeaseUpdate;
 use crate::placement::messages::StoreReply;
+use crate::placement::rules::Rules;
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::liveness::LivenessCheck;
 use crate::sim::check::messages::MessageLog;
@@ -42,6 +43,7 @@ pub use crate::sim::check::violation::{Invariant, Violation};
 /// The checker of one run. It keeps the first violation.
 #[derive(Debug, Default)]
 pub struct Checker {
+    rules: Rules,
     store_model: StoreModel,
     serving: ServingCheck,
     tracker_log: TrackerLog,
@@ -58,6 +60,7 @@ impl Checker {
     /// The checker of a simulation that has not begun. It accepts the leases of the initial state.
     pub fn new(cluster: &Cluster) -> Self {
         Self {
+            rules: cluster.scenario().rules(),
             store_model: cluster
                 .watched_batch()
                 .map(StoreModel::with_snapshot)
@@ -76,9 +79,11 @@ impl Checker {
         self.violation
     }
 
-    /// For each invariant, the number of checks that could have failed.
+    /// For each invariant that the model keeps, the number of checks that could have failed.
     pub fn checks(&self) -> BTreeMap<Invariant, u64> {
-        self.counts.counts()
+        let mut counts = self.counts.counts();
+        counts.retain(|invariant, _| invariant.exemption(self.rules).is_none());
+        counts
     }
 
     /// Records an error or a panic of the code under test.
@@ -93,7 +98,9 @@ impl Checker {
     }
 
     fn record(&mut self, cluster: &Cluster, result: CheckResult) {
-        if let Err(failure) = result {
+        if let Err(failure) = result
+            && failure.invariant.exemption(self.rules).is_none()
+        {
             self.violation.get_or_insert_with(|| Violation {
                 invariant: failure.invariant,
                 elapsed_us: cluster.now() - cluster.started_at(),

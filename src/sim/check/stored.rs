@@ -248,7 +248,12 @@ impl StoreModel {
         message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> Result<Vec<(GroupId, Option<GroupHistory>)>, CheckFailure> {
-        check_common_expiration(&self.latest.batch, update, write)?;
+        let (rules, skew) = (
+            cluster.scenario().rules(),
+            cluster.scenario().timings.max_skew_ms,
+        );
+        let until = rules.prolongable_until(self.latest.batch.common_expiration(), skew);
+        check_common_expiration(&self.latest.batch, update, write, until)?;
         let mut previous_history = Vec::new();
         for group in groups_to_check(&self.latest.batch, update, write, is_exhaustive) {
             let (old, new) = (
@@ -263,7 +268,8 @@ impl StoreModel {
                 history,
                 write,
                 message_log,
-                skew: cluster.scenario().timings.max_skew_ms,
+                skew,
+                rules,
                 counts,
             };
             transition.check()?;

@@ -8,6 +8,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
 use crate::placement::messages::BatchWrite;
+use crate::placement::rules::Rules;
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
@@ -57,6 +58,7 @@ pub(crate) fn check_common_expiration(
     previous: &LeaseBatch,
     update: &LeaseUpdate,
     write: Option<&DriverWrite>,
+    prolongable_until: HybridTimestamp,
 ) -> CheckResult {
     let Some(DriverWrite { driver, write, .. }) = write else {
         return Ok(());
@@ -69,7 +71,11 @@ pub(crate) fn check_common_expiration(
         let mut rows = previous.rows().iter();
         rows.any(|row| row.own_expiration().is_none())
     };
-    if new <= old || old > write.time || !previous.shares_rows_with(&update.batch) || !is_used() {
+    if new <= old
+        || prolongable_until > write.time
+        || !previous.shares_rows_with(&update.batch)
+        || !is_used()
+    {
         return Ok(());
     }
     check_failed(
@@ -96,6 +102,7 @@ pub(crate) struct Transition<'a> {
     pub message_log: &'a MessageLog,
     /// Maximum skew between clocks, milliseconds.
     pub skew: u64,
+    pub rules: Rules,
     pub counts: &'a CheckCounts,
 }
 
@@ -192,7 +199,7 @@ impl Transition<'_> {
             return self.fail(Invariant::NoLostUpdate);
         };
         self.counts.count(Invariant::LegalProlongation);
-        if !old.accepted || old.expiration <= write.time {
+        if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
             return self.fail(Invariant::LegalProlongation);
         }
         let (name, id) = (&new.holder_name, new.holder_id);

@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use crate::cluster::context::Micros;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
+use crate::placement::rules::Rules;
 use crate::sim::transcript::{format_time, short_id};
 
 /// Up to this number of leases, each check covers all of them. Above it, a check covers the leases
@@ -90,6 +91,21 @@ invariants! {
          the bound",
     NoFailure "no-failure"
         "the code does not panic and can read everything that is stored",
+}
+
+impl Invariant {
+    /// Why these rules do not keep the invariant; `None` if they do. All rules keep the invariants of safety.
+    pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
+        match self {
+            Self::ReliableHolder if !rules.tracks_node_health => {
+                Some("any node in the topology can get a lease")
+            }
+            Self::ReachableHolder if !rules.tracks_node_health => {
+                Some("an unanswered offer stays until the acceptance limit")
+            }
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for Invariant {

@@ -96,8 +96,9 @@ fn describe(name: &str, step: &Step, failure: &Failure) -> String {
 
 /// A test for each document.
 macro_rules! documents {
-    ($($test:ident: $file:literal,)*) => {
+    ($($(#[$attribute:meta])* $test:ident: $file:literal,)*) => {
         $(#[test]
+        $(#[$attribute])*
         fn $test() {
             check($file);
         })*
@@ -116,12 +117,15 @@ macro_rules! documents {
 }
 
 documents! {
+    #[ignore = "needs curl"]
     readme: "README.md",
     architecture: "docs/ARCHITECTURE.md",
     benchmarks: "docs/BENCHMARKS.md",
     contributing: "docs/CONTRIBUTING.md",
     formats: "docs/FORMATS.md",
+    #[ignore = "needs curl"]
     http: "docs/HTTP.md",
+    #[ignore = "needs curl"]
     operations: "docs/OPERATIONS.md",
     planning: "docs/PLANNING.md",
     simulation: "docs/SIMULATION.md",

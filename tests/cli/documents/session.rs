@@ -2,7 +2,6 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,9 +31,6 @@ const MAX_FOR_AT_FULL_SPEED: Duration = Duration::from_secs(300);
 const MAX_SEEDS: u64 = 20;
 
 const OTHER_OUTPUT: &str = "the output differs";
-
-/// Programs that documents use, but leasehold does not need. If one is missing, its commands are skipped.
-const OPTIONAL_PROGRAMS: [&str; 2] = ["curl", "jq"];
 
 /// A command that does not do what the document shows.
 pub struct Failure {
@@ -76,13 +72,6 @@ impl Session {
     /// Runs a command, and compares its output with the expected one if that has lines.
     pub fn run(&mut self, command: &str, expected: &[String]) -> Result<(), Failure> {
         let command = &*command.replace("cargo run --release --", "leasehold");
-        let is_missing = |program: &&&str| {
-            command.contains(**program) && Command::new(program).arg("--version").output().is_err()
-        };
-        if let Some(program) = OPTIONAL_PROGRAMS.iter().find(is_missing) {
-            println!("skipped, because {program} is not installed: {command}");
-            return Ok(());
-        }
         if subcommand(command) == "run" {
             self.interrupt_instances();
         }

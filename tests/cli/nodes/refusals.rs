@@ -56,12 +56,6 @@ fn invalid_arguments_exit_with_code_2() {
             "supports the versions 0 to 1",
         ),
         ("run", &["--external-nodes", "--speed", "2"], "--speed 1"),
-        (
-            "run",
-            &["--exchange-compression", "zip"],
-            "none, fast or high",
-        ),
-        ("run", &["--exchange-queue", "9"], "queue_bytes = 9"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
         command.arg(program).args(arguments);

@@ -7,7 +7,7 @@ use crate::recorded_run::{CLUSTER, run_scenario, run_unchecked, run_with_operati
 #[test]
 fn clock_offsets_up_to_the_skew_are_tolerated() {
     let run = run_scenario(&format!(
-        "{CLUSTER}[clocks]\nmax_offset_ms = 500\n[[operation]]\nat = '30s'\ndo = 'restart-node'\n"
+        "{CLUSTER}[clocks]\nclock-skew = '500ms'\n[[operation]]\nat = '30s'\ndo = 'restart-node'\n"
     ));
     let difference = run.log.max_clock_difference;
     assert!(difference > 50, "{difference}");
@@ -16,15 +16,15 @@ fn clock_offsets_up_to_the_skew_are_tolerated() {
 
 #[test]
 fn clock_steps_within_the_skew_cost_no_lease() {
-    let forward = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep_ms = 400");
+    let forward = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep = '400ms'");
     assert_eq!(forward.log.max_clock_difference, 400);
     forward.assert_no_elections_after(30.0);
-    let beyond = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep_ms = 4000");
+    let beyond = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep = '4s'");
     assert_eq!(beyond.log.max_clock_difference, 500, "limited to the skew");
     beyond.assert_no_elections_after(30.0);
     let back = run_scenario(&format!(
-        "{CLUSTER}[[operation]]\nat = '20s'\ndo = 'step-clock'\nstep_ms = 400\n\
-         [[operation]]\nat = '30s'\ndo = 'step-clock'\ntarget = 'driver1'\nstep_ms = -400\n"
+        "{CLUSTER}[[operation]]\nat = '20s'\ndo = 'step-clock'\nstep = '400ms'\n\
+         [[operation]]\nat = '30s'\ndo = 'step-clock'\ntarget = 'driver1'\nstep = '-400ms'\n"
     ));
     back.assert_no_elections_after(30.0);
 }
@@ -43,5 +43,5 @@ fn checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew() {
     let violation = run_unchecked(text).result.violation.unwrap();
     assert_eq!(violation.invariant, Invariant::OneServer);
     // The same scenario with clocks within the skew has no violation.
-    run_scenario(&text.replace("bound_ms = 10000", "bound_ms = 500"));
+    run_scenario(&text.replace("clock-bound = \"10s\"", "clock-bound = '500ms'"));
 }

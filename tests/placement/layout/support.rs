@@ -22,7 +22,7 @@ drivers = 2
 [store]
 format = "compact-v2"
 layout = "delta"
-snapshot_every = 5
+snapshot-every = 5
 
 [[operation]]
 at = "10s"

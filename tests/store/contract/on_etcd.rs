@@ -8,7 +8,7 @@ use super::model::{Model, Step, execute_and_compare, step};
 use super::relative_revisions::RelativeRevisions;
 use super::{bytes, run};
 use crate::support::TIMEOUT;
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 
 /// Permits requests with the largest value of the contract.
 const LARGE_REQUESTS: &str = "--max-request-bytes=100000000";
@@ -22,10 +22,8 @@ fn open_empty(etcd: &Etcd, prefix: &str) -> RelativeRevisions<EtcdStore> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_store_fulfils_the_contract() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[LARGE_REQUESTS]);
     for (name, case) in super::CASES {
         println!("{name}");
@@ -35,10 +33,8 @@ fn etcd_store_fulfils_the_contract() {
 
 /// Reopening discards the recent writes that the store keeps for its watches. Results must not change.
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_store_matches_the_model() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let number = std::cell::Cell::new(0);
     let cases = ProptestConfig {

@@ -7,7 +7,7 @@ use leasehold::metastorage::etcd_options::{EtcdOptions, User};
 use leasehold::metastorage::store::{Metastorage, StoreError};
 
 use super::put;
-use crate::support::etcd::{Etcd, certificate, is_installed};
+use crate::support::etcd::{Etcd, certificate};
 
 fn user(name: &str, password: &str) -> Option<User> {
     let (name, password) = (name.to_owned(), password.to_owned());
@@ -42,10 +42,8 @@ fn silent_or_missing_server_is_reported() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn user_needs_the_password_and_permissions() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     drop(etcd.open("ours"));
     for command in [
@@ -85,10 +83,8 @@ fn user_needs_the_password_and_permissions() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn tls_requires_ca_and_client_certificate() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::with_tls();
     let options = EtcdOptions {
         cacert: Some(certificate("ca.pem")),

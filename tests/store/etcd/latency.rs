@@ -8,7 +8,7 @@ use leasehold::metastorage::store::Metastorage;
 
 use super::put;
 use crate::support::TIMEOUT;
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::proxy::Proxy;
 
 const LATENCIES: [Duration; 3] = [
@@ -18,19 +18,18 @@ const LATENCIES: [Duration; 3] = [
 ];
 
 #[test]
+#[ignore = "needs etcd"]
 fn store_works_with_one_slow_member() {
     test_latencies(1);
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn store_works_with_three_slow_members() {
     test_latencies(3);
 }
 
 fn test_latencies(count: usize) {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::cluster(count, &[]);
     drop(etcd.open("warm"));
     std::thread::scope(|scope| {

@@ -5,16 +5,14 @@ use leasehold::metastorage::store::{Metastorage, Op, Range, StoreError};
 
 use super::put;
 use crate::contract::run;
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::{eventually, wait_until};
 
 const DEFAULT_LIMIT: u64 = 1_572_864;
 
 #[test]
+#[ignore = "needs etcd"]
 fn request_limit_is_detected() {
-    if !is_installed() {
-        return;
-    }
     for (arguments, expected) in [
         (vec![], DEFAULT_LIMIT),
         (vec!["--max-request-bytes=3000000"], 3_000_000),
@@ -43,10 +41,8 @@ fn request_limit_is_detected() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let store = etcd.open("long");
     let key = |number: usize| format!("{number:04}").into_bytes().into();
@@ -79,10 +75,8 @@ fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn full_database_is_readable_and_can_be_repaired() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&["--quota-backend-bytes=16777216"]);
     let store = etcd.open("quota");
     let full = eventually("the database fills up", || {
@@ -109,10 +103,8 @@ fn full_database_is_readable_and_can_be_repaired() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn members_are_defragmented_after_a_compaction() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::cluster(3, &[]);
     let store = etcd.open_with(&EtcdOptions {
         defragment_above: 8 << 20,

@@ -7,7 +7,7 @@ use leasehold::metastorage::etcd_options::EtcdOptions;
 use leasehold::metastorage::store::{Metastorage, Revision, StoreError, Watch};
 
 use super::put;
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::proxy::Proxy;
 use crate::support::{TIMEOUT, eventually, wait_until};
 
@@ -38,10 +38,8 @@ fn revisions_until(watch: &mut dyn Watch, last: Revision) -> Vec<Revision> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn acknowledged_writes_survive_a_killed_server() {
-    if !is_installed() {
-        return;
-    }
     let mut etcd = Etcd::start(&[]);
     let store = etcd.open_with(&EtcdOptions {
         timeout: Duration::from_secs(2),
@@ -112,10 +110,8 @@ fn open_with_proxy(etcd: &Etcd) -> (EtcdStore, EtcdStore, Proxy) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn watch_continues_after_lost_connections_unless_compacted() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let (direct, remote, proxy) = open_with_proxy(&etcd);
     let first = put(&direct, "a", b"0").unwrap().revision;
@@ -150,10 +146,8 @@ fn watch_continues_after_lost_connections_unless_compacted() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let (direct, remote, proxy) = open_with_proxy(&etcd);
     eventually("the proxy connects", || remote.revision());
@@ -191,10 +185,8 @@ fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn store_works_while_one_of_three_members_is_down() {
-    if !is_installed() {
-        return;
-    }
     let mut etcd = Etcd::cluster(3, &[]);
     // A write in flight to the killed leader gets no reply.
     let store = etcd.open_with(&EtcdOptions {

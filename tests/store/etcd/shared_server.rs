@@ -16,7 +16,7 @@ use leasehold::placement::record;
 use leasehold::placement::record::verify::verify;
 
 use super::put;
-use crate::support::etcd::{Etcd, is_installed};
+use crate::support::etcd::Etcd;
 use crate::support::{eventually, wait_until};
 
 /// Runs a cluster with ten leases. Returns its last status.
@@ -37,10 +37,8 @@ fn run_cluster(store: &Arc<dyn Metastorage>, speed: Speed, time: Duration) -> St
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn leases_are_stored_while_another_client_writes() {
-    if !is_installed() {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let other = etcd.open("other");
     let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
@@ -97,10 +95,8 @@ fn leases_are_stored_while_another_client_writes() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn daemon_continues_when_etcd_is_available_again() {
-    if !is_installed() {
-        return;
-    }
     let mut etcd = Etcd::start(&[]);
     let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
     let begin = store.revision().unwrap();

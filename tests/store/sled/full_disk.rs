@@ -114,10 +114,11 @@ fn child_on_a_small_disk() {
 }
 
 #[test]
+#[ignore = "needs unshare, and permission to mount in a user namespace"]
 fn store_recovers_from_a_full_disk() {
     let directory = tempfile::tempdir().unwrap();
     // A small disk: a tmpfs in its own mount namespace.
-    let script = "mount -t tmpfs -o size=40m none \"$1\" || exit 77\n\
+    let script = "mount -t tmpfs -o size=40m none \"$1\" || exit 1\n\
         for round in 1 2; do\n\
           timeout 60 \"$0\" --exact sled::full_disk::child_on_a_small_disk --nocapture || exit 1\n\
         done";
@@ -126,16 +127,9 @@ fn store_recovers_from_a_full_disk() {
         .arg(std::env::current_exe().unwrap())
         .arg(directory.path())
         .env(DIRECTORY, directory.path())
-        .output();
-    let Ok(output) = output else {
-        println!("skipped: unshare not found");
-        return;
-    };
+        .output()
+        .expect("unshare must be installed");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    if output.status.code() == Some(77) || text.contains("unshare failed") {
-        println!("skipped: can't mount a tmpfs: {text}");
-        return;
-    }
     assert!(output.status.success(), "{text}");
     println!("{text}");
 }

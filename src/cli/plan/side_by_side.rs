@@ -1,0 +1,161 @@
+//! The reports of several models as one table, with a column for each.
+
+use std::fmt::Write;
+
+use crate::cli::basis::SIMULATED;
+use crate::cli::output::{bytes, count, table};
+use crate::cli::plan::report::{
+    Report, TERMS, configuration_keys, describe_cliff, driver_notes, outage_terms, outage_time,
+    percent,
+};
+
+/// The name of a row, and its value for one model.
+type Row = (String, String);
+
+pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
+    let mut text = section(reports, "settings (* assumed)", settings);
+    for note in reports.iter().flat_map(|it| it.basis.notes(SIMULATED)) {
+        let _ = writeln!(text, "{note}");
+    }
+    let mut outages =
+        section(reports, "OUTAGE, with its terms at worst", outages) + &driver_notes(reports);
+    let (lapsing, simulated): (Vec<_>, Vec<_>) =
+        reports.iter().partition(|it| it.failures.is_empty());
+    outages.extend(simulated.iter().map(|it| it.store_notes()));
+    // The replicas are the same in all models.
+    outages.extend(simulated.first().map(|it| it.failure_notes()));
+    for report in lapsing {
+        let _ = writeln!(
+            outages,
+            "Not simulated for {}: leases lapse without any failure.",
+            name(report)
+        );
+    }
+    let mut sections = vec![
+        text,
+        section(reports, "MARGIN", margin),
+        section(reports, "CLIFFS: first lease lapses at", |it| {
+            it.cliffs.iter().map(describe_cliff).collect()
+        }),
+        outages,
+    ];
+    sections.extend(
+        reports
+            .iter()
+            .map(|it| configuration_keys(it.trial.scenario.model)),
+    );
+    sections.push(section(reports, "BYTES of batches", sizes));
+    sections.extend(
+        reports
+            .iter()
+            .map(|it| format!("{}:\n{}", name(it), it.limits())),
+    );
+    sections.join("\n")
+}
+
+fn name(report: &Report<'_>) -> &'static str {
+    report.trial.scenario.model.name()
+}
+
+/// One table. Each report has the same rows, or none. All sections have the same widths if their values fit.
+fn section(reports: &[Report<'_>], title: &str, rows: fn(&Report<'_>) -> Vec<Row>) -> String {
+    let columns: Vec<_> = reports.iter().map(rows).collect();
+    let labels = columns
+        .iter()
+        .find(|rows| !rows.is_empty())
+        .into_iter()
+        .flatten();
+    let lines = labels.enumerate().map(|(index, (label, _))| {
+        let values = columns
+            .iter()
+            .map(|rows| rows.get(index).map_or("", |(_, value)| value));
+        let values = values.map(|value| format!("{value:>20}"));
+        [label.clone()].into_iter().chain(values).collect()
+    });
+    let widest = columns.iter().flatten().map(|(_, value)| value.len()).max();
+    let title = if widest > Some(20) {
+        title.to_owned()
+    } else {
+        format!("{title:32}")
+    };
+    let header: Vec<_> = [&*title]
+        .into_iter()
+        .chain(reports.iter().map(|it| name(it)))
+        .collect();
+    table(&header, lines)
+}
+
+fn settings(report: &Report<'_>) -> Vec<Row> {
+    let mut rows = vec![(
+        "leases".to_owned(),
+        count(report.trial.state.leases.len() as u64),
+    )];
+    for (name, value) in report
+        .basis
+        .values(SIMULATED)
+        .filter(|(name, _)| *name != "model")
+    {
+        // A row for each percentile.
+        rows.extend(
+            value
+                .split(',')
+                .map(|part| (name.to_owned(), part.to_owned())),
+        );
+    }
+    rows
+}
+
+fn margin(report: &Report<'_>) -> Vec<Row> {
+    let margin = &report.margin;
+    let unserved = match margin.has_lapsed {
+        true => percent(margin.unserved_percent),
+        false => "-".to_owned(),
+    };
+    vec![
+        (
+            "of a renewal".to_owned(),
+            format!("{:.3} s", margin.left_us as f64 / 1e6),
+        ),
+        ("not served in a simulated hour".to_owned(), unserved),
+    ]
+}
+
+fn outages(report: &Report<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (name, cost) in report.named_failures() {
+        let range = match (cost.worst.lost, cost.worst.unserved_us) {
+            (1.., 0) => "does not end".to_owned(),
+            (0, 0) => "none".to_owned(),
+            (_, worst) if outage_time(worst) == outage_time(cost.best.unserved_us) => {
+                outage_time(worst)
+            }
+            (_, worst) => format!(
+                "{:.2} to {}",
+                cost.best.unserved_us as f64 / 1e6,
+                outage_time(worst)
+            ),
+        };
+        rows.push((name, range));
+        let terms = TERMS.map(|term| format!("  {term}"));
+        rows.extend(terms.into_iter().zip(outage_terms(&cost.worst)));
+    }
+    rows
+}
+
+fn sizes(report: &Report<'_>) -> Vec<Row> {
+    let sizes = report.storage.chosen().into_iter().flat_map(|it| {
+        [
+            ("stored by a renewal", it.bytes_per_renewal),
+            ("stored in the next day", it.bytes_per_day),
+            ("sent in the next day", it.sent_bytes_per_day),
+            ("history", it.bytes_retained),
+            (
+                "size rows and heartbeats, a day",
+                report.storage.overhead_bytes_per_day,
+            ),
+        ]
+    });
+    sizes
+        .map(|(name, size)| (name.to_owned(), bytes(size as f64)))
+        .collect()
+}

@@ -1,0 +1,251 @@
+//! The settings of a data directory, and how files and flags override them.
+
+use std::fs;
+use std::path::Path;
+
+use leasehold::daemon::recovery::{ClusterMetadata, store_path};
+use leasehold::metastorage::sled::SledStore;
+use leasehold::metastorage::store::Metastorage;
+use leasehold::placement::record::size_range;
+use serde_json::{Value, json};
+
+use crate::check::{folder, json, leasehold, stdout_of, text};
+
+const RUN: &str = "run --speed max --listen 127.0.0.1:0 --log error --data d";
+const UNUSUAL: &str =
+    "--tables 1 --lease-interval 20s --retain 7d --format compact-v2 --layout full";
+
+/// Runs the cluster of the directory `d`. Returns the messages.
+fn run(folder: &Path, flags: &str) -> String {
+    let output = leasehold(folder, &format!("{RUN} {flags}"));
+    assert!(output.status.success(), "{output:?}");
+    text(&output.stderr)
+}
+
+/// The settings of a forecast for that directory.
+fn settings(folder: &Path, flags: &str) -> Value {
+    json(
+        folder,
+        0,
+        &format!("check --data d --do resign --for 1m --json{flags}"),
+    )["settings"]
+        .take()
+}
+
+fn is_assumed(settings: &Value, name: &str) -> bool {
+    settings["assumed"]
+        .as_array()
+        .unwrap()
+        .contains(&json!(name))
+}
+
+fn store(folder: &Path) -> SledStore {
+    SledStore::open_existing(store_path(&folder.join("d"))).unwrap()
+}
+
+fn metadata(folder: &Path) -> ClusterMetadata {
+    ClusterMetadata::read(&store(folder)).unwrap().unwrap()
+}
+
+/// Makes the directory one of a build that stored no settings.
+fn remove_settings(folder: &Path) {
+    let metadata = ClusterMetadata {
+        settings: None,
+        ..metadata(folder)
+    };
+    metadata.write(&store(folder)).unwrap();
+}
+
+/// The revisions at which the batches and the size rows begin.
+fn history_start(folder: &Path) -> (u64, u64) {
+    let store = store(folder);
+    (
+        store.compacted_revision().unwrap(),
+        store.range(&size_range(None)).unwrap()[0].mod_revision,
+    )
+}
+
+#[test]
+fn every_answer_begins_with_the_stored_settings() {
+    let folder = folder();
+    let path = folder.path();
+    run(path, &format!("{UNUSUAL} --for 1m"));
+    stdout_of(path, 0, "backup --data d saved");
+    stdout_of(path, 0, "restore saved --data restored");
+    for command in ["check --seeds 1", "plan", "compare"] {
+        let answer = stdout_of(path, 0, &format!("{command} --data restored"));
+        let (head, _) = answer.split_once("\n\n").unwrap();
+        assert!(
+            head.contains("lease-interval 20s") && !head.contains("20s*"),
+            "{head}"
+        );
+        assert!(head.lines().all(|line| line.len() <= 80), "{head}");
+    }
+    assert!(stdout_of(path, 0, "compare --tables 1").contains("lease-interval 5s*"));
+    let crash = json(path, 0, "check --data d --do crash-node+node2 --json");
+    assert!(crash["measures"]["unserved_us"]["max"].as_u64().unwrap() > 20_000_000);
+    assert_eq!(
+        crash["settings"]["assumed"],
+        json!(["store-latency", "network-delay", "clock-skew"])
+    );
+}
+
+#[test]
+fn run_changes_only_the_given_settings_and_prints_them() {
+    let folder = folder();
+    let path = folder.path();
+    run(path, &format!("{UNUSUAL} --for 1m"));
+    let before = metadata(path);
+    assert!(!run(path, "--for 15m").contains("changing"));
+    for refused in ["--tables 2", "--max-skew 9s"] {
+        stdout_of(path, 2, &format!("{RUN} --retain 1s {refused}"));
+    }
+    assert_eq!((metadata(path), history_start(path).0), (before, 0));
+
+    fs::write(
+        path.join("crash.toml"),
+        "operation = [{ at = '30s', do = 'restart-node' }]",
+    )
+    .unwrap();
+    let messages = run(
+        path,
+        "crash.toml --for 1m --lease-interval 2s --max-skew 50ms",
+    );
+    for change in ["lease-interval from 20s to 2s", "tick from 500ms to 200ms"] {
+        assert!(messages.contains(change), "{messages}");
+    }
+    let messages = run(path, "--for 10s --lease-interval 5s --max-skew 500ms");
+    assert!(messages.contains("tick from 200ms to 500ms"), "{messages}");
+    // The history has leases that are closer than the present skew.
+    stdout_of(path, 0, "verify --data d");
+    stdout_of(path, 1, "verify --data d --max-skew 500ms");
+}
+
+#[test]
+fn defaults_follow_another_model_but_history_is_kept() {
+    let folder = folder();
+    let path = folder.path();
+    run(path, "--tables 1 --format columnar --for 10s");
+    let ignite = settings(path, " --model ignite-3");
+    assert_eq!(ignite["values"]["format"], "columnar");
+    assert_ne!(ignite["values"]["detection"], "1s");
+    assert!(is_assumed(&ignite, "detection"));
+    assert!(run(path, "--model ignite-3 --for 10s").contains("retain from 10m to 1h"));
+    run(path, "--model leasehold --for 10s");
+    let values = &settings(path, "")["values"];
+    assert_eq!([&values["retain"], &values["detection"]], ["1h", "1s"]);
+}
+
+#[test]
+fn history_of_unknown_retention_is_kept_until_retain_is_given() {
+    let (earlier, imported) = (folder(), folder());
+    run(earlier.path(), &format!("{UNUSUAL} --for 1m"));
+    remove_settings(earlier.path());
+    fs::write(
+        imported.path().join("dump"),
+        include_bytes!("../data/metastorage/head-tables.ldb.txt"),
+    )
+    .unwrap();
+    stdout_of(imported.path(), 0, "import dump --data d");
+    for (path, expected) in [
+        (earlier.path(), ["leasehold", "20s", "full", "10m"]),
+        (imported.path(), ["ignite-3", "5s", "full", "1h"]),
+    ] {
+        let start = history_start(path);
+        assert!(run(path, "--for 10s").contains("These are assumed"));
+        let forecast = settings(path, "");
+        let values =
+            ["model", "lease-interval", "layout", "retain"].map(|name| &forecast["values"][name]);
+        assert_eq!(values, expected);
+        assert!(is_assumed(&forecast, "retain"));
+        assert_eq!(is_assumed(&forecast, "detection"), path == imported.path());
+
+        let messages = run(path, "--for 15m --model leasehold");
+        assert!(
+            messages.contains("no history is deleted") && !messages.contains("assumed"),
+            "{messages}"
+        );
+        assert_eq!(history_start(path), start);
+        assert!(run(path, "--for 2m --retain 30s").contains("retain from unknown to 30s"));
+        assert!(history_start(path).0 > start.0);
+    }
+}
+
+#[test]
+fn directory_of_an_earlier_build_opens_with_short_leases() {
+    let folder = folder();
+    run(
+        folder.path(),
+        "--tables 1 --for 10s --lease-interval 2s --max-skew 100ms",
+    );
+    remove_settings(folder.path());
+    assert!(is_assumed(&settings(folder.path(), ""), "max-skew"));
+    assert!(run(folder.path(), "--for 10s").contains("lease-interval 2s"));
+}
+
+#[test]
+fn repeating_operations_keep_their_schedule_until_they_are_ended() {
+    let folder = folder();
+    let path = folder.path();
+    let scenario = "tables = 1\nrequests = 5\noperation = [\n\
+                    { at = '5s', do = 'create-tables', count = 10 },\n\
+                    { at = '50s', every = '1m', do = 'create-tables' },\n\
+                    { at = '5s', every = '1m', do = 'hotspot', node = 'node3' }]";
+    fs::write(path.join("my.toml"), scenario).unwrap();
+    run(path, "my.toml --for 30s");
+    for tables in [12, 12, 13] {
+        assert!(run(path, "--for 30s").contains("`create-tables every 1m`"));
+        assert_eq!(metadata(path).last_table, tables);
+    }
+    let refused = leasehold(path, &format!("{RUN} --nodes 2 --change-cluster --for 1s"));
+    assert!(
+        text(&refused.stderr).contains("add --end-operations"),
+        "{refused:?}"
+    );
+    assert!(run(path, "--end-operations --for 1s").contains("to none"));
+    run(path, "--for 2m");
+    assert_eq!(metadata(path).last_table, 13);
+}
+
+#[test]
+fn one_file_serves_all_commands() {
+    let folder = folder();
+    let path = folder.path();
+    let file = "tables = 1\nfor = '1m'\nspeed = 'max'\nlisten = '127.0.0.1:0'\nstore = 'memory'\n\
+                [timings]\nlease-interval = '10s'";
+    fs::write(path.join("my.toml"), file).unwrap();
+    stdout_of(path, 0, "run my.toml");
+    for command in [
+        "check",
+        "check --config",
+        "plan --config",
+        "compare --config",
+    ] {
+        let answer = stdout_of(path, 0, &format!("{command} my.toml"));
+        assert!(answer.contains("lease-interval 10s"), "{answer}");
+    }
+}
+
+#[test]
+fn swarm_draws_no_given_setting() {
+    let folder = folder();
+    let command =
+        "check small.toml --store-latency 7ms --detection 4s --replay 3 --save saved.toml";
+    assert!(stdout_of(folder.path(), 0, command).contains("network-delay random"));
+    let saved = fs::read_to_string(folder.path().join("saved.toml")).unwrap();
+    assert!(
+        saved.contains("store-latency = \"7ms\"") && saved.contains("detection = \"4s\""),
+        "{saved}"
+    );
+}
+
+#[test]
+fn continued_operation_goes_on_with_the_next_node() {
+    let folder = folder();
+    let scenario = "tables = 1\noperation = [{ at = '20s', every = '1m', do = 'restart-node' }]";
+    fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    run(folder.path(), "my.toml --for 1m");
+    run(folder.path(), "--for 1m");
+    let leases = json(folder.path(), 0, "leases --data d --holder node2 --json");
+    assert_eq!(leases["leases"], json!([]));
+}
