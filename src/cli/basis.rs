@@ -96,7 +96,7 @@ impl Basis {
             }
             let in_file = given.to_scenario()?;
             for key in SIZE.into_iter().filter_map(Key::named) {
-                if given.origin(key.name) == Origin::File
+                if matches!(given.origin(key.name), Origin::File | Origin::Config)
                     && key.value(&in_file) != key.value(&self.scenario)
                 {
                     warn(format_args!(
@@ -109,6 +109,7 @@ impl Basis {
         }
         settings.add_layer(&layer)?;
         let mut scenario = settings.to_scenario()?;
+        settings.check_size_flags(&scenario)?;
         if state.is_some() {
             scenario.exchange.nodes = scenario.exchange.nodes.min(scenario.cluster.nodes);
         }

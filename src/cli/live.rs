@@ -122,6 +122,7 @@ fn summary(status: &Status) -> String {
 fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest = present.map_or(0, |outage| outage.longest_ms);
+    let longest = status.longest_outage_ms.max(longest);
     match status.outages + u64::from(present.is_some()) {
         0 if status.served == status.groups => "; no outage".to_owned(),
         // The others have never been served.
@@ -129,7 +130,7 @@ fn describe_outages(status: &Status) -> String {
         outages => format!(
             "\n{}: partitions were not served for at most {} s{}",
             counted(outages, "outage"),
-            decimal(status.longest_outage_ms.max(longest) as f64 / 1e3, 1),
+            decimal(longest as f64 / 1e3, if longest < 100 { 3 } else { 1 }),
             if present.is_some() { " so far" } else { "" },
         ),
     }

@@ -38,6 +38,7 @@ use crate::daemon::stored_settings::{self, UNKNOWN_RETENTION};
 use crate::daemon::view::{Status, View};
 use crate::exchange::packet::VersionRange;
 use crate::metastorage::faulty::StoreFaults;
+use crate::placement::balance::BalancePolicy;
 use crate::server::auth::Access;
 use crate::server::{Service, serve};
 
@@ -140,8 +141,22 @@ impl Run {
             let stored = metadata.to_settings(&*context.store.store)?;
             settings = stored_settings::continue_with(&stored, &given.settings)?;
             notes = describe_settings(&stored, &settings, metadata.settings.is_none())?;
+            for name in ["retain", "retain-sizes"] {
+                if given.settings.is_given(name) && !settings.is_given(name) {
+                    notes.push(format!(
+                        "`{name}` of the scenario is not used: it could delete stored history"
+                    ));
+                }
+            }
         }
         let scenario = self.scenario(&settings)?;
+        if settings.is_given("store-latency") && self.speed != Speed::Max {
+            notes.push(
+                "`store-latency` applies only with --speed max: at this speed the store has its\n\
+                 real latency, to which --store-faults latency=TIME adds"
+                    .to_owned(),
+            );
+        }
         let has_stored_operations = settings.origin("operation") == Origin::Stored;
         let run_for = self.run_for.or(scenario.duration);
         let mut overrides = Overrides {
@@ -356,6 +371,14 @@ impl Run {
                 "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
             return Err(CommandError::Usage(why.to_owned()));
         }
+        if settings.origin("balance") == Origin::Flag
+            && scenario.balance.by == BalancePolicy::Load
+            && scenario.load.requests == 0
+            && !self.external_nodes
+        {
+            let why = "--balance load requires --requests: without clients, nodes have no load";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
         if self.no_driver {
             scenario.validate_for_several_processes()?;
         }
@@ -387,6 +410,7 @@ impl Run {
         };
         if is_new {
             let scenario = self.scenario(&given.settings)?;
+            given.settings.check_size_flags(&scenario)?;
             let valid = (scenario.validate()).and_then(|()| scenario.validate_for_real_store());
             valid.map_err(|error| given.error(error))?;
         }
@@ -424,11 +448,14 @@ fn describe_settings(
             wrapped_list(keys.map(|key| format!("{} {}", key.name, key.text(scenario))))
         };
         let inferred = stored.to_scenario()?;
+        let shown = list(&|name| !stored.is_assumed(name), &inferred);
         notes.push(format!(
-            "the store has no settings yet. Its data shows:\n{}\nThese are assumed:\n{}",
-            list(&|name| !stored.is_assumed(name), &inferred),
-            list(&|name| settings.is_assumed(name), &scenario),
+            "the store has no settings yet. Its data shows:\n{shown}"
         ));
+        let assumed = list(&|name| settings.is_assumed(name), &scenario);
+        if !assumed.is_empty() {
+            notes.push(format!("These are assumed:\n{assumed}"));
+        }
     }
     let changes = stored_settings::describe_changes(stored, settings)?;
     notes.extend(changes.iter().map(|change| format!("changing {change}")));

@@ -63,6 +63,7 @@ use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::ids::NodeId;
+use crate::model::lease::Lease;
 use crate::model::topology::{Assignments, Topology};
 use crate::placement::driver::PlacementDriver;
 use crate::placement::leadership::Role;
@@ -283,9 +284,14 @@ impl Cluster {
             let (holder, name) = batch.dictionary().node(row.holder());
             // The id of a node in another process is not known yet.
             let has_holder = (ids.get(name)).is_some_and(|id| id.is_none_or(|id| id == holder));
-            if (expiration < self.now() || !has_holder) && self.catalog.contains(row.group()) {
+            if !self.catalog.contains(row.group()) {
+                continue;
+            }
+            if expiration < self.now() || !has_holder {
                 let since = expiration.min(self.now()).max(count_from);
                 self.serving.interrupt(row.group(), since);
+            } else {
+                self.serving.expect_served_before(row.group(), expiration);
             }
         }
     }
@@ -617,6 +623,20 @@ impl Cluster {
     /// Time at which all faults have ended.
     pub fn healed_at(&self) -> Option<Micros> {
         self.healed_at
+    }
+
+    /// The time that `slow-store` adds to each request at the moment, microseconds.
+    pub fn injected_store_delay(&self) -> Micros {
+        self.store.injected_delay(self.now())
+    }
+
+    /// Whether an accepted lease ends as planned: it was denied, its holder is stopped, its replica has moved, or its
+    /// group was dropped.
+    pub fn is_planned_end(&self, lease: &Lease) -> bool {
+        let holder = self.nodes.iter().find(|it| it.name == lease.holder_name);
+        let holder = holder.filter(|_| !self.is_driver_only());
+        !lease.prolongable
+            || holder.is_some_and(|it| !it.expects_renewal(lease.group, &self.catalog))
     }
 
     /// Whether any link has a fault.

@@ -24,6 +24,8 @@ pub struct ServingState {
     /// What each node could serve at the last update.
     nodes: Vec<KnownLeases>,
     unserved: BTreeMap<GroupId, Unserved>,
+    /// Groups that had a valid lease when the cluster was started, by the expiration of that lease.
+    resumed: BTreeMap<Micros, Vec<GroupId>>,
     /// Number of unserved groups that a node has served before.
     interrupted: usize,
     /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
@@ -224,6 +226,22 @@ impl ServingState {
         self.add_to_outage(group, since, 0);
     }
 
+    /// Takes note that a group has a valid lease from before the cluster was started. If no node has served the group
+    /// when that lease expires, the time since the start is an outage.
+    pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: Micros) {
+        self.resumed.entry(expiration).or_default().push(group);
+    }
+
+    fn interrupt_unserved_resumed(&mut self, now: Micros) {
+        while let Some(entry) = self.resumed.first_entry().filter(|it| *it.key() <= now) {
+            for group in entry.remove() {
+                if let Some(unserved) = self.unserved.get(&group).filter(|it| !it.was_served) {
+                    self.interrupt(group, unserved.since);
+                }
+            }
+        }
+    }
+
     /// Compares the present leases of all nodes with those of the last update. For a node that can't serve, `nodes`
     /// has the time since when it can't. Returns the groups that are served again, or for the first time, and the
     /// outage that this has ended. `latest` is the latest stored revision, and `exists` whether a group exists.
@@ -236,6 +254,7 @@ impl ServingState {
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
     ) -> (Vec<ServingStart>, Option<Outage>) {
+        self.interrupt_unserved_resumed(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
         let has_stalled = now - last_update > STALL_THRESHOLD;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
@@ -72,6 +74,10 @@ pub struct EventLoop {
     refused_call: Option<StoreCall>,
     /// The settings of the store before their latest change, until a batch is stored with the new ones.
     previous_settings: Option<StoreSettings>,
+    /// Draws the latency of the store at full speed.
+    latency_rng: ChaCha8Rng,
+    /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
+    last_visible_at: Micros,
     /// When an event was late for the last time.
     late_at: Option<Instant>,
     tasks_run_at: Option<Instant>,
@@ -96,6 +102,8 @@ impl EventLoop {
             store: StoreClient::new(store, &recovered, view.history_pins().clone())?,
             view: ViewUpdater::new(view, &recovered, speed),
             clock: ScaledClock::new(time, speed),
+            latency_rng: ChaCha8Rng::seed_from_u64(recovered.cluster.scenario().seed),
+            last_visible_at: 0,
             cluster: recovered.cluster,
             speed,
             end,
@@ -398,7 +406,8 @@ impl EventLoop {
         match event {
             StoreEvent::CallCompleted(completed) => self.on_call_completed(*completed),
             StoreEvent::Watched(event, decode_time) => {
-                self.on_watched(self.cluster_time(), &event, decode_time);
+                let visible_at = self.cluster_time() + self.cluster.injected_store_delay();
+                self.on_watched(visible_at, &event, decode_time);
                 Ok(())
             }
             StoreEvent::SizeRow(revision, row) => {
@@ -426,21 +435,21 @@ impl EventLoop {
             self.change_format(&reason)?;
             reply = StoreReply::Unavailable(reason);
         }
-        if let Some(write) = write {
-            if write.is_stored() {
-                self.previous_settings = None;
-            }
-            let time = self.cluster_time() / MICROS_PER_MILLI;
-            let stored = self.store.on_written_batch(write, time);
-            self.view.on_stored(&self.cluster, stored);
-        }
         let duration = match self.speed {
             // Cluster time has advanced during the call.
             _ if self.store.has_threads() => self.cluster_time().saturating_sub(self.cluster.now()),
             Speed::Times(_) => store_time.as_micros() as Micros,
-            Speed::Max => self.cluster.scenario().network.store_us,
+            Speed::Max => (self.cluster.scenario().network).draw_store_us(&mut self.latency_rng),
         };
         let completed_at = self.cluster.complete_store_call(duration, call, reply);
+        if let Some(write) = write {
+            if write.is_stored() {
+                self.previous_settings = None;
+            }
+            let time = self.cluster_time().max(completed_at) / MICROS_PER_MILLI;
+            let stored = self.store.on_written_batch(write, time);
+            self.view.on_stored(&self.cluster, stored);
+        }
         while let Some((event, decode_time)) = self.store.next_watched()? {
             self.on_watched(completed_at, &event, decode_time);
         }
@@ -449,9 +458,10 @@ impl EventLoop {
 
     /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
     fn on_watched(&mut self, visible_at: Micros, event: &LeaseEvent, decode_time: Duration) {
-        self.cluster.schedule_watch_event(visible_at, event);
+        self.last_visible_at = self.last_visible_at.max(visible_at);
+        (self.cluster).schedule_watch_event(self.last_visible_at, event);
         if let Some(update) = &event.update {
-            let time = self.cluster_time() / MICROS_PER_MILLI;
+            let time = self.cluster_time().max(self.last_visible_at) / MICROS_PER_MILLI;
             let stored = self.store.on_watched_batch(update, time);
             self.view.on_stored(&self.cluster, stored);
         }

@@ -44,7 +44,7 @@ pub struct Metrics {
     pub outages: Histogram,
     /// Stored renewals.
     pub renewals: Counter,
-    /// Accepted leases that expired.
+    /// Accepted leases that expired, except those that ended as planned.
     pub expired: Counter,
     /// Negotiations about granted leases, by result: `accepted`, `redirected`, `cancelled`.
     pub negotiations: Family<Label, Counter>,
@@ -121,7 +121,7 @@ impl Metrics {
         let help = "Client requests to partitions without a leaseholder";
         counter("requests_unserved", help, &self.unserved);
         counter("renewals", "Stored renewals", &self.renewals);
-        let help = "Accepted leases that expired";
+        let help = "Accepted leases that expired, except those that ended as planned";
         counter("leases_expired", help, &self.expired);
         let help = "Steps of this machine's clock by more than the maximum skew";
         counter("clock_steps", help, &self.clock_steps);

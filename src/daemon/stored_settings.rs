@@ -30,7 +30,7 @@ pub struct StoredSettings {
     chosen: Map<String, Value>,
     /// The others.
     defaults: Map<String, Value>,
-    /// The lowest `max-skew` of all runs, milliseconds. The whole history keeps this distance between leases.
+    /// The lowest `max-skew` of all runs, milliseconds. Successive leases are at least this far apart.
     pub lowest_max_skew_ms: u64,
     /// Cluster time from which the times of the operations count; 0 without any.
     operations_from: Micros,
@@ -71,8 +71,8 @@ impl StoredSettings {
         }
     }
 
-    /// Continues the schedule of an earlier run: moves each of its operations to the next repetition. Returns how
-    /// often they have chosen the next node in turn.
+    /// Continues the schedule of an earlier run: moves each of its operations to the next repetition. Returns the
+    /// number of past repetitions of the operations that rotate through the nodes.
     pub(super) fn continue_operations(&mut self, earlier: &Self, scenario: &mut Scenario) -> usize {
         let mut turns = 0;
         let elapsed = self.operations_from.saturating_sub(earlier.operations_from);
@@ -131,8 +131,9 @@ fn with_repeating_operations(scenario: &Scenario) -> Scenario {
     scenario
 }
 
-/// The settings with which a stored cluster continues. Given operations replace the stored ones. Only the user's own
-/// flag or file shortens a retention, or ends an unknown one.
+/// The settings with which a stored cluster continues. Given operations replace the stored ones. Only a flag or
+/// `--config` shortens a retention, or sets one where none is stored. A scenario does not: `check --save` writes a retention
+/// that was only assumed or drawn.
 pub fn continue_with(stored: &Settings, given: &Settings) -> Result<Settings, ScenarioError> {
     let mut settings = stored.clone();
     if given.is_given("operation") {
@@ -140,8 +141,8 @@ pub fn continue_with(stored: &Settings, given: &Settings) -> Result<Settings, Sc
     }
     settings.add_layer(given)?;
     let (before, after) = (stored.to_scenario()?.store, settings.to_scenario()?.store);
-    let is_from_user = |name| given.origin(name) >= Origin::File;
-    let instead_of_unknown = if is_from_user("retain") {
+    let is_flag_or_config = |name| given.origin(name) >= Origin::Config;
+    let minimum_if_not_stored = if is_flag_or_config("retain") {
         after.retain
     } else {
         UNKNOWN_RETENTION
@@ -151,11 +152,11 @@ pub fn continue_with(stored: &Settings, given: &Settings) -> Result<Settings, Sc
         ("retain-sizes", before.retain_sizes, after.retain_sizes),
     ] {
         let shortest = if stored.is_assumed(name) {
-            instead_of_unknown
+            minimum_if_not_stored
         } else {
             previous
         };
-        if !is_from_user(name) && (requested < shortest || stored.is_assumed(name)) {
+        if !is_flag_or_config(name) && (requested < shortest || stored.is_assumed(name)) {
             settings.set(name, duration_text(requested.max(shortest)), Origin::Stored)?;
         }
     }

@@ -332,7 +332,7 @@ pub struct Status {
     pub without_candidate: u64,
     /// Granted leases, including those that their holder never accepted.
     pub granted: u64,
-    /// Accepted leases that expired.
+    /// Accepted leases that expired, except those that ended as planned, for example after `stop-node`.
     pub expired: u64,
     /// Stored renewals.
     pub renewals: u64,
@@ -363,7 +363,7 @@ pub struct Status {
     /// Time of the store to write it, microseconds.
     pub store_us: u64,
     /// Margin of the latest renewal, milliseconds: the time left on the leases when it was stored, minus the maximum
-    /// clock skew.
+    /// clock skew, and with `ignite-3` minus `clock-skew`.
     pub margin_ms: Option<i64>,
     /// Whether admin commands may inject faults and change the cluster.
     pub faults_allowed: bool,

@@ -100,7 +100,7 @@ impl ViewUpdater {
             grant_progress: None,
         };
         if let (Some(state), Some(update)) = (&recovered.state, &recovered.update) {
-            updater.count_changes(update);
+            updater.count_changes(cluster, update);
             view.set_leases(update.clone());
             view.update_status(|status| {
                 status.stored_bytes = state.record_bytes;
@@ -266,7 +266,7 @@ impl ViewUpdater {
         if let Some(update) = &event.update {
             let latest = self.view.leases();
             observe(&self.view.metrics().decode_time, decode_time);
-            self.count_changes(update);
+            self.count_changes(cluster, update);
             self.view.set_leases(update.clone());
             self.publish_changes(update);
             // A renewal that changes nothing but expirations, and finds a lease for every group.
@@ -295,7 +295,7 @@ impl ViewUpdater {
     }
 
     /// Counts how leases have ended, and who holds how many.
-    fn count_changes(&mut self, update: &LeaseUpdate) {
+    fn count_changes(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let metrics = self.view.metrics();
         let mut negotiations = BTreeMap::<_, u64>::new();
         for LeaseChange { old, new } in update.changes.iter() {
@@ -303,7 +303,7 @@ impl ViewUpdater {
             let continued = new.as_ref().filter(is_same);
             if let Some(lease) = old.as_ref().filter(|lease| lease.accepted) {
                 *self.accepted.entry(lease.holder_id).or_default() -= 1;
-                if continued.is_none() {
+                if continued.is_none() && !cluster.is_planned_end(lease) {
                     metrics.expired.inc();
                 }
             } else if let Some(lease) = old {

@@ -98,8 +98,8 @@ impl Timings {
         self.validate_with(true)
     }
 
-    /// The same. Without `needs_margin`, accepts timings with which a late tick or a takeover costs the leases.
-    pub(crate) fn validate_with(&self, needs_margin: bool) -> Result<(), TimingsError> {
+    /// The same. Without `is_restricted`, accepts timings with which a late tick or a takeover costs the leases.
+    pub(crate) fn validate_with(&self, is_restricted: bool) -> Result<(), TimingsError> {
         let Self {
             lease_interval_ms: interval,
             tick_ms: tick,
@@ -144,7 +144,15 @@ impl Timings {
                 text(acceptance_limit)
             ),
         )?;
-        if !needs_margin {
+        // A node accepts a lease when the previous one has expired on every clock, and its own clock may be slow.
+        check(
+            acceptance_limit > skew.saturating_mul(2) || skew >= interval / 2,
+            format!(
+                "acceptance-limit = {} must be above 2 x max-skew: otherwise no node may accept a lease in time",
+                text(acceptance_limit)
+            ),
+        )?;
+        if !is_restricted {
             check(
                 tick.max(skew) < interval / 2,
                 format!("tick and max-skew must be below half of {given}"),
@@ -158,7 +166,7 @@ impl Timings {
         let too_short = format!("{given} is too short for max-skew = {}", text(skew));
         let check = |is_valid, formula| {
             let error = match Self::min_lease_interval_ms(skew) {
-                min if min <= interval || !needs_margin => formula,
+                min if min <= interval || !is_restricted => formula,
                 min if min > longest => format!("{too_short}: set a lower max-skew"),
                 min => format!(
                     "{too_short}: set it to at least {}, or a lower max-skew",
@@ -172,7 +180,7 @@ impl Timings {
             .saturating_add(500)
             .saturating_mul(2);
         check(
-            interval >= min || !needs_margin,
+            interval >= min || !is_restricted,
             format!(
                 "{given} must be at least 2 x (tick + 2 x max-skew + 500ms) = {}",
                 text(min)
@@ -181,7 +189,7 @@ impl Timings {
         let sum = takeover.saturating_add(tick).saturating_add(skew);
         let half = interval / 2;
         check(
-            sum <= half || !needs_margin,
+            sum <= half || !is_restricted,
             format!(
                 "takeover + tick + max-skew = {} must be at most lease-interval / 2 = {}",
                 text(sum),

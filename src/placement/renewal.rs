@@ -128,7 +128,7 @@ impl RenewalPlanner<'_> {
     fn may_be_prolonged(&self, row: &Row, assignment: Option<&Assignment>) -> bool {
         (row.is_accepted() || bug_enabled(Bug::ProlongUnaccepted))
             && (row.is_prolongable() || bug_enabled(Bug::ProlongDenied))
-            && (!self.is_expired(row) || bug_enabled(Bug::ProlongExpired))
+            && (!self.is_too_late_to_prolong(row) || bug_enabled(Bug::ProlongExpired))
             && (self.leases).is_holder_candidate(row, assignment, &self.view.topology)
     }
 
@@ -207,7 +207,7 @@ impl RenewalPlanner<'_> {
                 .is_some_and(|best| best.id != lease.holder_id);
         // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
         let is_valid = lease.prolongable
-            && !self.is_expired(row)
+            && !self.is_too_late_to_prolong(row)
             && !health.has_wrong_clock(lease.holder_id)
             && !has_reachable_successor
             && (self.leases).is_holder_candidate(row, assignment, &self.view.topology);
@@ -320,7 +320,7 @@ impl RenewalPlanner<'_> {
         let lease = self.leases.batch().lease(row);
         let group = lease.group;
         if lease.holder_id != stop.holder
-            || self.is_expired(row)
+            || self.is_too_late_to_prolong(row)
             || plan.changes.contains_key(&group)
         {
             return;
@@ -339,7 +339,7 @@ impl RenewalPlanner<'_> {
         plan.changes.insert(group, Some(denied));
     }
 
-    fn is_expired(&self, row: &Row) -> bool {
+    fn is_too_late_to_prolong(&self, row: &Row) -> bool {
         let expiration = row.expiration(self.leases.batch().common_expiration());
         (self.rules).prolongable_until(expiration, self.timings.max_skew_ms) <= self.time
     }

@@ -1,6 +1,6 @@
 //! [`Model`]: whose placement driver is simulated. A model is a set of [`Rules`] and [`Defaults`].
 //!
-//! Other code asks for a rule, never for a model. The rules of Apache Ignite 3.1.0 are those of its classes
+//! The protocol and the simulator read rules, not the model. The rules of Apache Ignite 3.1.0 are those of its classes
 //! `LeaseUpdater`, `LeaseNegotiator` and `LeaseTracker`. docs/PLANNING.md compares them with measurements.
 
 use std::time::Duration;
@@ -50,15 +50,15 @@ pub struct Rules {
     /// A node that is stopped serves until its leases expire, and a holder that resigns may name its successor.
     /// Otherwise the node stops serving and leaves the topology at once.
     pub hands_over_leases: bool,
-    /// The leader of the store is the driver. A takeover stands for the store's election: it does not take the
+    /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
     /// store's latency, a single driver does not wait for it, and the new driver ticks at once. A driver that is only
     /// paused is not replaced.
     pub store_elects_driver: bool,
     /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`].
     pub store_runs_on_nodes: bool,
-    /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no margin
-    /// are refused.
-    pub requires_margin: bool,
+    /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no time for
+    /// a takeover are refused.
+    pub restricts_timings: bool,
     /// A write contains the previous batch as its condition, and each tick during a pending write sends another one.
     pub sends_previous_batch: bool,
     /// The store also gets size rows and heartbeats.
@@ -79,7 +79,7 @@ impl Rules {
         hands_over_leases: true,
         store_elects_driver: false,
         store_runs_on_nodes: false,
-        requires_margin: true,
+        restricts_timings: true,
         sends_previous_batch: false,
         stores_size_rows: true,
         shares_zone_leases: false,
@@ -96,7 +96,7 @@ impl Rules {
         hands_over_leases: false,
         store_elects_driver: true,
         store_runs_on_nodes: true,
-        requires_margin: false,
+        restricts_timings: false,
         sends_previous_batch: true,
         stores_size_rows: false,
         shares_zone_leases: true,
@@ -111,7 +111,7 @@ impl Rules {
         }
     }
 
-    /// The time from which a lease can't be prolonged.
+    /// The time from which a lease can't be prolonged. `renewal.rs` applies it, and the checker verifies it.
     pub const fn prolongable_until(
         self,
         expiration: HybridTimestamp,

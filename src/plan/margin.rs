@@ -37,7 +37,7 @@ pub struct Margin {
     /// What is subtracted from the lease interval.
     #[serde(serialize_with = "as_map")]
     pub terms_us: [(Term, Micros); 5],
-    /// The rest, which is the margin. Negative if leases can lapse.
+    /// The rest, which is the margin. Leases can lapse if it is below `delivery_us`.
     pub left_us: i64,
     /// The largest term after the renewal point, which is always half of the interval.
     pub largest_term: Term,
@@ -50,7 +50,7 @@ pub struct Margin {
 }
 
 impl Margin {
-    /// Computes the sum, and simulates an hour with the whole distribution of the store's latency.
+    /// Computes the margin, and simulates an hour with the whole distribution of the store's latency.
     ///
     /// # Errors
     /// If the simulation fails.

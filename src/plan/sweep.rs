@@ -271,7 +271,7 @@ impl Cell {
 
 /// Changes the settings. Returns why they are invalid.
 fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
-    let requires_margin = trial.scenario.rules().requires_margin;
+    let restricts_timings = trial.scenario.rules().restricts_timings;
     let (timings, network) = (&mut trial.scenario.timings, &mut trial.scenario.network);
     let before = (timings.lease_interval_ms, timings.max_skew_ms);
     let (mut interval, mut max_skew) = before;
@@ -287,11 +287,11 @@ fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
         }
     }
     (timings.lease_interval_ms, timings.max_skew_ms) = (interval, max_skew);
-    if requires_margin && (interval, max_skew) != before {
+    if restricts_timings && (interval, max_skew) != before {
         *timings = timings.with_lease_interval(interval, max_skew);
     }
     let min = Timings::min_lease_interval_ms(max_skew);
-    if requires_margin && interval < min && timings.validate().is_err() {
+    if restricts_timings && interval < min && timings.validate().is_err() {
         return Err(format!(
             "a max-skew of {max_skew} ms needs a lease interval of at least {min} ms"
         ));

@@ -352,6 +352,12 @@ fn input_without_an_effect_is_refused() {
         ("--do partition+node1+to+node2", "a link with messages"),
         ("--do pause-node+for+0s", "`for` must not be 0"),
         ("--do drop+percent+0", "`percent` must not be 0"),
+        ("--do step-clock+node1+step+0s", "`step` must not be 0"),
+        ("--zone-partitions 7", "requires --zones"),
+        (
+            "--model ignite-3 --zones 2 --partitions 9",
+            "use --zone-partitions",
+        ),
         ("--do crash-node+at+1h", "too late"),
         ("--do start-node+node1", "all nodes are up"),
         ("--do drift-clock+node1+ppm+-9", "never behind"),

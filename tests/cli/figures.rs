@@ -149,6 +149,49 @@ fn lease_that_ends_as_planned_is_no_expiry() {
 }
 
 #[test]
+fn running_cluster_counts_a_crash_as_expiry_but_no_planned_stop() {
+    let folder = folder();
+    for model in ["leasehold", "ignite-3"] {
+        for (action, has_expiries) in [("stop-node", false), ("restart-node", true)] {
+            let scenario = format!("tables = 1\noperation = [{{ at = '20s', do = '{action}' }}]");
+            fs::write(folder.path().join("my.toml"), scenario).unwrap();
+            let run = format!("{RUN} my.toml --store memory --model {model}");
+            let [_, status] = statuses(folder.path(), &run);
+            assert_eq!(
+                (status.outages, status.expired > 0),
+                (1, has_expiries),
+                "{model}: {action}"
+            );
+        }
+    }
+}
+
+#[test]
+fn injected_delay_of_the_store_lowers_the_margin_of_a_running_cluster() {
+    let folder = folder();
+    let scenario = "tables = 1\noperation = [{ at = '10s', do = 'slow-store', delay = '1200ms', for = '1000d' }]";
+    fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    let check = json(folder.path(), 0, "check my.toml --json");
+    let [_, status] = statuses(folder.path(), &format!("{RUN} my.toml --store memory"));
+    let margins = [
+        number(&check, "/measures/margins_us/p50") / 1e6,
+        status.margin_ms.unwrap() as f64 / 1e3,
+    ];
+    assert_close("margin", 2.0 - 1.2, &margins);
+}
+
+#[test]
+fn crash_at_the_start_of_a_continued_run_is_an_outage() {
+    let folder = folder();
+    let scenario = "operation = [{ at = '0s', do = 'crash-node' }]";
+    fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    let run = |flags| stdout_of(folder.path(), 0, &format!("{RUN} --for 1m {flags}"));
+    run("--tables 1");
+    let summary = run("my.toml");
+    assert!(summary.contains("\n1 outage: "), "{summary}");
+}
+
+#[test]
 fn rate_is_that_of_the_selected_range() {
     let folder = folder();
     let scenario = include_str!("../data/faults/late-rolling-restart.toml");

@@ -172,6 +172,26 @@ fn history_of_unknown_retention_is_kept_until_retain_is_given() {
 }
 
 #[test]
+fn saved_scenario_deletes_no_history_but_a_settings_file_does() {
+    let folder = folder();
+    let path = folder.path();
+    run(path, &format!("{UNUSUAL} --for 1m"));
+    stdout_of(
+        path,
+        0,
+        "check --tables 1 --do resign --replay 1 --save saved.toml",
+    );
+    let messages = run(path, "saved.toml --for 15m");
+    assert!(
+        messages.contains("`retain` of the scenario is not used"),
+        "{messages}"
+    );
+    assert_eq!(history_start(path).0, 0);
+    assert!(run(path, "--config saved.toml --for 15m").contains("retain from 7d to 10m"));
+    assert!(history_start(path).0 > 0);
+}
+
+#[test]
 fn directory_of_an_earlier_build_opens_with_short_leases() {
     let folder = folder();
     run(
@@ -237,6 +257,17 @@ fn swarm_draws_no_given_setting() {
         saved.contains("store-latency = \"7ms\"") && saved.contains("detection = \"4s\""),
         "{saved}"
     );
+}
+
+#[test]
+fn swarm_draws_settings_that_fit_the_given_ones() {
+    for flags in [
+        "--lease-interval 2m --max-skew 20s --seeds 20..21",
+        "--detection 0s --seeds 9..10",
+        "--model ignite-3 --network-delay 1ms..600ms --seeds 47..48",
+    ] {
+        stdout_of(folder().path(), 0, &format!("check {flags}"));
+    }
 }
 
 #[test]

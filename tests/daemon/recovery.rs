@@ -81,7 +81,7 @@ fn lower_skew_delays_grants_until_the_earlier_leases_have_expired() {
 }
 
 #[test]
-fn only_the_user_shortens_a_retention() {
+fn only_a_flag_or_a_settings_file_shortens_a_retention() {
     let store = MemoryStore::new();
     start(&store, "retain = '7d'\nretain_sizes = '90d'", false).unwrap();
     let known = ClusterMetadata::read(&store)
@@ -92,7 +92,9 @@ fn only_the_user_shortens_a_retention() {
     let (unknown, forever) = (Settings::default(), UNKNOWN_RETENTION.as_secs() / 86_400);
     for (stored, retain, origin, days) in [
         (&known, "1d", Origin::BuiltIn, [7, 90]),
-        (&known, "1d", Origin::File, [1, 90]),
+        (&known, "1d", Origin::File, [7, 90]),
+        (&known, "1d", Origin::Config, [1, 90]),
+        (&unknown, "1d", Origin::File, [forever; 2]),
         (&unknown, "1d", Origin::BuiltIn, [forever; 2]),
         (&unknown, "1d", Origin::Flag, [1, 30]),
         (&unknown, "50d", Origin::Flag, [50, 50]),

@@ -46,6 +46,14 @@ fn slow_disk_costs_no_lease() {
 }
 
 #[test]
+fn operation_that_slows_the_store_also_delays_the_nodes() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let slow = "[[operation]]\nat = '2s'\ndo = 'slow-store'\ndelay = '3s'\nfor = '3s'";
+    let live = Live::impaired(store, &format!("{SCENARIO}\n{slow}"), |store| store);
+    live.until("the leases have lapsed", |view| view.status().outages > 0);
+}
+
+#[test]
 fn cluster_that_never_serves_is_degraded() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
     let live = Live::impaired(store, SCENARIO, |store| {

@@ -124,7 +124,7 @@ fn read_config(
 ) -> Result<(SettingsFile, Option<String>), CommandError> {
     let usage = |why: String| CommandError::Usage(format!("{}:{why}", path.display()));
     let text = read_text(path, MAX_SCENARIO_BYTES).map_err(|why| usage(format!(" {why}")))?;
-    let file = SettingsFile::parse(&text, Origin::File, &[flags, &["scenario"]].concat());
+    let file = SettingsFile::parse(&text, Origin::Config, &[flags, &["scenario"]].concat());
     let file = file.map_err(|FileError { line, reason }| usage(format!("{line}: {reason}")))?;
     let scenario = file
         .others

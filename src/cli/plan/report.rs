@@ -248,7 +248,7 @@ impl Report<'_> {
         }
         if self.failures.iter().any(|it| it.without_majority > 0) {
             notes.push_str(
-                "Partitions without a majority get a lease here, but can't commit in a database.\n",
+                "Partitions without a majority can't commit in a database, even with a lease.\n",
             );
         }
         let cluster = self.trial.scenario.cluster;

@@ -183,8 +183,8 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
     Err(CommandError::Failed(match exists {
         true => format!("{data} is a file, not a data directory"),
         false => format!(
-            "there is no directory {data}: create it with `leasehold run --data {data}`, select \
-             another with --data DIR, or query a running instance with --url URL"
+            "there is no directory {data}: create it with `leasehold run --data {data}`, or select \
+             another with --data DIR"
         ),
     }))
 }

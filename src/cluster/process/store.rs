@@ -76,13 +76,18 @@ impl StoreProcess {
         self.is_up() && !self.mailbox.is_paused() && now >= self.faults.full_until
     }
 
+    /// The time that a fault adds to each request.
+    pub fn injected_delay(&self, now: Micros) -> Micros {
+        let (delay, slow_until) = self.faults.slow;
+        if now < slow_until { delay } else { 0 }
+    }
+
     /// Whether it serves all requests, with an extra delay of at most `max_delay`.
     pub fn is_healthy(&self, now: Micros, max_delay: Micros) -> bool {
-        let (delay, slow_until) = self.faults.slow;
         self.accepts_writes(now)
             && self.faults.dropped_acks == 0
             && self.faults.corrupt_reads == 0
-            && (delay <= max_delay || now >= slow_until)
+            && self.injected_delay(now) <= max_delay
     }
 
     /// Whether the store is up and has served all accepted requests.
@@ -162,8 +167,7 @@ impl StoreProcess {
         duration: Micros,
         revision: Option<Revision>,
     ) -> Micros {
-        let (delay, slow_until) = self.faults.slow;
-        let delay = if ctx.now < slow_until { delay } else { 0 };
+        let delay = self.injected_delay(ctx.now);
         self.busy_until = self.busy_until.max(ctx.now + duration + delay);
         if let Some(revision) = revision {
             let synced = Event::Synced {

@@ -179,11 +179,11 @@ impl Scenario {
         self.clocks.bound_ms.unwrap_or(default)
     }
 
-    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving. The
-    /// argument counts from then until the old expiration. Microseconds; negative if it is too late.
+    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving,
+    /// microseconds. Negative if it is too late. `until_expiration_us` is the time from storing to the old expiration.
     ///
-    /// A holder's clock may be ahead by the maximum skew. If holders always stop that much early, the actual skew of
-    /// their clocks is added.
+    /// Subtracts `max-skew`, by which a holder's clock may be ahead. If holders always stop that much early, also
+    /// subtracts `clock-skew`.
     pub fn margin_us(&self, until_expiration_us: i64) -> i64 {
         let ahead_ms = match self.rules().stops_serving_early {
             true => self.clocks.max_offset_ms,
@@ -195,7 +195,7 @@ impl Scenario {
 
     /// Checks the timings of the protocol and the times that follow a failure.
     pub(crate) fn validate_timings(&self) -> Result<(), ScenarioError> {
-        let timings = self.timings.validate_with(self.rules().requires_margin);
+        let timings = self.timings.validate_with(self.rules().restricts_timings);
         timings.map_err(|error| ScenarioError(error.to_string()))?;
         self.failures.validate()
     }
@@ -348,6 +348,10 @@ mod tests {
                 "replicas = 3 is more than nodes = 2",
             ),
             ("[timings]\nlease-interval = '2s'", "at least 3750ms"),
+            (
+                "lease-interval = '2m'\nmax-skew = '20s'\nacceptance-limit = '5s'",
+                "above 2 x max-skew",
+            ),
             ("duration = '5 parsecs'", "not a duration"),
             (
                 "[cluster]\nzones = 1\n[store]\nformat = 'naive'",

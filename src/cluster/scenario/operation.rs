@@ -169,7 +169,7 @@ impl Operation {
         }
         for (name, value) in self.given_settings() {
             let may_be_zero = ["node", "target", "from", "to", "down"].contains(&name);
-            if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s")) {
+            if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s" | "0ms")) {
                 return invalid(format!("`{self}` has no effect: `{name}` must not be 0"));
             }
         }

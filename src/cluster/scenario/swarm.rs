@@ -60,6 +60,21 @@ drawn_settings! {
     "exchange-queue": exchange.queue_bytes;
 }
 
+impl Swarm {
+    /// Connections time out if messages take much longer than the detection of a failure. If only one of these two
+    /// times is drawn, it follows the other.
+    fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
+        let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
+        match (self.draws("detection"), self.draws("network-delay")) {
+            (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
+            (false, true) => {
+                network.max_us = (network.max_us.min(*detection_ms * 1_000)).max(network.min_us);
+            }
+            _ => {}
+        }
+    }
+}
+
 impl Scenario {
     /// The scenario with this seed, and with the faults and settings that its swarm draws.
     #[must_use]
@@ -77,6 +92,7 @@ impl Scenario {
             Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
             Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
             swarm.restore_fixed(self, &mut scenario);
+            swarm.fit_detection_and_delay(&mut scenario);
         }
         let percent = generator.rng.random_range(5..=45);
         let names = scenario.process_names();
@@ -119,8 +135,10 @@ impl Generator {
             .network
             .set_store_us(self.log_uniform(100..=50_000));
         let limit = scenario.timings.acceptance_limit_ms;
-        scenario.timings.acceptance_limit_ms =
-            self.one_of(&[limit, 5_000, 10_000]).unwrap_or(limit);
+        // The shortest limit covers the wait for the previous lease, an election and the catch-up.
+        let shortest = (2 * skew + 4_000).max(5_000);
+        let limits = [limit, shortest, shortest + 5_000];
+        scenario.timings.acceptance_limit_ms = self.one_of(&limits).unwrap_or(limit);
         let has_zones = scenario.cluster.zones > 0;
         let formats: Vec<_> = Format::ALL
             .into_iter()

@@ -18,8 +18,10 @@ pub enum Origin {
     Stored,
     /// A built-in scenario.
     BuiltIn,
-    /// The user's file.
+    /// A scenario file.
     File,
+    /// The file of `--config`.
+    Config,
     /// The command line.
     Flag,
 }
@@ -77,6 +79,19 @@ impl Settings {
     /// Whether a scenario, a file or a flag has a setting.
     pub fn is_given(&self, name: &str) -> bool {
         self.origin(name) > Origin::Stored
+    }
+
+    /// Checks that the flags for the size of a cluster have an effect in their scenario.
+    pub fn check_size_flags(&self, scenario: &Scenario) -> Result<(), ScenarioError> {
+        let is_flag = |name| self.origin(name) == Origin::Flag;
+        let reason = if is_flag("zone-partitions") && scenario.cluster.zones == 0 {
+            "--zone-partitions requires --zones"
+        } else if is_flag("partitions") && scenario.has_only_zone_leases() {
+            "--partitions is for tables, but only zones have leases: use --zone-partitions"
+        } else {
+            return Ok(());
+        };
+        Err(ScenarioError(reason.to_owned()))
     }
 
     /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes that default: by
@@ -143,7 +158,7 @@ impl Settings {
         {
             cluster.tables = 0;
         }
-        if !rules.requires_margin {
+        if !rules.restricts_timings {
             return;
         }
         let fitted = timings.with_lease_interval(timings.lease_interval_ms, timings.max_skew_ms);
