@@ -124,6 +124,11 @@ impl Rules {
         }
     }
 
+    /// Number of batches in a request that writes one.
+    pub const fn batches_per_request(self) -> u32 {
+        if self.sends_previous_batch { 2 } else { 1 }
+    }
+
     /// Whether the store can write while `down` of the cluster's nodes are down.
     pub fn store_majority(self, nodes: u32, drivers: u32, down: usize) -> StoreMajority {
         let voters = drivers.min(nodes) as usize;

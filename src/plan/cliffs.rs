@@ -6,8 +6,7 @@ use serde::Serialize;
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::scenario::{Action, Operation};
-use crate::plan::margin::HOUR;
-use crate::plan::trial::{Trial, operation, step_clocks};
+use crate::plan::trial::{HOUR, Trial, operation, step_clocks};
 use crate::sim::SimulationError;
 
 /// Length of a run with constant delays, in renewals.

@@ -3,17 +3,11 @@
 //!
 //! A time-out is not among them, because a late reply still counts.
 
-use std::time::Duration;
-
 use serde::Serialize;
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::plan::trial::Trial;
-use crate::sim::SimulationError;
-use crate::sim::measure::MetricsCollector;
-
-/// Length of runs whose result depends on random delays or losses.
-pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+use crate::plan::trial::{HOUR, Trial};
+use crate::sim::measure::RunMetrics;
 
 /// A time that is subtracted from the lease interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -50,11 +44,8 @@ pub struct Margin {
 }
 
 impl Margin {
-    /// Computes the margin, and simulates an hour with the whole distribution of the store's latency.
-    ///
-    /// # Errors
-    /// If the simulation fails.
-    pub fn of(trial: &Trial) -> Result<Self, SimulationError> {
+    /// Computes the margin. `hour` is the result of [`Trial::simulate_hour`].
+    pub fn of(trial: &Trial, hour: &RunMetrics) -> Self {
         let scenario = &trial.scenario;
         let (timings, network) = (&scenario.timings, &scenario.network);
         let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
@@ -76,19 +67,15 @@ impl Margin {
         ];
         let largest = terms_us.iter().skip(1).max_by_key(|(_, time)| *time);
 
-        let mut simulation = trial.reduced().start(Vec::new())?;
-        let mut collector = MetricsCollector::default();
-        simulation.run_for(HOUR, &mut collector)?;
-        let metrics = collector.finish(simulation.cluster());
-        let unserved = metrics.unserved_per_group.mean().unwrap_or(0.0);
-        Ok(Self {
+        let unserved = hour.unserved_per_group.mean().unwrap_or(0.0);
+        Self {
             terms_us,
             left_us,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
             delivery_us: network.max_us + forwarding,
-            has_lapsed: metrics.unserved.count() + metrics.unserved_at_end > 0,
+            has_lapsed: hour.unserved.count() + hour.unserved_at_end > 0,
             unserved_percent: (100.0 * unserved / HOUR.as_micros() as f64).min(100.0),
-        })
+        }
     }
 }
 

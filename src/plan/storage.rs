@@ -4,24 +4,18 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::Cluster;
-use crate::cluster::event::StoreCall;
 use crate::cluster::scenario::Layout;
 use crate::codec::delta::DeltaLog;
 use crate::codec::{self, Format, record};
-use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
-use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
 use crate::model::workload::{RENEWAL_INTERVAL_MS, SplitMix64};
-use crate::placement::messages::StoreRequest;
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
-use crate::plan::margin::HOUR;
 use crate::plan::trial::Trial;
-use crate::sim::{Observer, SimulationError};
+use crate::sim::measure::RunMetrics;
 
 /// Milliseconds of a day.
 pub const DAY_MS: f64 = 86_400_000.0;
@@ -110,22 +104,15 @@ impl StorageForecast {
     }
 
     /// Encodes the leases in each format, also with more tables. Sizes beyond these are extrapolated linearly.
-    ///
-    /// # Errors
-    /// If the simulation that counts the requests fails.
-    pub fn of(trial: &Trial, capacity: Capacity) -> Result<Self, SimulationError> {
+    /// `hour` is the result of [`Trial::simulate_hour`].
+    pub fn of(trial: &Trial, hour: &RunMetrics, capacity: Capacity) -> Self {
         let rules = trial.scenario.rules();
-        let mut writes = WriteCounts::default();
-        trial
-            .reduced()
-            .start(Vec::new())?
-            .run_for(HOUR, &mut writes)?;
-        let requests_per_batch = f64::from(writes.requests) / f64::from(writes.batches.max(1));
-        let batches_per_request = if rules.sends_previous_batch { 2.0 } else { 1.0 };
+        let requests_per_batch = hour.write_requests as f64 / hour.batches.max(1) as f64;
+        let batches_per_request = f64::from(rules.batches_per_request());
         let (leases, store) = (&trial.state.leases, &trial.scenario.store);
         // The simulated hour can end before its last renewal is stored.
-        let per_day = match 24.0 * f64::from(writes.batches + 1) < renewals_per_day(trial) {
-            true => 24.0 * f64::from(writes.batches),
+        let per_day = match 24.0 * ((hour.batches + 1) as f64) < renewals_per_day(trial) {
+            true => 24.0 * hour.batches as f64,
             false => renewals_per_day(trial),
         };
         let overhead = SizeRow::of_renewal(leases).overhead_bytes() as f64;
@@ -218,31 +205,14 @@ impl StorageForecast {
         if !formats.contains(&chosen(trial)) {
             formats.push(chosen(trial));
         }
-        Ok(Self {
+        Self {
             capacity,
             requests_per_batch,
             renewals_per_day: per_day,
             overhead_bytes_per_day: (overhead * per_day) as u64,
             overhead_bytes_retained: overhead_after(f64::INFINITY) as u64,
             formats: formats.into_iter().filter_map(cost).collect(),
-        })
-    }
-}
-
-/// An observer that counts the requests to write a batch, and the stored batches.
-#[derive(Default)]
-struct WriteCounts {
-    requests: u32,
-    batches: u32,
-}
-
-impl Observer for WriteCounts {
-    fn on_request(&mut self, _: &Cluster, _: &dyn Metastorage, call: &StoreCall) {
-        self.requests += u32::from(matches!(call.request, StoreRequest::Write(_)));
-    }
-
-    fn on_stored(&mut self, _: &Cluster, _: &LeaseUpdate) {
-        self.batches += 1;
+        }
     }
 }
 

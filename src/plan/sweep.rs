@@ -248,7 +248,10 @@ impl Cell {
         if cell.error.is_some() {
             return Ok(cell);
         }
-        let (margin, network) = (Margin::of(&trial)?, &trial.scenario.network);
+        let (margin, network) = (
+            Margin::of(&trial, &trial.simulate_hour()?),
+            &trial.scenario.network,
+        );
         let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
         let reserve = network.store_max_us() + network.max_us + tick + margin.delivery_us;
         cell.verdict = if margin.has_lapsed || lapses_without_fault(&trial)? {

@@ -20,7 +20,11 @@ use crate::model::lease::Lease;
 use crate::model::workload::SplitMix64;
 use crate::placement::messages::DriverEvent;
 use crate::placement::tracker::{TrackerEvent, tracker_events};
+use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
+
+/// Length of runs whose result depends on random delays or losses.
+pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Number of nodes of a [reduced](Trial::reduced) cluster, and its maximum number of drivers.
 const REDUCED_PROCESSES: u32 = 3;
@@ -148,6 +152,17 @@ impl Trial {
             ..self.scenario.clone()
         };
         Ok(Simulation::new(scenario, MemoryStore::new_crashable()?)?)
+    }
+
+    /// Simulates an hour without faults, with few leases and the whole distribution of the store's latency.
+    ///
+    /// # Errors
+    /// If the simulation fails.
+    pub fn simulate_hour(&self) -> Result<RunMetrics, SimulationError> {
+        let mut simulation = self.reduced().start(Vec::new())?;
+        let mut collector = MetricsCollector::default();
+        simulation.run_for(HOUR, &mut collector)?;
+        Ok(collector.finish(simulation.cluster()))
     }
 
     /// Whether a lease lapses within `duration`, in microseconds, after the cluster is steady.

@@ -63,6 +63,8 @@ pub struct RunMetrics {
     pub expiries: u64,
     /// Number of accepted leases whose holder is another node than that of the group's previous one.
     pub holder_changes: u64,
+    /// Number of requests to write a batch that the store executed, including repeated ones.
+    pub write_requests: u64,
     /// Number of batches that drivers stored.
     pub batches: u64,
     /// Total size of their records, bytes.
@@ -124,6 +126,7 @@ impl RunMetrics {
             own.unserved_at_end = own.unserved_at_end.max(other.unserved_at_end);
             own.longest = own.longest.max(other.longest);
         }
+        self.write_requests += other.write_requests;
         self.batches += other.batches;
         self.written_bytes += other.written_bytes;
         self.naive_bytes += other.naive_bytes;
@@ -303,6 +306,7 @@ impl Observer for MetricsCollector {
 
     fn on_request(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, call: &StoreCall) {
         if let StoreRequest::Write(write) = &call.request {
+            self.metrics.write_requests += 1;
             self.naive_bytes = write.naive_bytes;
         }
     }

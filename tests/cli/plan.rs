@@ -169,7 +169,8 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
     let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
     assert!(!text(check).contains("NOT SIMULATED"));
     assert!(
-        text(&format!("{check} --do crash-node+node2")).contains("the store of ignite-3 stops")
+        text(&format!("{check} --do crash-node+node2"))
+            .contains("ignite-3 stops if 2 of 3 nodes are down")
     );
 }
 

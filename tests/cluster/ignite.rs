@@ -250,7 +250,7 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
             tables_per_day: None,
         };
         let trial = Trial::new(&scenario, None, Duration::ZERO);
-        let forecast = StorageForecast::of(&trial, capacity).unwrap();
+        let forecast = StorageForecast::of(&trial, &trial.simulate_hour().unwrap(), capacity);
         let cost = forecast.chosen().unwrap();
         let sent_per_stored = cost.sent_bytes_per_day as f64 / cost.bytes_per_day as f64;
         let real = |name: &str, statistic: &str| case["ignite"][name][statistic].as_f64().unwrap();

@@ -145,10 +145,11 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 12] {
 pub(crate) fn to_text(measures: &RunMetrics) -> String {
     let time = |micros: Option<u64>| micros.map_or("-".to_owned(), precise_duration);
     let distributions = distributions(measures);
-    let measured = distributions.iter().filter(|(.., values)| {
-        // Margins of 0 are a result, but other times of 0 are none.
-        let is_margin = std::ptr::eq(*values, &measures.renewal_margins);
-        values.max().is_some_and(|max| max > 0 || is_margin)
+    let measured = distributions.iter().filter(|(_, key, values)| {
+        // A row of zeros is left out, except for the margin, where 0 is the worst result.
+        values
+            .max()
+            .is_some_and(|max| max > 0 || *key == "margins_us")
     });
     let mut text = Table::of(&measured.collect::<Vec<_>>())
         .left("time", |(name, ..)| (*name).to_owned())

@@ -286,6 +286,7 @@ impl Check {
             scenario: self.scenario_name().unwrap_or(UNNAMED),
             data_flags: self.data_flags(),
             model: scenario.model,
+            nodes: scenario.cluster.nodes,
             store_majority: scenario.store_majority(summary.measures.most_nodes_down),
             show_objects: self.data.is_some() || !self.operations.is_empty(),
             expectations: match summary.seeds > 0 && summary.failed.is_none() {
@@ -477,11 +478,7 @@ fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'stati
 
 /// Whether a group exists at the start, or an operation may create it.
 fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
-    let objects = match &scenario.initial_state {
-        Some(state) => state.objects.clone(),
-        None => scenario.cluster.objects(),
-    };
-    match objects.get(&(group.kind(), group.object())) {
+    match scenario.objects().get(&(group.kind(), group.object())) {
         Some(partitions) => group.partition() < *partitions,
         None => (scenario.operations.iter()).any(|it| it.action == Action::CreateTables),
     }

@@ -28,6 +28,8 @@ pub(crate) struct CampaignInfo<'a> {
     /// The flags for a stored cluster, each after a space. A scenario file does not contain its leases.
     pub data_flags: String,
     pub model: Model,
+    /// Number of nodes of the cluster.
+    pub nodes: u32,
     /// Whether the model's store could write while the most nodes were down. The simulated one always can.
     pub store_majority: StoreMajority,
     pub expectations: Vec<ExpectationResult>,
@@ -125,7 +127,7 @@ pub(crate) fn to_text(
     if summary.seeds > 0 {
         let outages = metrics::describe_outages(&summary.measures);
         let _ = writeln!(text, "{outages}");
-        text.push_str(&describe_store_majority(info));
+        text.push_str(&describe_store_majority(info, summary));
         if !info.has_random_schedule && has_few_outages(summary) {
             text.push_str(if info.show_objects {
                 PLAN_HINT
@@ -177,16 +179,18 @@ pub(crate) fn to_text(
 }
 
 /// A warning if the real store would have stopped. Otherwise empty.
-fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
+fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String {
     let verb = match info.store_majority {
         StoreMajority::Kept => return String::new(),
         StoreMajority::Uncertain => "can stop",
         StoreMajority::Lost => "stops",
     };
     format!(
-        "NOT SIMULATED: with so many nodes down at once, the store of {} {verb}.\n\
+        "NOT SIMULATED: the store of {} {verb} if {} of {} nodes are down.\n\
          All leases then lapse, until a majority of the store's nodes is up again.\n",
-        info.model.name()
+        info.model.name(),
+        summary.measures.most_nodes_down,
+        info.nodes
     )
 }
 

@@ -330,8 +330,7 @@ impl Comparison {
 
     /// Bytes that the driver sends to the store in a day.
     fn sent_per_day(&self, entry: &Entry) -> f64 {
-        let batches = 1 + usize::from(self.rules.sends_previous_batch);
-        (batches * entry.bytes) as f64 * self.writes_per_day
+        f64::from(self.rules.batches_per_request()) * entry.bytes as f64 * self.writes_per_day
     }
 
     fn brief_text(&self) -> String {

@@ -144,10 +144,7 @@ impl Plan {
         let scenario = &mut basis.scenario;
         (scenario.operations, scenario.swarm) = (Vec::new(), None);
         scenario.validate().map_err(|error| given.error(error))?;
-        let state = scenario.initial_state.as_ref();
-        let objects =
-            state.map_or_else(|| scenario.cluster.objects(), |state| state.objects.clone());
-        match objects.into_values().map(u64::from).sum() {
+        match scenario.objects().into_values().map(u64::from).sum() {
             1..=MAX_PARTITIONS => Ok(basis),
             partitions => Err(CommandError::Usage(format!(
                 "the cluster has {} partitions, but this command takes 1 to {}",
@@ -191,6 +188,7 @@ impl Plan {
         if lapses_without_fault(trial).context("simulation")? {
             failures.clear();
         }
+        let hour = trial.simulate_hour().context("simulation")?;
         Ok(Report {
             basis,
             trial,
@@ -199,12 +197,12 @@ impl Plan {
                 Some(_) => trial.state.time.physical(),
                 None => wall_clock() / MICROS_PER_MILLI,
             },
-            margin: Margin::of(trial).context("simulation")?,
+            margin: Margin::of(trial, &hour),
             cliffs: simulate_all(trial, "cliffs", &Cause::ALL, &|cause| {
                 cause.find_cliff(trial)
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
-            storage: StorageForecast::of(trial, capacity).context("simulation")?,
+            storage: StorageForecast::of(trial, &hour, capacity),
         })
     }
 

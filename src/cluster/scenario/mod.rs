@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::catalog::Objects;
 use crate::cluster::scenario::settings::check_time;
 use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
@@ -161,6 +162,14 @@ impl Scenario {
     /// Whether the store can write while this number of nodes is down.
     pub fn store_majority(&self, down: usize) -> StoreMajority {
         (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+    }
+
+    /// The number of partitions of each table and zone at the start.
+    pub fn objects(&self) -> Objects {
+        match &self.initial_state {
+            Some(state) => state.objects.clone(),
+            None => self.cluster.objects(),
+        }
     }
 
     /// Whether new tables get no leases, because they share those of their zones.
