@@ -6,6 +6,7 @@
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,9 +18,10 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::cli::output::{
-    self, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, clear_status_line,
-    count, counted, decimal, fraction_of_naive, is_json, print_message,
+    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard,
+    clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
 };
+use crate::cli::output_queue;
 use crate::cli::signals::Signals;
 use crate::daemon::view::Status;
 
@@ -30,17 +32,27 @@ pub(crate) fn progress_bar(template: &str) -> ProgressBar {
 }
 
 /// Redraws a status line until the future is dropped. Does nothing if `live` is false.
-pub(crate) async fn show(live: bool, template: &str, update: impl Fn(&ProgressBar)) {
+///
+/// `update` runs on a thread of its own. It blocks while the terminal is stopped, so it must hold no lock
+/// when it changes the line.
+pub(crate) async fn show(
+    live: bool,
+    template: &str,
+    update: impl Fn(&ProgressBar) + Send + 'static,
+) {
     if !live {
         return;
     }
     let bar = progress_bar(template);
-    let _status_line = StatusLineGuard::new(&bar);
-    let mut ticks = tokio::time::interval(Duration::from_millis(250));
-    loop {
-        ticks.tick().await;
+    let (_stop_on_drop, stopped) = mpsc::channel::<()>();
+    output_queue::spawn(move || {
+        let _status_line = StatusLineGuard::new(&bar);
         update(&bar);
-    }
+        while stopped.recv_timeout(Duration::from_millis(250)) == Err(RecvTimeoutError::Timeout) {
+            update(&bar);
+        }
+    });
+    std::future::pending().await
 }
 
 /// Revision and number of served partitions, within 80 columns. An error replaces time and revision.
@@ -88,13 +100,16 @@ pub(crate) fn print_summary(status: &Status) -> Result<(), CommandError> {
     print_summary_text(&summary(status))
 }
 
-/// Prints a final summary to standard output, or logs it if the log is JSON.
+/// Prints a final summary to standard output, or logs it if the log is JSON. Gives up if the output is not
+/// read.
 pub(crate) fn print_summary_text(summary: &str) -> Result<(), CommandError> {
+    output_queue::flush();
     if is_json() {
         tracing::info!("{summary}");
         return Ok(());
     }
-    output::print(&format!("{summary}\n"))
+    let summary = format!("{summary}\n");
+    output_queue::with_timeout(move || output::print(&summary)).unwrap_or(Ok(()))
 }
 
 fn summary(status: &Status) -> String {
@@ -184,6 +199,8 @@ impl LogArgs {
     /// Starts logging to standard error. Returns whether to redraw a status line instead of regular
     /// log lines: on a terminal, unless the user has chosen a filter or a format.
     ///
+    /// From now on, log lines and messages never block: see [`output_queue`].
+    ///
     /// The filter is `--log`, else `RUST_LOG`, else `info`, or `warn` with a status line.
     pub(crate) fn start(&self) -> Result<bool, CommandError> {
         let is_terminal = io::stderr().is_terminal();
@@ -209,6 +226,7 @@ impl LogArgs {
                         .with_target("sled", LevelFilter::WARN)
                 }),
         };
+        output_queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
         let lines = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)

@@ -14,6 +14,7 @@ mod input;
 mod live;
 mod node;
 mod output;
+mod output_queue;
 mod plan;
 mod query;
 mod run;
@@ -114,10 +115,16 @@ pub fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
     };
-    match arguments.command.run(given) {
+    let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => error.report(),
-    }
+        Err(error) => {
+            // A full queue would drop the error.
+            output_queue::flush();
+            error.report()
+        }
+    };
+    output_queue::flush();
+    exit_code
 }
 
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.

@@ -12,6 +12,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::cli::output_queue;
 use crate::cli::signals::EndSignal;
 use crate::model::hlc::MAX_PHYSICAL;
 
@@ -123,10 +124,23 @@ pub(crate) fn clear_status_line() {
     }
 }
 
-/// Standard error, above the status line. Each write must have whole lines.
+/// Standard error, through the [`output_queue`] if that has started. Each write must have whole lines.
 pub(crate) struct MessageWriter;
 
 impl Write for MessageWriter {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        output_queue::enqueue(lines).unwrap_or_else(|| BlockingWriter.write(lines))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Standard error, above the status line.
+pub(crate) struct BlockingWriter;
+
+impl Write for BlockingWriter {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         match &*status_line() {
             Some(bar) => bar.suspend(|| io::stderr().write(lines)),

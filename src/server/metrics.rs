@@ -1,6 +1,7 @@
 //! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use axum::Extension;
 use axum::extract::State;
@@ -9,11 +10,12 @@ use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeGaugeValue, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
+use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::daemon::recovery::store_path;
 use crate::daemon::view::{Exchange, View};
@@ -35,6 +37,9 @@ const STATES: [LeaseState; 4] = [
     LeaseState::Expired,
 ];
 
+/// Counts the lines that the queue of standard error has dropped. Unset if there is no such queue.
+pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
+
 /// `GET /metrics`
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
     let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
@@ -46,6 +51,7 @@ pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
         leasehold.register("build", "Version of leasehold", version);
         view.metrics().register(leasehold);
         requests.register(leasehold);
+        register_log(leasehold);
         register_leases(view, &format_sizes.measure_newest(view), leasehold);
         register_exchange(&view.exchange(), leasehold);
         register_load(view, leasehold);
@@ -58,6 +64,15 @@ pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
     };
     app.run_blocking_with(&app.metrics_permit, Box::new(encode))
         .await
+}
+
+/// Adds the number of dropped log lines to a registry with the prefix `leasehold`.
+pub fn register_log(registry: &mut Registry) {
+    let lines = DROPPED_LOG_LINES
+        .get()
+        .map_or(0, ErrorCounter::dropped_lines);
+    let help = "Log lines that were dropped because standard error was not read";
+    registry.register("log_lines_dropped", help, ConstCounter::new(lines as u64));
 }
 
 /// Gauges with one label. Without values the metric is omitted.
@@ -258,7 +273,6 @@ fn register_disk(view: &View, registry: &mut Registry) {
 /// Memory, processor time and open files, under the names that all Prometheus exporters use.
 #[cfg(target_os = "linux")]
 fn register_process(registry: &mut Registry) {
-    use prometheus_client::metrics::counter::ConstCounter;
     if let Some(bytes) = resident_bytes() {
         let help = "Resident memory";
         let memory = ConstGauge::new(bytes);

@@ -11,7 +11,7 @@ mod connections;
 mod dashboard;
 mod extract;
 mod memory;
-mod metrics;
+pub(crate) mod metrics;
 pub mod node;
 mod openapi;
 mod routes;

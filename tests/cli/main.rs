@@ -7,6 +7,8 @@
 )]
 
 mod backup;
+#[cfg(target_os = "linux")]
+mod blocked_output;
 mod check;
 mod config_file;
 #[cfg(target_os = "linux")]
