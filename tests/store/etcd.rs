@@ -5,6 +5,7 @@ mod connections;
 mod latency;
 mod limits;
 mod outages;
+mod restore;
 mod shared_server;
 
 use leasehold::metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};

@@ -121,6 +121,11 @@ impl Etcd {
         self.members[index].kill();
     }
 
+    /// The data directory of a member.
+    pub fn data(&self, index: usize) -> PathBuf {
+        self.members[index].directory.path().join("data")
+    }
+
     /// Host and port of a member.
     pub fn endpoint(&self, index: usize) -> String {
         self.members[index].endpoint()

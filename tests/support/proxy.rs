@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 const FORWARDING: u8 = 0;
 const DROPPING_REPLIES: u8 = 1;
 const DISCONNECTED: u8 = 2;
+const HOLDING_NEW_CONNECTIONS: u8 = 3;
 
 /// Listens until the test ends.
 pub struct Proxy {
@@ -20,6 +21,8 @@ pub struct Proxy {
 struct State {
     mode: AtomicU8,
     reply_delay_ms: AtomicU64,
+    /// Connections of an earlier generation get no replies.
+    generation: AtomicU64,
     connections: Mutex<Vec<TcpStream>>,
 }
 
@@ -32,8 +35,13 @@ impl Proxy {
         let (shared, target) = (state.clone(), target.to_owned());
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                if shared.mode.load(Ordering::SeqCst) == DISCONNECTED {
-                    continue;
+                match shared.mode.load(Ordering::SeqCst) {
+                    DISCONNECTED => continue,
+                    HOLDING_NEW_CONNECTIONS => {
+                        shared.connections.lock().unwrap().push(client);
+                        continue;
+                    }
+                    _ => {}
                 }
                 let Ok(server) = TcpStream::connect(&target) else {
                     continue;
@@ -68,6 +76,18 @@ impl Proxy {
         self.state.mode.store(DROPPING_REPLIES, Ordering::SeqCst);
     }
 
+    /// New connections get no replies. Open ones continue to work.
+    pub fn hold_new_connections(&self) {
+        self.state
+            .mode
+            .store(HOLDING_NEW_CONNECTIONS, Ordering::SeqCst);
+    }
+
+    /// Open connections get no more replies. New ones work.
+    pub fn hold_open_connections(&self) {
+        self.state.generation.fetch_add(1, Ordering::SeqCst);
+    }
+
     /// Accepts connections again, and forwards requests and replies.
     pub fn reconnect(&self) {
         self.state.mode.store(FORWARDING, Ordering::SeqCst);
@@ -91,11 +111,13 @@ fn forward_replies(mut from: TcpStream, mut to: TcpStream, state: &State) {
         }
         let _ = to.shutdown(Shutdown::Both);
     });
+    let generation = state.generation.load(Ordering::SeqCst);
     let mut buffer = [0; 65_536];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let delay = Duration::from_millis(state.reply_delay_ms.load(Ordering::SeqCst));
         let part = (Instant::now() + delay, buffer[..count].to_vec());
-        let is_dropped = state.mode.load(Ordering::SeqCst) == DROPPING_REPLIES;
+        let is_dropped = state.mode.load(Ordering::SeqCst) == DROPPING_REPLIES
+            || state.generation.load(Ordering::SeqCst) > generation;
         if !is_dropped && queue.send(part).is_err() {
             break;
         }

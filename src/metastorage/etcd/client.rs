@@ -92,16 +92,28 @@ impl EtcdClient {
     pub async fn probe_revision(&self, at: Option<Revision>) -> Result<Revision, RequestError> {
         let options = GetOptions::new().with_count_only();
         let options = options.with_revision(at.map_or(0, to_signed));
+        let before = self.latest_revision();
         let reply = self.members.call(RetryPolicy::Repeatable, |client| {
             let (key, options) = (self.namespace.with_prefix(b""), options.clone());
             async move { kv_client(&client).get(key, Some(options)).await }
         });
-        Ok(self.observe_revision(reply.await?.header()))
+        Ok(self.observe_revision(before, reply.await?.header()))
     }
 
-    /// Returns the store's revision when it sent a reply, and remembers the highest one.
-    pub fn observe_revision(&self, header: Option<&ResponseHeader>) -> Revision {
+    /// The highest revision that a reply has shown since etcd was last restored.
+    pub fn latest_revision(&self) -> Revision {
+        self.latest_revision.load(Ordering::Relaxed)
+    }
+
+    /// Returns the store's revision when it sent a reply, and remembers the highest one. `before` is the
+    /// [`latest_revision`](Self::latest_revision) at the start of the request.
+    pub fn observe_revision(&self, before: Revision, header: Option<&ResponseHeader>) -> Revision {
         let revision = header.map_or(0, |header| to_unsigned(header.revision()));
+        if revision < before {
+            // Requests are linearizable, so etcd was restored from a snapshot.
+            self.latest_revision.store(revision, Ordering::Relaxed);
+            self.recent_writes.clear();
+        }
         self.latest_revision.fetch_max(revision, Ordering::Relaxed);
         revision
     }
@@ -113,7 +125,7 @@ impl EtcdClient {
             true => RetryPolicy::Repeatable,
             false => RetryPolicy::NonRepeatable,
         };
-        let before = self.latest_revision.load(Ordering::Relaxed);
+        let before = self.latest_revision();
         let upload_time = transaction.size() as f64 / MIN_BYTES_PER_SECOND as f64;
         let upload_time = Duration::from_secs_f64(upload_time);
         let reply = self.members.call(policy, |client| {
@@ -144,7 +156,7 @@ impl EtcdClient {
             Err(error) => return Err(self.read_error(error)),
         };
         let results = parse_reply(&self.namespace, transaction, &reply)?;
-        let revision = self.observe_revision(reply.header());
+        let revision = self.observe_revision(before, reply.header());
         if !results.changed_keys.is_empty() {
             self.recent_writes.record(revision, results.changed_keys);
         }
@@ -299,6 +311,13 @@ impl RecentWrites {
             writes.pop_front();
         }
         writes.push_back((revision, keys));
+    }
+
+    fn clear(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
     }
 
     /// Whether a key with a prefix was written at revision `from` or later.

@@ -141,12 +141,20 @@ impl Members {
     {
         let send = &send;
         self.attempt(policy, |member, is_repeated| async move {
-            if is_repeated {
-                // The connection may be dead.
-                member.disconnect().await;
+            if !is_repeated {
+                return Ok(send(member.client().await?).await?);
             }
-            let client = member.client().await?;
-            Ok(send(client).await?)
+            // The shared connection is slow or dead. A new one replaces it only if it replies first:
+            // otherwise all further requests would wait for handshakes.
+            let client = member.connect().await?;
+            let reply = send(client.clone()).await.map_err(RequestError::from);
+            if !matches!(
+                reply,
+                Err(RequestError::Unreachable(_) | RequestError::UnknownOutcome(_))
+            ) {
+                member.set_client(Some(client));
+            }
+            reply
         })
         .await
     }
@@ -232,7 +240,7 @@ impl Members {
             return Err(error);
         }
         let member = self.get(first);
-        member.disconnect().await;
+        member.set_client(None);
         self.switch_from(first);
         Err(RequestError::UnknownOutcome(format!(
             "no answer from {} within {}",
@@ -263,9 +271,13 @@ impl Member {
         }
     }
 
-    /// Lets the next request open a new connection. Pending requests keep the old one.
-    async fn disconnect(&self) {
-        *self.client.lock().await = None;
+    /// Replaces the shared client. After `None` the next request opens a new connection. Pending requests keep
+    /// the old one.
+    fn set_client(&self, client: Option<Client>) {
+        // The lock is held for long only during authentication, which replaces the client too, or hangs.
+        if let Ok(mut shared) = self.client.try_lock() {
+            *shared = client;
+        }
     }
 
     /// A client with its own connection.

@@ -56,12 +56,13 @@ impl EtcdClient {
             if is_descending {
                 options = options.with_sort(SortTarget::Key, SortOrder::Descend);
             }
+            let before = self.latest_revision();
             let reply = self.members.call(RetryPolicy::Repeatable, |client| {
                 let (start, options) = (start.clone(), options.clone());
                 async move { kv_client(&client).get(start, Some(options)).await }
             });
             let reply = reply.await?;
-            let revision = self.observe_revision(reply.header());
+            let revision = self.observe_revision(before, reply.header());
             at = at.or(Some(revision));
             entries.extend(reply.kvs().iter().map(|it| self.namespace.to_entry(it)));
             match reply.kvs().last() {
@@ -84,11 +85,13 @@ impl EtcdClient {
         let options = self.namespace.prefix_options(prefix);
         let options =
             (options.with_keys_only().with_limit(1)).with_sort(SortTarget::Mod, SortOrder::Descend);
+        let before = self.latest_revision();
         let reply = self.members.call(RetryPolicy::Repeatable, |client| {
             let (start, options) = (self.namespace.with_prefix(prefix), options.clone());
             async move { kv_client(&client).get(start, Some(options)).await }
         });
         let reply = reply.await.map_err(|error| self.read_error(error))?;
+        self.observe_revision(before, reply.header());
         let last = reply.kvs().first().map(|it| self.namespace.to_entry(it));
         Ok(last.map_or(0, |entry| entry.mod_revision))
     }

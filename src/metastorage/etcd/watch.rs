@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_client::{Error, EventType, WatchOptions, WatchResponse};
+use etcd_client::{Error, EventType, WatchOptions, WatchResponse, WatchStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -56,10 +56,21 @@ impl EtcdWatch {
         from: Revision,
     ) -> Result<Self, StoreError> {
         let next = from.max(1);
+        let known_compacted = &client.known_compacted;
+        let compacted = known_compacted.load(Ordering::Relaxed);
         let initial_revision = block_on(async {
             client.check_has_changes(next).await?;
             client.last_put_revision(prefix).await
         })?;
+        if compacted >= next {
+            // etcd has these changes again: it was restored from a snapshot.
+            let _ = known_compacted.compare_exchange(
+                compacted,
+                0,
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            );
+        }
         let prefix = Bytes::from(prefix);
         let (sender, events) = mpsc::channel(MAX_BUFFERED_EVENTS);
         let receiver = EventReceiver {
@@ -161,9 +172,9 @@ impl EventReceiver {
         }
     }
 
-    /// Opens a stream at the first member that replies, and forwards its events until it ends.
-    async fn forward_events(&mut self) -> Result<(), StoreError> {
-        let client = Arc::clone(&self.client);
+    /// Opens a stream at the first member that replies.
+    async fn open_stream(&self) -> Result<WatchStream, StoreError> {
+        let client = &self.client;
         // etcd would accept a watch from the compacted revision, but without its deletions.
         client.check_has_changes(self.next).await?;
         let options = WatchOptions::new()
@@ -182,16 +193,34 @@ impl EventReceiver {
                     Ok(watches.watch(key, Some(options)).await?)
                 }
             });
+        stream.await.map_err(|error| client.read_error(error))
+    }
+
+    /// Opens a stream, and forwards its events until it ends.
+    async fn forward_events(&mut self) -> Result<(), StoreError> {
+        let client = Arc::clone(&self.client);
         let to_error = |error: Error| client.read_error(error.into());
-        let mut stream = stream.await.map_err(|error| client.read_error(error))?;
+        let mut stream = self.open_stream().await?;
         loop {
             let message = match timeout(MAX_SILENCE, stream.message()).await {
                 Ok(message) => message,
                 Err(_) => {
-                    // There are no events, or the member hangs.
+                    // There are no events, or the member is slow, or it hangs.
                     stream.request_progress().await.map_err(to_error)?;
-                    let reply = timeout(client.members.hedge_delay(), stream.message()).await;
-                    reply.unwrap_or_else(|_| Err(Error::WatchError("no answer".to_owned())))
+                    let replacement = async {
+                        sleep(client.members.hedge_delay()).await;
+                        self.open_stream().await
+                    };
+                    // A new stream takes several round trips, so the reply of a slow member arrives first.
+                    tokio::select! {
+                        biased;
+                        message = stream.message() => message,
+                        replacement = replacement => {
+                            stream = replacement?;
+                            debug!("the stream of a watch got no reply and was replaced");
+                            continue;
+                        }
+                    }
                 }
             };
             let Some(message) = message.map_err(to_error)? else {

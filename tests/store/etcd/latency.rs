@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::metastorage::etcd::EtcdStore;
 use leasehold::metastorage::etcd_options::EtcdOptions;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::metastorage::store::{Metastorage, Watch};
 
 use super::put;
 use crate::support::TIMEOUT;
@@ -27,6 +27,56 @@ fn store_works_with_one_slow_member() {
 #[ignore = "needs etcd"]
 fn store_works_with_three_slow_members() {
     test_latencies(3);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn latency_jump_costs_no_connection() {
+    let etcd = Etcd::start(&[]);
+    let proxies = [Proxy::start(&etcd.endpoint(0))];
+    let (store, mut watch) = open_and_watch(&etcd, &proxies);
+    // Without its open connections the store would fail.
+    proxies[0].hold_new_connections();
+    proxies[0].set_reply_delay(Duration::from_millis(1_400));
+    assert_eq!(watch.next(Duration::from_secs(3)), Ok(None));
+    store.revision().unwrap();
+    assert_write_is_watched(&store, &mut *watch);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn hanging_member_or_connection_is_replaced() {
+    let etcd = Etcd::start(&[]);
+    for (count, hang) in [
+        (2, Proxy::drop_replies as fn(&Proxy)),
+        (1, Proxy::hold_open_connections),
+    ] {
+        let proxies = (0..count).map(|_| Proxy::start(&etcd.endpoint(0)));
+        let proxies: Vec<_> = proxies.collect();
+        let (store, mut watch) = open_and_watch(&etcd, &proxies);
+        hang(&proxies[0]);
+        store.revision().unwrap();
+        assert_write_is_watched(&store, &mut *watch);
+    }
+}
+
+/// Opens a store through proxies, and a watch whose stream is open.
+fn open_and_watch(etcd: &Etcd, proxies: &[Proxy]) -> (EtcdStore, Box<dyn Watch>) {
+    let members: Vec<_> = proxies.iter().map(|it| it.address.to_string()).collect();
+    let address = format!("etcd://{}/jump", members.join(","));
+    let store = etcd.open_with(&EtcdOptions {
+        // Beyond the end of the test: no keep-alive closes a connection.
+        timeout: TIMEOUT * 2,
+        ..EtcdOptions::new(address.parse().unwrap())
+    });
+    let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
+    assert_write_is_watched(&store, &mut *watch);
+    (store, watch)
+}
+
+fn assert_write_is_watched(store: &EtcdStore, watch: &mut dyn Watch) {
+    let revision = put(store, "key", b"value").unwrap().revision;
+    assert_eq!(watch.next(TIMEOUT).unwrap().unwrap().revision, revision);
 }
 
 fn test_latencies(count: usize) {
