@@ -9,7 +9,8 @@
 //! |---|---|---|
 //! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `zstd` | a C compiler |
 //! | `zstd` | Zstandard for packets between processes; without it they use LZ4 | a C compiler |
-//! | `etcd` | leases stored in etcd. Includes `program` | `protoc` |
+//! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `program` | a C compiler |
+//! | `etcd` | leases stored in etcd. Includes `tls` | `protoc` |
 //!
 //! To use the formats, the protocol or the simulator in a program of your own, leave out the default features:
 //!

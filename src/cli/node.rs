@@ -7,10 +7,10 @@ use std::pin::pin;
 use clap::Args;
 use tokio::sync::oneshot;
 
+use crate::cli::args::tls::{TlsArgs, server_url};
 use crate::cli::args::{self, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, count, counted, print_message};
-use crate::daemon::http_client::ServerUrl;
 use crate::daemon::node::handle::NodeSummary;
 use crate::daemon::node::state::NodeConfig;
 use crate::daemon::node::{NodeError, NodeRuntime};
@@ -55,14 +55,15 @@ pub(crate) struct Node {
     protocol: ProtocolArgs,
     #[command(flatten)]
     log: LogArgs,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 impl Node {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let live = self.log.start()?;
-        let access = args::access_for_address(self.listen, self.token_file.as_deref())?;
-        let driver: ServerUrl = (self.driver.parse())
-            .map_err(|error| CommandError::Usage(format!("--driver: {error}")))?;
+        let access = args::access_for_address(self.listen, self.token_file.as_deref(), &self.tls)?;
+        let driver = server_url(&self.driver, access.token.as_deref(), &access.tls)?;
         let config = NodeConfig {
             name: self.name.as_str().into(),
             host: self.protocol.host(),
@@ -74,11 +75,11 @@ impl Node {
         print_message(&format!(
             "{}; listening on {}",
             self.name,
-            args::local_url(address)
+            args::local_url(address, &access.tls)
         ));
         let (leave, left) = oneshot::channel();
         let token = access.token.as_deref();
-        let (node, handle) = NodeRuntime::new(config, driver, token, address, left);
+        let (node, handle) = NodeRuntime::new(config, driver, token, &access.tls, address, left);
         let service = NodeService {
             node: handle.clone(),
             access,

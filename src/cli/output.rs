@@ -179,8 +179,11 @@ pub(crate) fn print_message(message: &str) {
     print_above_status(message);
 }
 
-/// Prints a warning to standard error.
+/// Prints a warning to standard error, or logs it if the log is JSON.
 pub(crate) fn warn(message: impl Display) {
+    if is_json() {
+        return tracing::warn!("{message}");
+    }
     let message = escape_control(&message.to_string());
     print_above_status(&format!("warning: {message}"));
 }

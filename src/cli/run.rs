@@ -240,7 +240,8 @@ impl Run {
     fn run_driver(&self, given: &Settings, live: bool) -> Result<(), CommandError> {
         let mut context = self.prepare(live)?;
         let token = context.access.token.as_deref();
-        let connector = NodesConnector::new(context.store.store.clone(), token);
+        let connector =
+            NodesConnector::new(context.store.store.clone(), token, &context.access.tls);
         let Some((connection, mut cluster_info)) = join_cluster(&mut context, &connector) else {
             print_message("ending");
             return Ok(());
@@ -302,7 +303,8 @@ impl Run {
         }
         // First, so that a signal during the start also ends the process cleanly.
         let (runtime, signals) = live::start_runtime(2)?;
-        let (listener, url) = runtime.block_on(self.access.listen(self.driver_only))?;
+        let (listener, url) =
+            runtime.block_on(self.access.listen(self.driver_only, &access.tls))?;
         if let Some(data) = self.store.directory(&self.data) {
             ensure_restored(data)?;
         }
@@ -427,6 +429,7 @@ impl Run {
             pid: std::process::id(),
             url: url.to_owned(),
             token_file: self.access.token_file(),
+            tls: self.access.tls_files()?,
         };
         instance.write(data).context(data.display())?;
         Ok(Some(InstanceFile(data.to_owned())))
@@ -497,7 +500,7 @@ impl RunContext {
             ..
         } = self;
         if access.allow_nodes {
-            let directory = NodeDirectory::new(view.clone(), access.token.as_deref());
+            let directory = NodeDirectory::new(view.clone(), access.token.as_deref(), &access.tls);
             let _runtime = runtime.enter();
             event_loop.set_request_queue(node_client::start(directory, command_queue.clone()));
         }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt;
 use std::io::{self, Read};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,8 @@ use thiserror::Error;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::daemon::tls::{Connector, Tls};
+
 /// Time-out for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -34,13 +36,13 @@ const MAX_SILENCE: Duration = Duration::from_secs(40);
 /// Maximum number of bytes that are read of an error response.
 const MAX_ERROR_BODY: usize = 64 * 1024;
 
-/// The URL of a server: `http://HOST:PORT`, without a path.
+/// The URL of a server: `http://HOST:PORT` or `https://HOST:PORT`, without a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerUrl(String);
 
 /// A text that is not the URL of a server.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("`{0}` is not the URL of an instance: expected http://HOST:PORT")]
+#[error("`{0}` is not the URL of an instance: expected http://HOST:PORT or https://HOST:PORT")]
 pub struct ServerUrlError(String);
 
 impl FromStr for ServerUrl {
@@ -52,7 +54,7 @@ impl FromStr for ServerUrl {
                 let authority = uri.authority().map(|it| it.as_str());
                 authority == uri.host() || uri.port_u16().is_some()
             };
-            uri.scheme_str() == Some("http")
+            (url.starts_with("http://") || url.starts_with("https://"))
                 && matches!(uri.path(), "" | "/")
                 && uri.query().is_none()
                 && !url.contains('@')
@@ -67,15 +69,27 @@ impl FromStr for ServerUrl {
 }
 
 impl ServerUrl {
+    /// The URL of an address: `https://` if this process has TLS.
+    pub fn new(address: SocketAddr, tls: &Tls) -> Self {
+        let scheme = if tls.is_enabled() { "https" } else { "http" };
+        Self(format!("{scheme}://{address}"))
+    }
+
+    /// Whether connections use TLS.
+    pub fn is_https(&self) -> bool {
+        self.0.starts_with("https://")
+    }
+
+    /// Whether the host is `localhost` or a loopback address.
+    pub fn is_loopback(&self) -> bool {
+        let uri: Uri = self.0.parse().unwrap_or_default();
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
     /// The URL, without a slash at the end.
     pub fn as_str(&self) -> &str {
         &self.0
-    }
-}
-
-impl From<SocketAddr> for ServerUrl {
-    fn from(address: SocketAddr) -> Self {
-        Self(format!("http://{address}"))
     }
 }
 
@@ -111,7 +125,7 @@ impl HttpError {
             Some(error) if error.kind() == io::ErrorKind::TimedOut => {
                 format!("no connection within {CONNECT_TIMEOUT:?}")
             }
-            _ => cause.to_string(),
+            _ => with_tls_hint(cause.to_string()),
         })
     }
 
@@ -135,29 +149,56 @@ impl HttpError {
     }
 }
 
+/// Adds what to do to the usual errors of a TLS handshake.
+fn with_tls_hint(error: String) -> String {
+    let hints = [
+        (
+            "UnknownIssuer",
+            "no CA of --trusted-ca-file has signed the server's certificate",
+        ),
+        (
+            "CertificateRequired",
+            "the server requires --cert-file and --key-file",
+        ),
+        (
+            "UnknownCA",
+            "the server does not trust the CA of --cert-file",
+        ),
+        ("InvalidContentType", "the server probably has no TLS"),
+        ("invalid HTTP version", "the server may require https://"),
+    ];
+    match hints.iter().find(|(name, _)| error.contains(name)) {
+        Some((_, hint)) => format!("{error} ({hint})"),
+        None => error,
+    }
+}
+
 /// A client for any number of servers that accept the same token. It keeps connections for further requests. Clones
 /// share them.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<Connector, Full<Bytes>>,
     /// Value of the `Authorization` header.
     authorization: Option<String>,
     timeout: Duration,
 }
 
-/// A connection that was upgraded to another protocol, and its addresses.
+/// A connection that was upgraded to another protocol, and its addresses. Writes must be flushed.
 pub type UpgradedConnection = (TokioIo<Upgraded>, HttpInfo);
 
 impl HttpClient {
-    /// A client that sends `token`, if there is one. `timeout` is the time until the head of a response.
-    pub fn new(token: Option<&str>, timeout: Duration) -> Self {
+    /// A client that sends `token`, if there is one. `timeout` is the time until the head of a response, with
+    /// the TLS handshake.
+    pub fn new(token: Option<&str>, tls: &Tls, timeout: Duration) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         // Requests and packets are complete, so they must not wait for an acknowledgement.
         connector.set_nodelay(true);
         let mut builder = Client::builder(TokioExecutor::new());
         Self {
-            client: builder.pool_idle_timeout(IDLE_TIMEOUT).build(connector),
+            client: builder
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .build(tls.connector(connector)),
             authorization: token.map(|token| format!("Bearer {token}")),
             timeout,
         }
@@ -274,11 +315,11 @@ impl BlockingHttpClient {
     ///
     /// # Errors
     /// If the system refuses the resources for a runtime.
-    pub fn new(token: Option<&str>, timeout: Duration) -> io::Result<Self> {
+    pub fn new(token: Option<&str>, tls: &Tls, timeout: Duration) -> io::Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         Ok(Self {
             runtime: Arc::new(runtime.enable_all().build()?),
-            client: HttpClient::new(token, timeout),
+            client: HttpClient::new(token, tls, timeout),
         })
     }
 
@@ -349,11 +390,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plain_http_urls_are_accepted() {
+    fn only_server_urls_are_accepted() {
         for url in [
             "http://127.0.0.1:7117",
             "http://[::1]:7117",
             "http://driver",
+            "https://driver:7117",
         ] {
             for written in [url.to_owned(), format!("{url}/")] {
                 assert_eq!(written.parse(), Ok(ServerUrl(url.to_owned())));
@@ -362,7 +404,7 @@ mod tests {
         for url in [
             "",
             "driver:7117",
-            "https://driver:7117",
+            "ftp://driver:7117",
             "http://",
             "http://driver:7117/v1",
             "http://driver:7117?x",

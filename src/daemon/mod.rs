@@ -9,7 +9,7 @@
 //!   network, with a [`message_stream`] between drivers and nodes;
 //! * [`remote_driver`] connects a driver's process to that of the nodes, which a [`registration`] in the store names;
 //! * [`node`] is a node as a process of its own, [`node_client`] calls the HTTP API of such nodes;
-//! * [`http_client`] sends the HTTP requests of all commands.
+//! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`].
 
 pub mod clock;
 pub mod cluster_settings;
@@ -27,6 +27,7 @@ pub mod remote_driver;
 pub mod sockets;
 pub mod store_client;
 pub mod stored_settings;
+pub mod tls;
 pub mod transfer;
 pub mod view;
 mod view_updater;

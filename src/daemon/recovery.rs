@@ -742,6 +742,9 @@ pub struct Instance {
     /// File with the token for its server, if it needs one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
+    /// TLS files of its server, if it has TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<crate::daemon::tls::TlsFiles>,
 }
 
 impl Instance {

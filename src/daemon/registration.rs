@@ -10,6 +10,7 @@ use tracing::{debug, warn};
 use crate::daemon::DaemonError;
 use crate::daemon::commands::{Command, CommandQueue};
 use crate::daemon::http_client::{BlockingHttpClient, HttpError, ServerUrl};
+use crate::daemon::tls::Tls;
 use crate::metastorage::store::{Condition, Metastorage, Op, Revision, StoreError, Transaction};
 
 /// Store key of the registration.
@@ -140,7 +141,7 @@ fn is_reachable(url: &str) -> bool {
     let Ok(server) = url.parse::<ServerUrl>() else {
         return false;
     };
-    let client = BlockingHttpClient::new(None, RESPONSE_TIMEOUT);
+    let client = BlockingHttpClient::new(None, &Tls::default(), RESPONSE_TIMEOUT);
     client.is_ok_and(|client| {
         let response = client.get(&server, "/healthz");
         !matches!(response, Err(HttpError::Unreachable(_)))

@@ -18,6 +18,7 @@ use crate::daemon::http_client::{HttpClient, ServerUrl, ServerUrlError};
 use crate::daemon::message_stream::MessageReader;
 use crate::daemon::registration::registered_url;
 use crate::daemon::sockets::{CONNECT_PATH, NODES_CONNECTION, PROTOCOL, PeerKind};
+use crate::daemon::tls::Tls;
 use crate::daemon::transfer::transfer;
 use crate::metastorage::store::Metastorage;
 use crate::model::topology::ReaderVersion;
@@ -51,8 +52,8 @@ pub struct NodesConnection {
 
 impl NodesConnector {
     /// A connector that finds the URL in `store`, with the token that the server may require.
-    pub fn new(store: Arc<dyn Metastorage>, token: Option<&str>) -> Self {
-        let http = HttpClient::new(token, RESPONSE_TIMEOUT);
+    pub fn new(store: Arc<dyn Metastorage>, token: Option<&str>, tls: &Tls) -> Self {
+        let http = HttpClient::new(token, tls, RESPONSE_TIMEOUT);
         Self { store, http }
     }
 

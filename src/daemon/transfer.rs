@@ -83,6 +83,7 @@ async fn write(
             let messages = encode_messages(&messages).map_err(io::Error::other)?;
             writer.write_all(&messages).await?;
         }
+        writer.flush().await?;
     }
     writer.shutdown().await
 }

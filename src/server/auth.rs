@@ -16,6 +16,7 @@ use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
 
 use crate::daemon::sockets::CONNECT_PATH;
+use crate::daemon::tls::Tls;
 use crate::server::extract::ApiError;
 
 /// Authentication and permissions of a server.
@@ -23,6 +24,8 @@ use crate::server::extract::ApiError;
 pub struct Access {
     /// Token that requests must send.
     pub token: Option<String>,
+    /// Certificates of the server, and whether clients need one.
+    pub tls: Tls,
     /// Clients may change the cluster.
     pub allow_faults: bool,
     /// Placement drivers in other processes may connect.

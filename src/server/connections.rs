@@ -1,4 +1,4 @@
-//! TCP connections of the HTTP server: their number, buffers and time-outs.
+//! TCP connections of the HTTP server: their number, buffers, time-outs and TLS handshakes.
 //!
 //! When all slots are taken, a new connection replaces an existing one. Idle connections, half-sent requests and
 //! clients that never read therefore cannot keep others out.
@@ -27,10 +27,14 @@ use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutWriter;
 use tracing::{debug, warn};
 
+use crate::daemon::tls::Tls;
 use crate::server::app::ShutdownSignal;
 
 /// Connections at the same time, without those that have [released](ConnectionSlot::release) their slot.
 const MAX_CONNECTIONS: usize = 512;
+
+/// Time for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for the head of a request. Also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,10 +60,16 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after an error of `accept`, such as too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The address from which a client has connected. Each request carries it as an extension. An IPv4 client of an
+/// IPv6 socket has its IPv4 address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerAddress(pub IpAddr);
+
 /// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress. Does not wait
 /// for upgraded connections.
 pub async fn serve_connections(
     listener: TcpListener,
+    tls: Tls,
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
@@ -82,17 +92,35 @@ pub async fn serve_connections(
         };
         let (slot, replaced) = slots.take(peer);
         let router = TowerToHyperService::new(router.clone());
-        let http = http.clone();
+        let (http, tls) = (http.clone(), tls.clone());
         let mut signal = signal.clone();
         tokio::spawn(async move {
+            let mut stream = TimeoutWriter::new(stream);
+            stream.set_timeout(Some(WRITE_TIMEOUT));
+            let mut replaced = pin!(replaced);
+            let handshake = tokio::select! {
+                biased;
+                result = timeout(HANDSHAKE_TIMEOUT, tls.accept(Box::pin(stream))) => result,
+                () = &mut replaced => return,
+                () = signal.wait() => return,
+            };
+            let (stream, names) = match handshake.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    debug!(%peer, %error, "TLS handshake failed");
+                    return slot.free();
+                }
+            };
             let service = service_fn(|mut request: Request<Incoming>| {
                 slot.on_request();
                 request.extensions_mut().insert(slot.clone());
+                request.extensions_mut().insert(PeerAddress(peer));
+                if let Some(names) = &names {
+                    request.extensions_mut().insert(names.clone());
+                }
                 router.call(request)
             });
-            let mut stream = TimeoutWriter::new(stream);
-            stream.set_timeout(Some(WRITE_TIMEOUT));
-            let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), service);
+            let connection = http.serve_connection(TokioIo::new(stream), service);
             let mut connection = pin!(connection.with_upgrades());
             let result = tokio::select! {
                 result = connection.as_mut() => result,
@@ -126,7 +154,7 @@ async fn accept(listener: &TcpListener, slots: &ConnectionSlots) -> (TcpStream, 
                 let _ = stream.set_nodelay(true);
                 #[cfg(target_os = "linux")]
                 let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT);
-                return (stream, peer.ip());
+                return (stream, peer.ip().to_canonical());
             }
             // The client has closed the connection already.
             Err(error)

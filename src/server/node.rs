@@ -56,8 +56,9 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
         .route(REQUESTS, requests)
         .fallback(not_found)
         .with_state(service);
+    let tls = access.tls.clone();
     let router = with_layers(routes, access, memory, RequestMetrics::default());
-    serve_connections(listener, router, pending()).await;
+    serve_connections(listener, tls, router, pending()).await;
 }
 
 async fn not_found(uri: Uri) -> ApiError {

@@ -37,5 +37,7 @@ mod store_bench_sled;
 mod stored_settings;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(unix)]
+mod tls;
 mod transcripts;
 mod what_if;

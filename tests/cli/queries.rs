@@ -233,6 +233,7 @@ fn query_of_a_locked_directory_asks_its_instance() {
         pid: 4711,
         url: server.url.clone(),
         token_file: None,
+        tls: None,
     };
     instance.write(data).unwrap();
     assert!(json(&run_on(data, &["sizes", "--json"]))["rows"].is_array());

@@ -15,6 +15,7 @@ use leasehold::daemon::recovery::{OpenStore, join};
 use leasehold::daemon::registration::Registration;
 use leasehold::daemon::remote_driver::NodesConnector;
 use leasehold::daemon::sockets::{CONNECT_PATH, PROTOCOL};
+use leasehold::daemon::tls::Tls;
 use leasehold::daemon::view::{Status, View};
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::store::Metastorage;
@@ -49,7 +50,7 @@ struct Driver {
 impl Driver {
     fn start(store: &OpenStore) -> Self {
         let runtime = Runtime::new().unwrap();
-        let connector = NodesConnector::new(store.store.clone(), None);
+        let connector = NodesConnector::new(store.store.clone(), None, &Tls::default());
         let joined = runtime.block_on(connector.join(|why| println!("{why}")));
         let (connection, welcome) = joined;
         let speed = welcome.speed.parse().unwrap();
@@ -177,7 +178,7 @@ fn invalid_data_of_a_driver_does_not_disturb_the_cluster() {
     live.until_held();
     let before = live.server.view.status();
 
-    let client = HttpClient::new(None, Duration::from_secs(10));
+    let client = HttpClient::new(None, &Tls::default(), Duration::from_secs(10));
     let server = live.server.url.parse().unwrap();
     let path = format!("{CONNECT_PATH}?driver=deltas");
     // Only the process of the nodes decides about cluster time.

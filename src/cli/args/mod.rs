@@ -1,8 +1,9 @@
-//! Flags that several commands share: settings, store, listening address and token, protocol versions.
+//! Flags that several commands share: settings, store, listening address, token and TLS, protocol versions.
 
 pub(crate) mod given;
 pub(crate) mod settings;
 pub(crate) mod store;
+pub(crate) mod tls;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -11,8 +12,11 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tokio::net::TcpListener;
 
+use crate::cli::args::tls::TlsArgs;
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
-use crate::cli::output::{CommandError, Context};
+use crate::cli::output::{CommandError, Context, warn};
+use crate::daemon::http_client::ServerUrl;
+use crate::daemon::tls::{Tls, TlsFiles};
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use crate::server::auth::Access;
@@ -49,11 +53,17 @@ pub(crate) struct AccessArgs {
     /// move leases
     #[arg(long)]
     allow_faults: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 impl AccessArgs {
     pub(crate) fn access(&self) -> Result<Access, CommandError> {
-        let access = access_for_address(self.address(DEFAULT_PORT), self.token_file.as_deref())?;
+        let access = access_for_address(
+            self.address(DEFAULT_PORT),
+            self.token_file.as_deref(),
+            &self.tls,
+        )?;
         Ok(Access {
             allow_faults: self.allow_faults,
             ..access
@@ -66,6 +76,11 @@ impl AccessArgs {
         Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
     }
 
+    /// Absolute paths of the TLS files.
+    pub(crate) fn tls_files(&self) -> Result<Option<TlsFiles>, CommandError> {
+        self.tls.files.files()
+    }
+
     fn address(&self, default_port: u16) -> SocketAddr {
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, default_port));
         self.listen.unwrap_or(default)
@@ -76,18 +91,20 @@ impl AccessArgs {
     pub(crate) async fn listen(
         &self,
         use_free_port: bool,
+        tls: &Tls,
     ) -> Result<(TcpListener, String), CommandError> {
         let default_port = if use_free_port { 0 } else { DEFAULT_PORT };
         let (listener, address) = listen(self.address(default_port)).await?;
-        Ok((listener, local_url(address)))
+        Ok((listener, local_url(address, tls)))
     }
 }
 
 /// Permissions for requests to an address. An address that other machines can reach requires a
-/// token.
+/// token, and causes a warning without TLS.
 pub(crate) fn access_for_address(
     listen: SocketAddr,
     token_file: Option<&Path>,
+    tls: &TlsArgs,
 ) -> Result<Access, CommandError> {
     let local = listen.ip().is_loopback();
     if !local && token_file.is_none() {
@@ -96,8 +113,15 @@ pub(crate) fn access_for_address(
              --token-file (`openssl rand -hex 32 > token` creates one)"
         )));
     }
+    let (token, tls) = (token_file.map(read_token).transpose()?, tls.load()?);
+    if !local && !tls.is_enabled() {
+        warn(format!(
+            "connections to {listen} are in plain text, with the token: --cert-file encrypts them"
+        ));
+    }
     Ok(Access {
-        token: token_file.map(read_token).transpose()?,
+        token,
+        tls,
         local_only: local,
         ..Access::default()
     })
@@ -139,14 +163,14 @@ fn raise_open_file_limit() {
 }
 
 /// The URL for clients on this machine. Replaces an unspecified address with loopback.
-pub(crate) fn local_url(mut address: SocketAddr) -> String {
+pub(crate) fn local_url(mut address: SocketAddr, tls: &Tls) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(match address.ip() {
             IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
         });
     }
-    format!("http://{address}")
+    ServerUrl::new(address, tls).to_string()
 }
 
 fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {

@@ -22,12 +22,12 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::args::read_token;
 use crate::cli::args::store::EtcdSource;
+use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
 use crate::cli::output::CommandError;
-use crate::daemon::http_client::{
-    BlockingHttpClient, BodyReader, HttpError, ServerUrl, ServerUrlError,
-};
+use crate::daemon::http_client::{BlockingHttpClient, BodyReader, HttpError, ServerUrl};
 use crate::daemon::recovery::{Instance, check_readable, store_path};
+use crate::daemon::tls::Tls;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::placement::record::ReadError;
@@ -57,6 +57,8 @@ pub(crate) struct InstanceArgs {
     /// Data directory of the instance
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA, group = "source")]
     data: PathBuf,
+    #[command(flatten)]
+    tls: TlsFileArgs,
 }
 
 /// Selects a running instance, a data directory or an etcd.
@@ -131,7 +133,11 @@ impl InstanceArgs {
     /// A client for `--url`, if it is given.
     fn client(&self) -> Result<Option<Client>, CommandError> {
         match (&self.url, self.token_file.as_deref()) {
-            (Some(url), token_file) => Client::new(url, token_file).map(Some),
+            (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
+            (None, None) if self.tls.files()?.is_some() => {
+                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --cacert";
+                Err(CommandError::Usage(why.to_owned()))
+            }
             (None, None) => Ok(None),
             (None, Some(_)) => {
                 let why = "--token-file requires --url: the instance of a data directory has a file with its token";
@@ -221,7 +227,7 @@ pub(crate) fn open_directory(
         }
         (Err(StoreError::Damaged(why)), _) => return Err(OpenStoreError::Damaged(why)),
         (Err(StoreError::Locked(_)), Some(instance)) => {
-            return Err(OpenStoreError::InUse(data.to_owned(), instance));
+            return Err(OpenStoreError::InUse(data.to_owned(), Box::new(instance)));
         }
         (Err(StoreError::Locked(_)), None) => format!(
             "{name} is in use by another process, which has no instance file: end it, or query it \
@@ -265,7 +271,7 @@ pub(crate) enum OpenStoreError {
     /// The whole store is damaged.
     Damaged(String),
     /// An instance runs on the directory.
-    InUse(PathBuf, Instance),
+    InUse(PathBuf, Box<Instance>),
     Other(CommandError),
 }
 
@@ -321,12 +327,15 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// `url` is `http://HOST:PORT`. `token_file` is needed if the instance requires a token.
-    pub(crate) fn new(url: &str, token_file: Option<&Path>) -> Result<Self, CommandError> {
-        let server: ServerUrl = (url.parse())
-            .map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
+    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if the instance requires a token.
+    pub(crate) fn new(
+        url: &str,
+        token_file: Option<&Path>,
+        tls: &Tls,
+    ) -> Result<Self, CommandError> {
         let token = token_file.map(read_token).transpose()?;
-        let http = BlockingHttpClient::new(token.as_deref(), RESPONSE_TIMEOUT);
+        let server = server_url(url, token.as_deref(), tls)?;
+        let http = BlockingHttpClient::new(token.as_deref(), tls, RESPONSE_TIMEOUT);
         Ok(Self {
             server,
             http: http.map_err(|error| {
@@ -342,7 +351,10 @@ impl Client {
     /// Connects to the instance of an instance file. Fails if it does not answer; a response that
     /// reports bad health is enough.
     fn connect(instance: &Instance) -> Result<Self, String> {
-        let client = Self::new(&instance.url, instance.token_file.as_deref());
+        let tls = instance.tls.as_ref().map(|files| Tls::load(files, false));
+        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        let tls = tls.unwrap_or_default().for_own_server();
+        let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
         let client = client.map_err(CommandError::message)?;
         let health = client.http.with_timeout(HEALTH_TIMEOUT);
         match health.get(&client.server, "/healthz") {

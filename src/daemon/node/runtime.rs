@@ -23,6 +23,7 @@ use crate::daemon::node::handle::{
 };
 use crate::daemon::node::state::{NodeConfig, NodeState};
 use crate::daemon::sockets::{CONNECT_PATH, PROTOCOL};
+use crate::daemon::tls::Tls;
 use crate::exchange::connection::CloseReason;
 use crate::retry::Backoff;
 
@@ -77,6 +78,7 @@ impl NodeRuntime {
         config: NodeConfig,
         driver: ServerUrl,
         token: Option<&str>,
+        tls: &Tls,
         listen_address: SocketAddr,
         leave_signal: oneshot::Receiver<()>,
     ) -> (Self, NodeHandle) {
@@ -93,7 +95,7 @@ impl NodeRuntime {
         let runtime = Self {
             config,
             driver,
-            client: HttpClient::new(token, CONNECT_TIMEOUT),
+            client: HttpClient::new(token, tls, CONNECT_TIMEOUT),
             listen_address,
             state,
             leave_signal,
@@ -219,7 +221,7 @@ impl NodeRuntime {
                         self.update_version();
                     }
                 },
-                written = writer.write_buf(&mut outgoing), if outgoing.has_remaining() => {
+                written = write_or_flush(&mut writer, &mut outgoing) => {
                     match written {
                         Ok(0) | Err(_) => break CloseReason::Lost,
                         Ok(bytes) => self.update_totals(|totals| totals.sent += bytes as u64),
@@ -233,7 +235,8 @@ impl NodeRuntime {
         let was_accepted = self.state.version().is_some();
         self.state.on_disconnected();
         self.update_version();
-        let _ = writer.shutdown().await;
+        // With TLS this writes, so it may block.
+        let _ = tokio::time::timeout(Duration::from_millis(100), writer.shutdown()).await;
         match left_at {
             Some(_) => (was_accepted, CloseReason::Done),
             None => (was_accepted, reason),
@@ -352,4 +355,16 @@ fn time_until(at: Option<u64>, now: u64) -> Duration {
 /// A random number from the system, different in each process.
 pub fn random_seed() -> u64 {
     SysRng.try_next_u64().unwrap_or_else(|_| uptime())
+}
+
+/// Writes a part of `outgoing`. If that is empty, sends the bytes that TLS has buffered, and then stays pending.
+async fn write_or_flush(
+    writer: &mut (impl AsyncWriteExt + Unpin),
+    outgoing: &mut Bytes,
+) -> std::io::Result<usize> {
+    if !outgoing.has_remaining() {
+        writer.flush().await?;
+        return std::future::pending().await;
+    }
+    writer.write_buf(outgoing).await
 }

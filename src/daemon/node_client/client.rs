@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl, read_body};
+use crate::daemon::tls::Tls;
 use crate::daemon::view::View;
 use crate::exchange::stats::{Peer, PeerState};
 use crate::model::ids::NodeName;
@@ -78,13 +79,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct NodeDirectory {
     pub(super) view: Arc<View>,
     http: HttpClient,
+    tls: Tls,
 }
 
 impl NodeDirectory {
-    /// The nodes that are connected according to `view`, with the token that their servers may require.
-    pub fn new(view: Arc<View>, token: Option<&str>) -> Self {
-        let http = HttpClient::new(token, RESPONSE_TIMEOUT);
-        Self { view, http }
+    /// The nodes that are connected according to `view`, with the token that their servers may require. If this
+    /// process has TLS, their servers must have it too.
+    pub fn new(view: Arc<View>, token: Option<&str>, tls: &Tls) -> Self {
+        let http = HttpClient::new(token, tls, RESPONSE_TIMEOUT);
+        let tls = tls.clone();
+        Self { view, http, tls }
     }
 
     /// Sends a GET request to a node.
@@ -120,7 +124,7 @@ impl NodeDirectory {
         let address = address.as_ref().ok_or(NodeClientError::NoAddress)?;
         let parsed: Result<SocketAddr, _> = address.parse();
         let parsed = parsed.map_err(|_| NodeClientError::BadAddress(address.clone()));
-        Ok(parsed?.into())
+        Ok(ServerUrl::new(parsed?, &self.tls))
     }
 }
 

@@ -49,7 +49,7 @@ fn invalid_arguments_exit_with_code_2() {
             &["--driver", "127.0.0.1:7117"][..],
             "http://HOST:PORT",
         ),
-        ("node", &["--driver", "https://driver"], "http://HOST:PORT"),
+        ("node", &["--driver", "ftp://driver"], "http://HOST:PORT"),
         (
             "node",
             &["--driver", "http://driver", "--exchange-version", "9"],

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use leasehold::daemon::node::statistics::ServeResult;
 use leasehold::daemon::node_client::NodeDirectory;
 use leasehold::daemon::node_client::requests::RequestQueue;
+use leasehold::daemon::tls::Tls;
 use leasehold::daemon::view::{Status, View};
 use leasehold::exchange::stats::TrafficCounts;
 use leasehold::metastorage::memory::MemoryStore;
@@ -42,7 +43,7 @@ async fn wait_for_count(view: &View, result: &'static str, expected: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_node_does_not_delay_requests_to_other_nodes() {
     let view = Arc::new(View::new(Arc::new(MemoryStore::new()), Status::default()));
-    let mut queue = RequestQueue::new(NodeDirectory::new(Arc::clone(&view), None));
+    let mut queue = RequestQueue::new(NodeDirectory::new(Arc::clone(&view), None, &Tls::default()));
     let [mut fast, slow] = [
         TestNode::start(1, true).await,
         TestNode::start(2, true).await,

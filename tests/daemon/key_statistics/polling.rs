@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use leasehold::daemon::commands::{self, Command};
 use leasehold::daemon::node_client::NodeDirectory;
 use leasehold::daemon::node_client::poller::{PollingConfig, StatisticsPoller};
+use leasehold::daemon::tls::Tls;
 use leasehold::daemon::view::{NodeLoad, Status, View};
 use leasehold::exchange::compression::Locality;
 use leasehold::exchange::packet::SUPPORTED_VERSIONS;
@@ -60,7 +61,7 @@ impl Driver {
         let store = Arc::new(MemoryStore::new());
         let view = Arc::new(View::new(store, Status::default()));
         let (queue, commands) = commands::queue();
-        let directory = NodeDirectory::new(Arc::clone(&view), token);
+        let directory = NodeDirectory::new(Arc::clone(&view), token, &Tls::default());
         let poller = StatisticsPoller::new(directory, queue, config);
         Self {
             view,

@@ -1,0 +1,231 @@
+//! TLS between commands, instances and nodes.
+
+use std::path::Path;
+use std::process::Command;
+
+fn leasehold(directory: &Path, arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    command
+        .current_dir(directory)
+        .args(arguments.split_whitespace());
+    command
+}
+
+/// Checks the exit code of a command, and a part of its outputs.
+#[track_caller]
+fn assert_output(directory: &Path, arguments: &str, code: i32, part: &str) {
+    let output = leasehold(directory, arguments).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
+    assert!(text.contains(part), "{arguments}: {text}");
+}
+
+#[test]
+fn plain_text_beyond_loopback_warns() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    std::fs::write(path.join("token"), "0123456789abcdef").unwrap();
+    let run = "run --store memory --tables 1 --speed max --for 1s --listen 0.0.0.0:0";
+    assert_output(path, &format!("{run} --token-file token"), 0, "plain text");
+    let query = "sizes --url http://0.0.0.0:1 --token-file token";
+    assert_output(path, query, 1, "plain text");
+}
+
+#[test]
+#[cfg(not(feature = "tls"))]
+fn flags_name_the_missing_feature() {
+    let directory = tempfile::tempdir().unwrap();
+    for arguments in [
+        "run --cert-file a",
+        "run --client-cert-auth",
+        "node --name node1 --driver https://a",
+        "sizes --url https://a --trusted-ca-file a",
+    ] {
+        assert_output(directory.path(), arguments, 2, "--features tls");
+    }
+}
+
+#[cfg(feature = "tls")]
+mod enabled {
+    use std::net::TcpStream;
+
+    use leasehold::daemon::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
+    use leasehold::daemon::tls::{ClientNames, Tls, TlsFiles};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::support::processes::start_run;
+    use crate::support::{TIMEOUT, wait_until};
+
+    /// Creates the authorities `ca` and `other-ca`, and certificates of both.
+    fn certificates() -> TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, ca, alternatives) in [
+            ("ca", "", ""),
+            ("other-ca", "", ""),
+            ("server", "ca", "IP:127.0.0.1"),
+            ("remote", "ca", "DNS:remote.example"),
+            ("node1", "ca", "DNS:a.example,IP:127.0.0.1,DNS:b.example"),
+            ("stranger", "other-ca", "IP:127.0.0.1"),
+        ] {
+            let mut arguments = format!(
+                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+                 -keyout {name}.key -out {name}.pem"
+            );
+            if !ca.is_empty() {
+                arguments += &format!(
+                    " -CA {ca}.pem -CAkey {ca}.key -addext basicConstraints=CA:FALSE \
+                     -addext subjectAltName={alternatives}"
+                );
+            }
+            let mut openssl = Command::new("openssl");
+            let openssl = openssl.current_dir(&directory).args(arguments.split(' '));
+            let output = openssl.output().expect("openssl must be installed");
+            assert!(output.status.success(), "{output:?}");
+        }
+        directory
+    }
+
+    fn flags(name: &str) -> String {
+        format!("--cert-file {name}.pem --key-file {name}.key --trusted-ca-file ca.pem")
+    }
+
+    fn run(directory: &Path, name: &str, more: &str) -> Command {
+        let arguments = format!("run --tables 1 --listen 127.0.0.1:0 {} {more}", flags(name));
+        leasehold(directory, &arguments)
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn commands_verify_the_server() {
+        let directory = certificates();
+        let path = directory.path();
+        let (_process, url, _) = start_run(&mut run(path, "server", ""));
+        // A handshake that never starts blocks no other.
+        let _silent = TcpStream::connect(url.strip_prefix("https://").unwrap()).unwrap();
+        let backup = |flags: &str| format!("backup --force copy --url {url} {flags}");
+        assert_output(path, &backup("--trusted-ca-file ca.pem"), 0, "copy has");
+        assert_output(
+            path,
+            &backup("--trusted-ca-file other-ca.pem"),
+            1,
+            "no CA of --trusted-ca-file",
+        );
+        assert_output(path, &backup(""), 2, "requires --trusted-ca-file");
+        assert_output(
+            path,
+            &backup("").replace("https", "http"),
+            1,
+            "may require https://",
+        );
+        let wrong_name = backup("--trusted-ca-file ca.pem").replace("127.0.0.1", "localhost");
+        assert_output(path, &wrong_name, 1, "not valid for name");
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn server_verifies_clients() {
+        let directory = certificates();
+        let path = directory.path();
+        let (_process, url, _) = start_run(&mut run(path, "server", "--client-cert-auth"));
+        let sizes = |flags: &str| format!("sizes --json --url {url} {flags}");
+        assert_output(path, &sizes(&flags("node1")), 0, "rows");
+        assert_output(
+            path,
+            &sizes("--trusted-ca-file ca.pem"),
+            1,
+            "requires --cert-file",
+        );
+        assert_output(path, &sizes(&flags("stranger")), 1, "does not trust the CA");
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn instance_file_works_if_the_certificate_names_no_loopback_address() {
+        let directory = certificates();
+        let _instance = start_run(&mut run(directory.path(), "remote", "--client-cert-auth"));
+        let data = directory.path().join("leasehold-data");
+        assert_output(&data, "sizes --json --data .", 0, "rows");
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn node_serves_and_reports_its_load() {
+        let directory = certificates();
+        let path = directory.path();
+        let more = "--client-cert-auth --external-nodes --nodes 1 --replicas 1 --requests 100";
+        let (_driver, url, _) = start_run(&mut run(path, "server", more));
+        let node = format!(
+            "node --name node1 --driver {url} --client-cert-auth {}",
+            flags("node1")
+        );
+        let _node = start_run(&mut leasehold(path, &node));
+        let client = BlockingHttpClient::new(None, &load(path, "node1"), TIMEOUT).unwrap();
+        // These requests go from the driver to the node's server.
+        wait_until("the node serves requests", || {
+            let metrics = client.get(&url.parse().unwrap(), "/metrics").unwrap();
+            let metrics = std::io::read_to_string(metrics).unwrap();
+            let served = metrics.split_once("leasehold_client_requests_total{result=\"served\"} ");
+            served.is_some_and(|(_, value)| !value.starts_with('0'))
+        });
+    }
+
+    fn load(directory: &Path, name: &str) -> Tls {
+        let file = |extension| directory.join(name).with_extension(extension);
+        let files = TlsFiles {
+            trusted_ca: directory.join("ca.pem"),
+            identity: Some((file("pem"), file("key"))),
+        };
+        Tls::load(&files, true).unwrap()
+    }
+
+    #[tokio::test]
+    #[ignore = "needs openssl"]
+    async fn client_names_are_the_dns_names_and_the_common_name() {
+        let directory = certificates();
+        let [server, client] = ["server", "node1"].map(|name| load(directory.path(), name));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = ServerUrl::new(listener.local_addr().unwrap(), &client);
+        tokio::spawn(async move { HttpClient::new(None, &client, TIMEOUT).get(&url, "/").await });
+        let (stream, _) = listener.accept().await.unwrap();
+        let (_, names) = server.accept(stream).await.unwrap();
+        let expected = ["a.example", "b.example", "node1"].map(str::to_owned);
+        assert_eq!(names, Some(ClientNames(expected.into())));
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn bad_files_and_flags_exit_with_code_2() {
+        let directory = certificates();
+        let path = directory.path();
+        let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        std::fs::write(path.join("damaged.pem"), damaged).unwrap();
+        for (old, new, error) in [
+            ("server.pem", "missing.pem", "missing.pem for TLS"),
+            ("server.pem", "server.key", "no certificate in PEM"),
+            ("server.pem", "damaged.pem", "not valid X.509"),
+            ("server.key", "server.pem", "no unencrypted private key"),
+            ("server.key", "node1.key", "it is not the key of"),
+            ("ca.pem", "damaged.pem", "not valid X.509"),
+            ("ca.pem", "/dev/zero", "no certificate in PEM"),
+            ("ca.pem", ".", "directory"),
+            ("--key-file server.key", "", "used together"),
+            ("--trusted-ca-file ca.pem", "", "requires --trusted-ca-file"),
+        ] {
+            let arguments = format!("run {}", flags("server").replace(old, new));
+            assert_output(path, &arguments, 2, error);
+        }
+        for (arguments, error) in [
+            ("run --client-cert-auth", "requires --cert-file"),
+            ("run --trusted-ca-file ca.pem", "requires --cert-file"),
+            ("sizes --trusted-ca-file ca.pem", "requires --url"),
+            (
+                "sizes --trusted-ca-file ca.pem --url http://a",
+                "use https://",
+            ),
+        ] {
+            assert_output(path, arguments, 2, error);
+        }
+        assert!(!path.join("leasehold-data").exists());
+    }
+}
