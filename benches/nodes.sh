@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Three nodes as processes of their own, 25,000 leases: how long groups have no accepted lease when the
+# Three nodes as processes of their own, 25,000 leases: how long groups are not reported as served when the
 # nodes are upgraded, rolled back and killed, and whether a stopped one delays the others. Six minutes.
 # Needs curl.   benches/nodes.sh [SECONDS THAT A NODE IS STOPPED]
 set -euo pipefail
@@ -8,24 +8,24 @@ stopped=${1:-60}
 cargo build --release --quiet
 program=$PWD/target/release/leasehold
 cd "$(mktemp -d)"
-"$program" run --external-nodes --data data --listen 127.0.0.1:0 --log warn 2>run.log &
+"$program" driver --data data --listen 127.0.0.1:0 --log warn 2>driver.log &
 instance=$!
 nodes=()
 trap 'kill -9 "${nodes[@]}" $instance 2>/dev/null || true' EXIT
-until url=$(grep -o -m1 'http://[0-9.:]*' run.log); do sleep 0.1; done
+until url=$(grep -o -m1 'http://[0-9.:]*' driver.log); do sleep 0.1; done
 
 start() { # number, newest version
     "$program" node --driver "$url" --name "node$1" --max-exchange-version "$2" --log warn >>"node$1.log" 2>&1 &
     nodes[$1]=$!
 }
-accepted() { curl -s "$url/v1/status" | grep -o '"accepted":[0-9]*' | cut -d: -f2; }
+served() { curl -s "$url/v1/status" | grep -o '"served":[0-9]*' | cut -d: -f2; }
 now() { echo $(($(date +%s%N) / 1000000)); }
 
-# The longest time in which not all leases were held, while something happens to the nodes.
+# The longest time in which not all groups were served, while something happens to the nodes.
 watch_gap() { # seconds, what happens
     local end=$(($(now) + $1 * 1000)) lost=0 longest=0 least=25000 held
     while (($(now) < end)); do
-        held=$(accepted)
+        held=$(served)
         if ((held < 25000)); then
             ((lost)) || lost=$(now)
             ((held < least)) && least=$held
@@ -35,7 +35,7 @@ watch_gap() { # seconds, what happens
         fi
     done
     ((lost)) && longest="more than $(($(now) - lost))"
-    echo "$2: up to $((25000 - least)) groups without an accepted lease, for $longest ms"
+    echo "$2: up to $((25000 - least)) groups not reported as served, for $longest ms"
 }
 replace() { # number, newest version
     kill -TERM "${nodes[$1]}"
@@ -44,7 +44,7 @@ replace() { # number, newest version
 }
 
 for number in 1 2 3; do start $number 0; done
-until [ "$(accepted)" = 25000 ]; do sleep 0.1; done
+until [ "$(served)" = 25000 ]; do sleep 0.1; done
 for version in 1 0; do
     for number in 1 2 3; do
         watch_gap 12 "node$number goes to version $version" &

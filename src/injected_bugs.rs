@@ -56,6 +56,13 @@ bugs! {
     WrongClockIgnored "leases are offered to a node with a wrong clock, whose answers are dropped",
     UnreachableIgnored "an offered lease waits for a node that is unreachable",
     FlappingNodeIgnored "a node that fails repeatedly gets its leases back each time",
+    NoWaitAfterRestore "a driver does not wait for leases that a restored store has lost",
+    NoWaitAfterDeletion "a driver takes a store without leases for a new one, and does not wait",
+    DeltaWithoutPredecessor "a delta is written although the one before it is gone",
+    DeletedKeysHalt "a driver stops if some keys of the leases are missing",
+    StalledHolderKept "a node that gets no renewals keeps its leases",
+    IsolatedDriverKept "a driver that reaches no node is not replaced",
+    ClockLowerBound "a node takes the earliest time that the driver's clock can show, not the latest",
 }
 
 #[cfg(test)]

@@ -81,6 +81,7 @@ mod counted;
 #[doc(hidden)]
 pub mod daemon;
 #[doc(hidden)]
+pub mod driver;
 pub mod exchange;
 mod injected_bugs;
 #[doc(hidden)]
@@ -88,6 +89,7 @@ pub mod metastorage;
 #[doc(hidden)]
 pub mod model;
 #[doc(hidden)]
+pub mod node;
 pub mod placement;
 #[doc(hidden)]
 pub mod plan;

@@ -27,12 +27,6 @@ impl Backoff {
         Self { first, max, delays }
     }
 
-    /// For connections between the processes of a cluster: 250 ms to 4 s, including jitter. They
-    /// must be restored before leases expire.
-    pub fn to_connect() -> Self {
-        Self::new(Duration::from_millis(250), Duration::from_secs(2))
-    }
-
     /// Returns the delay before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
         self.delays.next().unwrap_or(self.max)

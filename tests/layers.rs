@@ -21,17 +21,19 @@ const LAYERS: &[(&str, u8)] = &[
     ("metastorage::faulty", 4),
     ("metastorage::backup", 4),
     ("placement", 5),
-    ("cluster", 6),
-    ("sim", 7),
-    ("metastorage", 7),
-    ("daemon", 8),
-    ("plan", 8),
-    ("server", 9),
-    ("cli", 10),
+    ("driver", 6),
+    ("node", 6),
+    ("cluster", 7),
+    ("sim", 8),
+    ("metastorage", 8),
+    ("daemon", 9),
+    ("plan", 9),
+    ("server", 10),
+    ("cli", 11),
 ];
 
 /// The highest layer that is pure: time is an argument, randomness comes from a seed.
-const PURE: u8 = 6;
+const PURE: u8 = 7;
 
 /// What pure layers must not name, and why.
 const IMPURE: &[(&str, &str)] = &[

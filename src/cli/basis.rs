@@ -10,7 +10,8 @@ use crate::cli::output::{CommandError, warn, wrapped_list};
 use crate::cli::query::{LOCK_TIMEOUT, open_directory};
 use crate::cluster::scenario::Scenario;
 use crate::cluster::settings::{KEYS, Key, Origin, Persistence, Settings};
-use crate::daemon::recovery::{ClusterMetadata, load_initial_state};
+use crate::daemon::metadata::ClusterMetadata;
+use crate::daemon::recovery::load_initial_state;
 
 /// The settings that the answers of simulations name.
 pub(crate) const SIMULATED: &[&str] = &[

@@ -62,11 +62,14 @@ pub(crate) fn lease_line(status: &Status) -> String {
         let seconds = status.time.saturating_sub(outage.from) / 1000;
         format!("outage for {seconds} s")
     });
-    let served = format!(
+    let mut served = format!(
         "served {} of {}",
         count(status.served),
         count(status.groups)
     );
+    if status.unknown > 0 {
+        served += &format!(", {} unknown", count(status.unknown));
+    }
     match (&status.error, outage) {
         (Some(error), Some(outage)) => format!("{served} · {outage} · {error}"),
         (Some(error), None) => format!("{served} · {error}"),

@@ -8,6 +8,7 @@ mod args;
 mod backup;
 mod basis;
 mod check;
+mod driver;
 mod formats;
 mod import;
 mod input;
@@ -19,6 +20,7 @@ mod plan;
 mod query;
 mod run;
 mod scenarios;
+mod service;
 mod signals;
 mod store_bench;
 
@@ -29,6 +31,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::cli::args::given::Given;
 use crate::cli::backup::{Backup, Restore};
 use crate::cli::check::Check;
+use crate::cli::driver::Driver;
 use crate::cli::formats::compare::Compare;
 use crate::cli::formats::inspect::Inspect;
 use crate::cli::formats::{Decode, Encode};
@@ -61,6 +64,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Run(Box<Run>),
+    Driver(Box<Driver>),
     Node(Node),
     Check(Check),
     Plan(Plan),
@@ -86,6 +90,7 @@ impl Command {
     fn run(self, given: Given) -> Result<(), CommandError> {
         match self {
             Self::Run(command) => command.run(given),
+            Self::Driver(command) => command.run(&given),
             Self::Node(command) => command.run(),
             Self::Check(command) => command.run(given),
             Self::Plan(command) => command.run(&given),

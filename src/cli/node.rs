@@ -12,42 +12,45 @@ use crate::cli::args::{self, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, count, counted, print_message};
 use crate::daemon::node::handle::NodeSummary;
-use crate::daemon::node::state::NodeConfig;
 use crate::daemon::node::{NodeError, NodeRuntime};
+use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, SUPPORTED_VERSIONS};
+use crate::node::NodeConfig;
 use crate::server::node::{NodeService, serve};
 
-/// Run one node of a cluster as a separate process
+/// Run one node of a cluster of real processes
 ///
-/// The node connects to an instance of `leasehold run --external-nodes`, accepts the leases that
-/// the driver offers, and serves its groups until the leases expire. After a lost connection it
-/// reconnects. It accepts client requests over HTTP and reports their keys and cost (see
+/// The node connects to all drivers (see `leasehold driver`), accepts the leases that the active
+/// one offers, and serves its groups until the leases expire. After a lost connection it
+/// reconnects. Over HTTP it lists its leases, has metrics, and accepts client requests (see
 /// docs/HTTP.md).
 ///
 /// After SIGTERM or Ctrl-C the node serves until its leases have expired. A second signal ends it
 /// immediately.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold run --external-nodes                    the driver; waits for node1 to node3
-  leasehold node --driver http://127.0.0.1:7117 --name node1
-  leasehold node --driver http://10.0.0.1:7117 --name node2 --token-file token --listen 0.0.0.0:7118
-  leasehold node --driver http://127.0.0.1:7117 --name node3 --max-exchange-version 0
+  leasehold node --name a --driver http://127.0.0.1:7117
+  leasehold node --name b --driver http://10.0.0.1:7117 --driver http://10.0.0.2:7117 \\
+      --token-file token --listen 0.0.0.0:7118
+  leasehold node --name c --driver http://127.0.0.1:7117 --max-exchange-version 0
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables colours in log
 lines.")]
 pub(crate) struct Node {
-    /// URL of the instance with the placement driver
-    #[arg(long, value_name = "URL")]
-    driver: String,
-    /// Name of this node: node1, node2 and so on
+    /// URL of a driver. Repeat it for each driver of the cluster, or separate the URLs by commas
+    #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
+    driver: Vec<String>,
+
+    /// Name of this node. A new name joins the cluster; a second process with a name replaces the
+    /// first
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     name: String,
-    /// Address to serve HTTP on. Port 0 selects a free port. The driver must be able to reach it:
-    /// it fetches the node's load statistics there
+    /// Address to serve HTTP on. Port 0 selects a free port. The drivers must be able to reach it:
+    /// they fetch the node's load statistics there
     #[arg(long, value_name = "ADDRESS", default_value_t = (Ipv4Addr::LOCALHOST, 0).into(),
         value_parser = args::parse_listen_address)]
     listen: SocketAddr,
-    /// File with the token that this node sends to the instance and requires from its own clients.
+    /// File with the token that this node sends to the drivers and requires from its own clients.
     /// Required if other machines can reach the address
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -63,9 +66,20 @@ impl Node {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let live = self.log.start()?;
         let access = args::access_for_address(self.listen, self.token_file.as_deref(), &self.tls)?;
-        let driver = server_url(&self.driver, access.token.as_deref(), &access.tls)?;
+        let mut drivers = Vec::new();
+        for text in &self.driver {
+            let url = server_url(text, access.token.as_deref(), &access.tls)?;
+            if drivers.contains(&url) {
+                return Err(CommandError::Usage(format!(
+                    "--driver has {url} twice: remove one"
+                )));
+            }
+            drivers.push(url);
+        }
         let config = NodeConfig {
-            name: self.name.as_str().into(),
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: drivers.len(),
             host: self.protocol.host(),
             versions: self.protocol.versions(SUPPORTED_VERSIONS),
         };
@@ -79,7 +93,15 @@ impl Node {
         ));
         let (leave, left) = oneshot::channel();
         let token = access.token.as_deref();
-        let (node, handle) = NodeRuntime::new(config, driver, token, &access.tls, address, left);
+        let (node, handle) = NodeRuntime::new(
+            self.name.as_str().into(),
+            config,
+            drivers,
+            token,
+            &access.tls,
+            address,
+            left,
+        );
         let service = NodeService {
             node: handle.clone(),
             access,
@@ -123,12 +145,19 @@ impl From<NodeError> for CommandError {
 }
 
 fn status_line(node: &NodeSummary) -> String {
-    let connection = match node.version {
-        Some(version) => format!("connected to {}, version {version}", node.driver),
-        None => format!("no connection to {}", node.driver),
-    };
+    let connected = node
+        .drivers
+        .iter()
+        .filter(|(_, version)| version.is_some())
+        .count();
+    let connection = node.error.clone().unwrap_or_else(|| {
+        format!(
+            "connected to {connected} of {}",
+            counted(node.drivers.len() as u64, "driver")
+        )
+    });
     let leaving = if node.is_leaving { " · ending" } else { "" };
-    let serving = count(node.serving as u64);
+    let serving = count(node.serving);
     format!("{} · serves {serving} · {connection}{leaving}", node.name)
 }
 

@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::message::Message;
 use crate::cluster::queue::{Micros, TraceHash};
 use crate::cluster::scenario::{Operation, Process};
 use crate::cluster::serving::{Outage, ServingStart};
+use crate::driver::clock::ClockState;
 use crate::exchange::connection::CloseReason;
-use crate::exchange::driver_connection::StoredLeases;
 use crate::exchange::endpoint::ConnectionId;
 use crate::metastorage::store::Revision;
 use crate::model::batch::Row;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-use crate::model::lease::{LeaseGrantedResponse, Request};
-use crate::model::topology::ReaderVersion;
+use crate::model::lease::{LeaseGranted, LeaseGrantedResponse};
+use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::messages::{self, DriverEvent, RequestId, StoreReply, StoreRequest};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::replica;
@@ -81,7 +80,7 @@ pub enum Event {
     Connection(ConnectionEvent),
     /// Periodic requests of clients.
     ClientRequests,
-    /// Periodic reports of all nodes to the active drivers.
+    /// Periodic reports of the nodes that watch the store.
     NodeReports,
     /// Periodic [`Progress`](Self::Progress) for all nodes, and check of their membership.
     SafeTime,
@@ -137,10 +136,6 @@ impl Event {
             self,
             Self::Watch { .. }
                 | Self::WatchSent { .. }
-                | Self::Connection(ConnectionEvent::Packet {
-                    at: Process::Node(_),
-                    ..
-                })
                 | Self::NodeUp(_)
                 | Self::NodeDown(_)
                 | Self::Operation(_)
@@ -281,7 +276,10 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
             hash.add_words(&[5, *id]);
             digest_reply(reply, hash);
         }
-        Input::Observed { epoch, heartbeat } => {
+        Input::KeysDeleted => hash.add_word(13),
+        Input::Observed {
+            epoch, heartbeat, ..
+        } => {
             hash.add_words(&[6, epoch.unwrap_or(0), heartbeat.unwrap_or(0)]);
         }
         Input::Answer(answer) => hash.add_words(&[
@@ -325,15 +323,15 @@ fn digest_node_input(input: &replica::Input, hash: &mut TraceHash) {
     });
 }
 
-/// An event of a connection between a driver and a node. `index` and `id` are those of the node; `at` is the
-/// process at the end where the event happens.
+/// An event of a connection between a driver and a node. `at` is the process at the end where it happens.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)] // Fields have the same meaning in all variants.
 pub enum ConnectionEvent {
-    /// A node connects to a driver.
-    Connect {
-        index: usize,
-        id: NodeId,
+    /// The timer of the node with this index is due.
+    NodeTimer { index: usize },
+    /// The driver's timer of a connection is due.
+    DriverTimer {
+        connection: ConnectionId,
         driver: usize,
     },
     /// A packet arrives.
@@ -341,11 +339,6 @@ pub enum ConnectionEvent {
         connection: ConnectionId,
         at: Process,
         bytes: Bytes,
-    },
-    /// A timer of one end is due: it sends pending packets and checks its time-outs.
-    Flush {
-        connection: ConnectionId,
-        at: Process,
     },
     /// Blocked packets are sent again.
     Retransmit {
@@ -357,33 +350,27 @@ pub enum ConnectionEvent {
         connection: ConnectionId,
         at: Process,
     },
-    /// The store's watch delivers leases to a driver's endpoint.
-    Stored {
-        driver: usize,
-        leases: Box<StoredLeases>,
-    },
 }
 
 impl ConnectionEvent {
     fn process(&self) -> Option<Process> {
         match self {
-            Self::Connect { index, .. } => Some(Process::Node(*index)),
-            Self::Packet { at, .. } | Self::Flush { at, .. } | Self::Closed { at, .. } => Some(*at),
+            Self::NodeTimer { index } => Some(Process::Node(*index)),
+            Self::Packet { at, .. } | Self::Closed { at, .. } => Some(*at),
             Self::Retransmit { .. } => None,
-            Self::Stored { driver, .. } => Some(Process::Driver(*driver)),
+            Self::DriverTimer { driver, .. } => Some(Process::Driver(*driver)),
         }
     }
 
     fn digest(&self, hash: &mut TraceHash) {
         let (kind, subject, detail) = match self {
-            Self::Connect { index, driver, .. } => (1, *index as u64, *driver as u64),
+            Self::NodeTimer { index } => (1, *index as u64, 0),
             Self::Packet {
                 connection, bytes, ..
             } => (2, *connection, crc32fast::hash(bytes).into()),
-            Self::Flush { connection, .. } => (3, *connection, 0),
+            Self::DriverTimer { connection, .. } => (3, *connection, 0),
             Self::Retransmit { connection, .. } => (4, *connection, 0),
             Self::Closed { connection, .. } => (5, *connection, 0),
-            Self::Stored { driver, leases } => (6, *driver as u64, leases.revision),
         };
         hash.add_words(&[24, kind, subject, detail]);
     }
@@ -441,6 +428,21 @@ pub struct StoreCall {
 }
 
 impl StoreCall {
+    /// A request of the only driver of a process.
+    #[cfg(feature = "program")]
+    pub(crate) fn new(id: RequestId, sent_at: Micros, request: StoreRequest) -> Self {
+        Self {
+            driver: 0,
+            generation: 0,
+            id,
+            sent_at,
+            reader_version: ReaderVersion::default(),
+            request,
+            corruption_seed: None,
+            is_ack_dropped: false,
+        }
+    }
+
     /// Identifies the call in [`Cluster::complete_store_call`](crate::cluster::Cluster::complete_store_call).
     pub fn call_id(&self) -> CallId {
         let compact_revision = match self.request {
@@ -483,23 +485,18 @@ pub enum ClusterOutput {
     ConcurrentWrite(u64),
     /// Compact the store's history up to this revision.
     Compact(Revision),
-    /// Send a message to a driver in another process, or to the process of the nodes.
-    Send(ConnectionId, Message),
-    /// Send bytes to a node in another process, then call
-    /// [`on_sent`](crate::cluster::Cluster::on_sent).
-    Transmit(ConnectionId, Bytes),
-    /// Close this connection after all pending bytes have been sent.
-    Close(ConnectionId),
+    /// Restore the store from a backup of this revision.
+    RestoreStore(Revision),
+    /// Delete the keys with this prefix.
+    DeleteKeys(String),
     /// Key statistics of a simulated node for the last window.
     Load(Arc<KeySnapshot>),
-    /// Send client requests to a node in another process.
-    ClientRequests(NodeName, Vec<Request>),
     /// An event for observers. Needs no action.
     Event(ClusterEvent),
 }
 
 /// An event for observers, logs and counters.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub enum ClusterEvent {
     /// An event of the driver with this index.
     Driver(usize, DriverEvent),
@@ -517,8 +514,16 @@ pub enum ClusterEvent {
     DriverDown(usize),
     /// A driver started.
     DriverUp(usize),
-    /// The driver at the other end of this connection became active.
-    RemoteActive(ConnectionId),
+    /// The nodes that the driver with this index considers up have changed.
+    Topology(usize, Topology),
+    /// The clock of the driver with this index has become wrong, or right again.
+    DriverClock(usize, ClockState),
+    /// The driver with this index adds this number of milliseconds to its machine's clock from now on.
+    DriverClockMoved(usize, i64),
+    /// The node with this index and id has applied leases.
+    LeasesApplied(usize, NodeId, Arc<LeaseUpdate>),
+    /// The node with this index has received an offer over a connection.
+    OfferReceived(usize, LeaseGranted),
     /// An operation was carried out.
     OperationExecuted(Box<Operation>),
     /// All faults have ended.
@@ -533,7 +538,7 @@ pub enum ClusterEvent {
     OutageEnded(Outage),
     /// The node with this index received a revision that its release can't read.
     UnreadableBatch(usize, Revision),
-    /// A connection was closed. The name is that of the node or driver that closed it or was lost.
+    /// A connection of this node was closed.
     Disconnected(NodeName, CloseReason),
     /// A message was lost.
     MessageLost(Process, Process),

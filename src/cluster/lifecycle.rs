@@ -5,17 +5,18 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::process::node_index;
 use crate::cluster::scenario::{Operation, Process, ProcessSelector};
 use crate::model::ids::{Incarnation, NodeId};
 use crate::model::topology::{Assignments, ReaderVersion};
 use crate::placement::messages::Input;
 
-/// Time between two reports of a node to the active drivers.
+/// Time between two reports of a node to the drivers.
 const NODE_REPORT_INTERVAL: Micros = 1_000 * MICROS_PER_MILLI;
 
 impl Cluster {
     pub(super) fn start_node(&mut self, index: usize) {
-        if self.nodes[index].running.is_some() || self.has_external_nodes() {
+        if self.nodes[index].id().is_some() {
             return;
         }
         if self.ctx.scenario.rules().elects_any_replica {
@@ -27,23 +28,23 @@ impl Cluster {
         let id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
         let incarnation = node.start(&self.ctx, id);
-        node.join(&mut self.ctx, id);
+        if !node.uses_push() {
+            node.join(&mut self.ctx, id);
+        }
         self.ctx.emit(ClusterEvent::NodeUp(incarnation));
         if let Some(batch) = self.store.latest().cloned() {
             self.stream_to_node(index, batch);
         }
-        self.connect_to_drivers(index);
+        self.step_connected_node(index, |_, _| {});
     }
 
     pub(super) fn stop_node(&mut self, index: usize) {
         let Some(id) = self.nodes[index].id() else {
             return;
         };
-        if self.has_external_nodes() {
-            return;
-        }
+
         let node = Process::Node(index);
-        (self.connections).close_all(&mut self.ctx, &self.network, node);
+        self.close_connections(node);
         self.network.reset_stream(node);
         self.nodes[index].stop(&mut self.ctx, id);
     }
@@ -51,7 +52,7 @@ impl Cluster {
     /// Adds a node to the topology, if it can be reached.
     pub(super) fn on_node_joined(&mut self, index: usize, id: NodeId) {
         let node = &mut self.nodes[index];
-        if !node.on_joined(self.ctx.now, &self.network, &self.connections) {
+        if !node.on_joined(self.ctx.now, &self.network) {
             return;
         }
         let (name, reader_version) = (node.name.clone(), node.reader_version());
@@ -69,13 +70,24 @@ impl Cluster {
     pub(super) fn on_node_left(&mut self, index: usize, id: NodeId) {
         let node = &self.nodes[index];
         if self.topology.id_of(&node.name) == Some(id) {
-            self.topology.remove_node(&node.name);
-            let away_since = node.away_since().unwrap_or(self.ctx.now);
+            let name = node.name.clone();
+            self.topology.remove_node(&name);
             self.publish_topology();
-            let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
-            let elected_at = self.ctx.now.max(away_since + election);
-            self.ctx.schedule(elected_at, Event::LeadersElected);
+            self.report_leaders_after_election(&name);
         }
+    }
+
+    /// The groups that a node has led elect new leaders, which then report to the drivers.
+    pub(super) fn report_leaders_after_election(&mut self, name: &str) {
+        let node = node_index(&self.nodes, name).and_then(|index| self.nodes.get(index));
+        let away_since = node
+            .and_then(|node| node.away_since())
+            .unwrap_or(self.ctx.now);
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        self.ctx.schedule(
+            self.ctx.now.max(away_since + election),
+            Event::LeadersElected,
+        );
     }
 
     /// A node is about to stop: it leaves the topology, and serves until its leases expire.
@@ -85,6 +97,7 @@ impl Cluster {
         if let Some(id) = node.id() {
             self.on_node_left(index, id);
         }
+        self.step_connected_node(index, |node, _| node.leave());
     }
 
     /// Removes nodes from the topology that have been unreachable for too long. They join again, under the
@@ -92,25 +105,43 @@ impl Cluster {
     pub(super) fn check_membership(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
-            let Some(id) = node.id() else { continue };
+            let (Some(id), false) = (node.id(), node.uses_push()) else {
+                continue;
+            };
             let is_member = self.topology.id_of(&node.name) == Some(id);
             let (ctx, network) = (&mut self.ctx, &self.network);
-            if node.check_membership(ctx, network, &self.connections, id, is_member) {
+            if node.check_membership(ctx, network, id, is_member) {
                 self.on_node_left(index, id);
             }
         }
     }
 
-    /// Sends the reports of all nodes to the active drivers.
+    /// Sends the periodic reports of the nodes that watch the store.
     pub(super) fn send_node_reports(&mut self) {
-        let next = self.ctx.now + NODE_REPORT_INTERVAL;
-        self.ctx.schedule(next, Event::NodeReports);
-        std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
+        self.ctx
+            .schedule(self.ctx.now + NODE_REPORT_INTERVAL, Event::NodeReports);
         for index in 0..self.nodes.len() {
-            let node = &self.nodes[index];
-            let report = node.report(self.ctx.now, &self.network, &self.connections);
-            if let Some(report) = report {
-                self.send_to_active_drivers(index, Input::NodeReport(report));
+            self.send_node_report(index);
+        }
+    }
+
+    /// Sends a node's report to all drivers. A standby needs it to know whether it reaches the node.
+    pub(super) fn send_node_report(&mut self, index: usize) {
+        let Some(report) = self.nodes[index].report(self.ctx.now) else {
+            return;
+        };
+        std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
+        for (number, driver) in self.drivers.iter().enumerate() {
+            if driver.is_active()
+                || (driver.running.is_some() && self.ctx.scenario.rules().tracks_node_health)
+            {
+                let event = driver.event(Input::NodeReport(report));
+                self.network.send(
+                    &mut self.ctx,
+                    Process::Node(index),
+                    Process::Driver(number),
+                    event,
+                );
             }
         }
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
@@ -119,7 +150,7 @@ impl Cluster {
     pub(super) fn start_driver(&mut self, index: usize, assignments: Arc<Assignments>) {
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
-        (self.connections).set_release(&self.ctx.scenario, index, driver.reader_version);
+
         driver.start(&self.ctx, assignments);
         // The topology has the driver's release before the driver starts its work, so that other drivers write
         // a format that it can read.
@@ -132,16 +163,13 @@ impl Cluster {
     }
 
     pub(super) fn stop_driver(&mut self, index: usize) {
-        if self.drivers[index].running.is_none() {
+        let Some(driver) = &self.drivers[index].running else {
             return;
-        }
-        let (process, driver) = (Process::Driver(index), &mut self.drivers[index]);
-        (self.connections).close_all(&mut self.ctx, &self.network, process);
-        self.connections.reset_endpoint(index);
-        self.network.reset_stream(process);
-        driver.stop(&mut self.ctx);
-        // The endpoint may also serve an active driver in another process.
-        self.update_endpoint_role(index);
+        };
+        self.stopped_traffic.merge(&driver.endpoint().counts());
+        self.close_connections(Process::Driver(index));
+        self.network.reset_stream(Process::Driver(index));
+        self.drivers[index].stop(&mut self.ctx);
     }
 
     /// Stops a driver, and starts it again after its downtime.

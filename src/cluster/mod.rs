@@ -13,14 +13,13 @@
 //!
 //! * [`process`]: drivers, nodes and the store process, with their clocks and pauses;
 //! * [`network`]: link faults, delays of messages, ordered streams from the store;
-//! * `connections`: packets between drivers and nodes that get their leases from a driver, not from the store;
+//! * `connections`: connections between drivers and nodes that get their leases from a driver, not from the store;
 //! * [`catalog`]: tables, replicas and group leaders;
-//! * `clients`: requests to the leaseholders;
-//! * `external`: drivers in other processes, and the process of the nodes, with their [`message`]s.
+//! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
 //! here and in four more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
-//! [`operations`] (faults, admin commands) and `inputs` (from other processes). A [`scenario`] describes a cluster
+//! [`operations`] (faults, admin commands) and `packets` (the ends of connections). A [`scenario`] describes a cluster
 //! and its operations.
 
 pub mod catalog;
@@ -28,12 +27,10 @@ mod clients;
 mod connections;
 pub mod context;
 pub mod event;
-mod external;
-mod inputs;
 mod lifecycle;
-pub mod message;
 pub mod network;
 pub mod operations;
+mod packets;
 pub mod process;
 mod queue;
 mod routing;
@@ -54,18 +51,18 @@ pub(crate) use crate::cluster::clients::{READ_COST, WRITE_COST};
 use crate::cluster::connections::Connections;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedBatch};
-use crate::cluster::external::External;
 use crate::cluster::network::{LinkState, MessageCounts, Network};
 use crate::cluster::process::{DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess};
 use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario};
 use crate::cluster::serving::ServingState;
+use crate::driver::{Driver, DriverInput};
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
 use crate::model::topology::{Assignments, Topology};
-use crate::placement::driver::PlacementDriver;
+
 use crate::placement::leadership::Role;
 use crate::placement::messages::{Input, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
@@ -90,10 +87,12 @@ pub struct Cluster {
     clients: Clients,
     catalog: Catalog,
     serving: ServingState,
-    /// The nodes and drivers that the membership service considers up.
+    /// Whether a node has applied leases since `serving` was updated.
+    is_serving_outdated: bool,
+    /// The drivers, and the nodes that watch the store, that the membership service considers up.
     topology: Topology,
-    /// Connections to drivers in other processes, or to the process of the nodes.
-    external: External,
+    /// Traffic of drivers that have stopped.
+    stopped_traffic: TrafficCounts,
     /// Index of the node that the next operation without a named node affects.
     next_node_index: usize,
     /// Time at which all faults have ended.
@@ -115,8 +114,7 @@ pub struct RestoredState {
     pub assignments: Arc<Assignments>,
     /// Leases whose holders get a replica of their group, and lead it.
     pub leases: LeaseBatch,
-    /// Time until the drivers start, microseconds.
-    pub driver_delay: Micros,
+
     /// Number of operations that have chosen the next node in turn.
     pub next_node_index: usize,
 }
@@ -171,12 +169,13 @@ impl Cluster {
             names,
             nodes,
             drivers,
-            connections: Connections::new(scenario),
+            connections: Connections::default(),
             clients: Clients::new(scenario.seed, started_at),
             catalog,
             serving: ServingState::default(),
             topology: Topology::default(),
-            external: External::default(),
+            is_serving_outdated: false,
+            stopped_traffic: TrafficCounts::default(),
             next_node_index: state.next_node_index,
             healed_at: None,
             had_active_driver: false,
@@ -188,11 +187,11 @@ impl Cluster {
 
     /// Starts all processes, and schedules the first periodic events and the operations.
     fn start(&mut self, state: &RestoredState) {
-        if !self.has_external_nodes() {
-            for (index, node) in self.nodes.iter_mut().enumerate() {
-                let drawn = self.ctx.draw_node_id();
-                let id = state.node_ids.get(index).copied().unwrap_or(drawn);
-                let incarnation = node.start(&self.ctx, id);
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            let drawn = self.ctx.draw_node_id();
+            let id = state.node_ids.get(index).copied().unwrap_or(drawn);
+            let incarnation = node.start(&self.ctx, id);
+            if !node.uses_push() {
                 self.topology.add_node(incarnation, node.reader_version());
             }
         }
@@ -200,13 +199,10 @@ impl Cluster {
         self.serving.add(self.catalog.groups(), now);
         let assignments = Arc::new(self.catalog.assignments());
         for index in 0..self.drivers.len() {
-            match state.driver_delay {
-                0 => self.start_driver(index, assignments.clone()),
-                delay => self.ctx.schedule(now + delay, Event::DriverUp(index)),
-            }
+            self.start_driver(index, assignments.clone());
         }
         for index in 0..self.nodes.len() {
-            self.connect_to_drivers(index);
+            self.step_connected_node(index, |_, _| {});
         }
         self.ctx.schedule(now, Event::SafeTime);
         self.ctx.schedule(now, Event::NodeReports);
@@ -282,8 +278,7 @@ impl Cluster {
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
             let expiration = row.expiration(common).physical() * MICROS_PER_MILLI;
             let (holder, name) = batch.dictionary().node(row.holder());
-            // The id of a node in another process is not known yet.
-            let has_holder = (ids.get(name)).is_some_and(|id| id.is_none_or(|id| id == holder));
+            let has_holder = ids.get(name) == Some(&Some(holder));
             if !self.catalog.contains(row.group()) {
                 continue;
             }
@@ -302,7 +297,7 @@ impl Cluster {
             return;
         };
         self.on_stored_leases(&batch.update.batch, self.now());
-        self.forward_stored_leases(&batch);
+
         for (index, node) in self.nodes.iter().enumerate() {
             if let (Some(id), false) = (node.id(), node.uses_push()) {
                 let batch = batch.clone();
@@ -342,12 +337,14 @@ impl Cluster {
     fn on_event(&mut self, event: Event) {
         let may_change_serving = event.may_change_serving();
         match event {
-            Event::Driver { index, input, .. } => self.step_driver(index, input),
+            Event::Driver { index, input, .. } => {
+                self.step_driver(index, DriverInput::Placement(input))
+            }
             Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
                 self.drivers[index].schedule_tick(&mut self.ctx);
                 if !self.is_takeover_prevented(index) {
-                    self.step_driver(index, Input::Tick);
+                    self.step_driver(index, DriverInput::Placement(Input::Tick));
                 }
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
@@ -355,7 +352,7 @@ impl Cluster {
                 let (ctx, network) = (&mut self.ctx, &mut self.network);
                 self.store.on_reply(ctx, network, call, reply);
             }
-            Event::Synced { revision, .. } => self.store.on_sync(revision),
+            Event::Synced { revision, .. } => self.store.on_sync(&self.ctx, revision),
             Event::WatchSent { event, .. } => self.on_watch(&event),
             Event::StoreUp => self.start_store(),
             Event::Node {
@@ -370,8 +367,13 @@ impl Cluster {
                 self.keep_offer_during_election(index, id, offer)
             }
             Event::Node { index, id, input } => self.step_node(index, id, input),
-            Event::Watch { index, id, batch } => {
-                self.nodes[index].on_batch(&mut self.ctx, id, &batch);
+            Event::Watch { index, batch, .. } => {
+                // A driver may wait for the confirmation of this batch before it publishes the new leases.
+                if self.nodes[index].on_batch(&mut self.ctx, &batch)
+                    && self.ctx.scenario.rules().waits_for_lost_leases
+                {
+                    self.send_node_report(index);
+                }
             }
             // Only clients that look up the primary of a later time wait for it.
             Event::Progress { .. } => {}
@@ -387,12 +389,7 @@ impl Cluster {
                 }
             }
             Event::Joined { index, id } => self.on_node_joined(index, id),
-            Event::Left { index, id } => {
-                // A node in another process may have connected again under the same id.
-                if self.nodes[index].id() != Some(id) {
-                    self.on_node_left(index, id);
-                }
-            }
+            Event::Left { index, id } => self.on_node_left(index, id),
             Event::LeadersElected => self.report_leaders(),
             Event::DriverUp(index) => {
                 if self.drivers[index].running.is_none() {
@@ -414,8 +411,7 @@ impl Cluster {
             Event::ReplicasMoved(groups) => self.finish_moves(&groups),
             Event::Heal => self.heal(),
         }
-        self.on_external_nodes_lost();
-        if may_change_serving {
+        if may_change_serving || self.is_serving_outdated {
             self.update_serving();
         }
     }
@@ -432,7 +428,8 @@ impl Cluster {
     fn update_serving(&mut self) {
         let now = self.now();
         let latest = self.store.latest().map(|watched| &*watched.update);
-        let nodes = (self.nodes.iter()).map(|node| node.leases(now, &self.connections, latest));
+        self.is_serving_outdated = false;
+        let nodes = self.nodes.iter().map(|node| node.leases(now));
         let exists = |group| self.catalog.contains(group);
         let expects_renewal = |index: usize, group| {
             let node = self.nodes.get(index);
@@ -561,9 +558,13 @@ impl Cluster {
         &self.serving
     }
 
-    /// The nodes and drivers that the membership service considers up.
+    /// The nodes and drivers that are up: as the active driver sees them if nodes have connections, otherwise as the
+    /// membership service does.
     pub fn topology(&self) -> &Topology {
-        &self.topology
+        let driver = self
+            .main_driver()
+            .filter(|_| self.ctx.scenario.exchange.nodes > 0);
+        driver.map_or(&self.topology, Driver::topology)
     }
 
     /// The last batch that the store has sent to its watchers.
@@ -576,28 +577,15 @@ impl Cluster {
         self.drivers.iter().map(DriverProcess::role)
     }
 
-    /// For each driver in another process, whether it is active.
-    pub fn remote_active_flags(&self) -> impl Iterator<Item = bool> + '_ {
-        self.external.active_flags()
-    }
-
     /// Number of groups without a live replica, as the active driver counts them.
     pub fn groups_without_candidate(&self) -> usize {
-        let drivers = self.running_drivers();
-        let counts = drivers.map(PlacementDriver::groups_without_candidate);
-        let remote = self.external.without_candidate();
-        counts.fold(remote, usize::max)
+        self.main_driver()
+            .map_or(0, |driver| driver.placement().groups_without_candidate())
     }
 
     /// Number of groups.
     pub fn group_count(&self) -> u64 {
-        if !self.is_driver_only() {
-            return self.catalog.group_count();
-        }
-        let mut drivers = self.running_drivers();
-        drivers
-            .next()
-            .map_or(0, |driver| driver.assignments().len()) as u64
+        self.catalog.group_count()
     }
 
     /// Number of messages so far.
@@ -607,12 +595,22 @@ impl Cluster {
 
     /// Traffic of the connections between drivers and nodes so far.
     pub fn exchange_counts(&self) -> TrafficCounts {
-        self.connections.counts()
+        let mut counts = self.stopped_traffic.clone();
+        for driver in self
+            .drivers
+            .iter()
+            .filter_map(|driver| driver.running.as_ref())
+        {
+            counts.merge(&driver.endpoint().counts());
+        }
+        counts
     }
 
     /// The nodes that have ever connected to the active driver.
     pub fn exchange_peers(&self) -> Vec<Peer> {
-        self.connections.peers()
+        let in_flight = |id| self.connections.in_flight(id, Process::Driver(0));
+        self.main_driver()
+            .map_or(Vec::new(), |driver| driver.endpoint().peers(in_flight))
     }
 
     /// Number of client requests that no node served.
@@ -634,7 +632,7 @@ impl Cluster {
     /// group was dropped.
     pub fn is_planned_end(&self, lease: &Lease) -> bool {
         let holder = self.nodes.iter().find(|it| it.name == lease.holder_name);
-        let holder = holder.filter(|_| !self.is_driver_only());
+
         !lease.prolongable
             || holder.is_some_and(|it| !it.expects_renewal(lease.group, &self.catalog))
     }
@@ -646,7 +644,8 @@ impl Cluster {
 
     /// Whether at least one driver can renew leases and no fault affects any driver that can. Then they run,
     /// their clocks are right, and the store answers with an extra delay of at most `store_delay`
-    /// microseconds. Does not cover [`is_active_driver_blocked`](Self::is_active_driver_blocked).
+    /// microseconds. The batches of one of them reach the store, but that may be a standby: see
+    /// [`is_active_driver_blocked`](Self::is_active_driver_blocked).
     pub fn can_renew(&self, store_delay: Micros) -> bool {
         let stored = self.store.latest().map(|batch| batch.required_version);
         let required_version = stored.unwrap_or_default();
@@ -657,8 +656,10 @@ impl Cluster {
                 .is_some_and(|role| !matches!(role, Role::Halted(_)));
             is_working && driver.reader_version >= required_version
         };
-        let mut drivers = self.drivers.iter().filter(can_read).peekable();
-        drivers.peek().is_some()
+        let mut drivers = self.drivers.iter().filter(can_read);
+        drivers
+            .clone()
+            .any(|driver| self.now() >= driver.blocked_until)
             && drivers.all(|driver| driver.is_undisturbed(self.now(), max_skew, &self.network))
             && self.store.is_healthy(self.now(), store_delay)
     }
@@ -677,21 +678,61 @@ impl Cluster {
         }
     }
 
+    /// Whether a node runs and can hold leases, and no fault affects its way to the store, if it needs one.
+    pub fn is_node_undisturbed(&self, index: usize) -> bool {
+        self.nodes.get(index).is_some_and(|node| {
+            let has_store = node.uses_push()
+                || (self.now() >= node.silent_until
+                    && !self
+                        .network
+                        .has_faults_between(Process::Node(index), Process::Store));
+            let can_read = self
+                .store
+                .latest()
+                .is_none_or(|batch| batch.required_version <= node.reader_version());
+            node.away_since().is_none() && !node.is_paused() && has_store && can_read
+        })
+    }
+
+    /// Whether the active driver has no message of a node because of a cut, while a standby has no fault on its link to
+    /// any node.
+    pub fn has_better_driver(&self, node: usize) -> bool {
+        let reaches_all = |driver| {
+            (0..self.nodes.len()).all(|node| {
+                !self
+                    .network
+                    .has_faults_between(Process::Driver(driver), Process::Node(node))
+            })
+        };
+        let mut standbys = self
+            .drivers
+            .iter()
+            .enumerate()
+            .filter(|(_, driver)| matches!(driver.role(), Some(Role::Standby { .. })));
+        let is_cut = |active| {
+            self.network
+                .is_cut(Process::Node(node), Process::Driver(active))
+        };
+        self.active_or_first_driver().is_some_and(is_cut)
+            && standbys.any(|(index, _)| reaches_all(index))
+    }
+
     /// Whether a fault keeps the batch writes of the active driver from the store.
     pub fn is_active_driver_blocked(&self) -> bool {
         let active = (self.active_or_first_driver()).and_then(|index| self.drivers.get(index));
         active.is_some_and(|driver| self.now() < driver.blocked_until)
     }
 
+    fn main_driver(&self) -> Option<&Driver> {
+        self.drivers
+            .get(self.active_or_first_driver()?)?
+            .running
+            .as_ref()
+    }
+
     /// The first driver that considers itself active; if there is none, the first that is up.
     fn active_or_first_driver(&self) -> Option<usize> {
         let active = self.drivers.iter().position(DriverProcess::is_active);
         active.or_else(|| (self.drivers.iter()).position(|driver| driver.running.is_some()))
-    }
-
-    fn running_drivers(&self) -> impl Iterator<Item = &PlacementDriver> {
-        self.drivers
-            .iter()
-            .filter_map(|driver| driver.running.as_ref())
     }
 }

@@ -9,9 +9,10 @@ use rand::RngExt;
 use thiserror::Error;
 
 use crate::cluster::Cluster;
+use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
-use crate::cluster::message::{Message, PackedAssignments};
+
 use crate::cluster::network::{FaultKind, LinkFault};
 use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess};
 use crate::cluster::scenario::{
@@ -96,6 +97,17 @@ impl Cluster {
             | Action::CutWatch => self.add_link_fault(operation),
             Action::StepClock | Action::DriftClock => self.change_clocks(operation),
             Action::CrashStore => self.store.crash(&mut self.ctx, downtime),
+            Action::RestoreStore => {
+                self.store
+                    .restore(&mut self.ctx, micros(operation.age()), downtime)
+            }
+            Action::DeleteKeys => {
+                if self.store.accepts_writes(self.ctx.now) {
+                    self.ctx
+                        .outputs
+                        .push(ClusterOutput::DeleteKeys(operation.prefix().to_owned()));
+                }
+            }
             Action::SlowStore => self.store.faults.slow = (micros(operation.delay()), end),
             Action::StallStore => self.pause(Process::Store, duration),
             Action::FillStore => self.store.faults.full_until = end,
@@ -178,7 +190,7 @@ impl Cluster {
     }
 
     /// Stops a node after a delay, and starts it again after its downtime.
-    fn restart_node(&mut self, node: usize, delay: Micros, downtime: Micros) {
+    pub(super) fn restart_node(&mut self, node: usize, delay: Micros, downtime: Micros) {
         let stopped_at = self.ctx.now + delay;
         if delay == 0 {
             self.stop_node(node);
@@ -198,12 +210,7 @@ impl Cluster {
         }
         let timings = &self.ctx.scenario.timings;
         let delay = (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
-        if self.nodes[node].uses_push() {
-            let (ctx, network) = (&mut self.ctx, &self.network);
-            (self.connections).send_to_drivers(ctx, network, node, |_, end| end.leave());
-        } else {
-            self.start_leaving(node);
-        }
+        self.start_leaving(node);
         self.restart_node(node, delay, downtime);
     }
 
@@ -325,26 +332,20 @@ impl Cluster {
             (*group, exists.then(|| self.catalog.assignment(*group)))
         };
         let changes: Vec<_> = groups.iter().map(change).collect();
-        self.external.send_to_drivers(&mut self.ctx, || {
-            let changes = changes.iter().map(|(group, it)| (*group, it.as_ref()));
-            Message::Assignments(PackedAssignments::new(false, changes))
-        });
         self.stream_to_drivers(None, &Input::Assignments(changes));
     }
 
     /// Lets a node give up some of the groups that it serves. Half of them name a random replica as the next
     /// holder.
     fn resign(&mut self, index: usize, count: usize) {
-        let physical = self.nodes[index].physical(self.ctx.now);
-        let Some(running) = &self.nodes[index].running else {
+        let Some((replica, physical)) = self.nodes[index].replica(self.ctx.now) else {
             return;
         };
-        let id = running.replica.incarnation().id;
-        let rows = running.replica.batch().rows();
+        let (id, rows) = (replica.incarnation().id, replica.batch().rows());
         let first = self.ctx.rng.random_range(0..rows.len().max(1));
         let groups: Vec<_> = (rows.iter().cycle().skip(first).take(rows.len()))
             .map(|row| row.group())
-            .filter(|group| running.replica.serves(*group, physical))
+            .filter(|group| replica.serves(*group, physical))
             .take(count)
             .collect();
         for group in groups {
@@ -386,7 +387,10 @@ impl Cluster {
         for index in 0..count {
             let node = &mut self.nodes[index];
             node.silent_until = 0;
-            node.leaving_since = None;
+            // A node with connections can't take back the announcement of its end.
+            if node.leaving_since.take().is_some() && node.uses_push() {
+                self.stop_node(index);
+            }
             if lost == Some(index) {
                 self.stop_node(index);
             } else {
@@ -507,7 +511,7 @@ impl Cluster {
         self.advance_to(at.min(self.next_event_time()));
         let result = self.apply_admin_command(command);
         self.update_serving();
-        self.on_external_nodes_lost();
+
         outputs.append(&mut self.ctx.outputs);
         result
     }
@@ -519,7 +523,8 @@ impl Cluster {
                 self.run_operation(&operation);
             }
             AdminCommand::CreateTables { tables, partitions } => {
-                let ids = self.check_new_tables(tables, partitions)?;
+                self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
+                let ids = new_table_ids(&self.catalog, tables, partitions)?;
                 self.create_tables(tables.into(), partitions);
                 return Ok(AdminResult::Created(ids));
             }
@@ -554,7 +559,7 @@ impl Cluster {
         };
         if action.targets_driver() && !driver.is_some_and(is_ready) {
             return conflict(format!(
-                "`{operation}` finds no such driver running in this process: see `drivers` in /v1/status"
+                "`{operation}` finds no such driver running: see `drivers` in /v1/status"
             ));
         }
         let name = operation.node.as_deref();
@@ -566,30 +571,6 @@ impl Cluster {
                 conflict(format!("{} is already {state}", node.name))
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Checks whether tables can be created. Returns their ids.
-    fn check_new_tables(
-        &self,
-        tables: u32,
-        partitions: u32,
-    ) -> Result<RangeInclusive<i32>, AdminError> {
-        let invalid = |reason: String| Err(AdminError::Invalid(reason));
-        self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
-        if tables == 0 || partitions == 0 {
-            return invalid(format!(
-                "tables = {tables}, partitions = {partitions}: both must be at least 1"
-            ));
-        }
-        let groups = self.catalog.group_count() + u64::from(tables) * u64::from(partitions);
-        let first = self.catalog.last_table().checked_add(1);
-        let last = first.and_then(|first| first.checked_add_unsigned(tables - 1));
-        match (first, last) {
-            (Some(first), Some(last)) if groups <= MAX_GROUPS => Ok(first..=last),
-            _ => invalid(format!(
-                "the cluster would have {groups} partitions, but a batch holds at most {MAX_GROUPS}"
-            )),
         }
     }
 
@@ -616,14 +597,9 @@ impl Cluster {
             )));
         }
         let not_served = || AdminError::Conflict(format!("no node serves {group} at the moment"));
-        if self.has_external_nodes() {
-            let is_released = self.release_external_lease(group, candidate);
-            return is_released.then_some(()).ok_or_else(not_served);
-        }
         let holder = self.nodes.iter().enumerate().find_map(|(index, node)| {
-            let physical = node.physical(self.ctx.now);
-            let running = node.running.as_ref();
-            running.filter(|running| running.replica.serves(group, physical))?;
+            node.replica(self.ctx.now)
+                .filter(|(replica, physical)| replica.serves(group, *physical))?;
             Some((index, node.id()?))
         });
         let (index, id) = holder.ok_or_else(not_served)?;
@@ -636,14 +612,34 @@ impl Cluster {
     fn set_store_settings(&mut self, store: StoreSettings) -> Result<(), AdminError> {
         let mut scenario = self.ctx.scenario.clone();
         scenario.store = store;
-        // A scenario needs a driver, but here all drivers may be in other processes.
-        scenario.cluster.drivers = scenario.cluster.drivers.max(1);
         let valid = scenario.validate();
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         self.ctx.scenario.store = store;
-        let message = || Message::SetStoreSettings(store);
-        self.external.send_to_drivers(&mut self.ctx, message);
+
         self.stream_to_drivers(None, &Input::SetStorageFormat(store.storage_format()));
         Ok(())
+    }
+}
+
+/// Checks whether tables can be created. Returns their ids.
+pub(crate) fn new_table_ids(
+    catalog: &Catalog,
+    tables: u32,
+    partitions: u32,
+) -> Result<RangeInclusive<i32>, AdminError> {
+    let invalid = |reason: String| Err(AdminError::Invalid(reason));
+    if tables == 0 || partitions == 0 {
+        return invalid(format!(
+            "tables = {tables}, partitions = {partitions}: both must be at least 1"
+        ));
+    }
+    let groups = catalog.group_count() + u64::from(tables) * u64::from(partitions);
+    let first = catalog.last_table().checked_add(1);
+    let last = first.and_then(|first| first.checked_add_unsigned(tables - 1));
+    match (first, last) {
+        (Some(first), Some(last)) if groups <= MAX_GROUPS => Ok(first..=last),
+        _ => invalid(format!(
+            "the cluster would have {groups} partitions, but a batch holds at most {MAX_GROUPS}"
+        )),
     }
 }

@@ -1,19 +1,16 @@
-//! Routes what processes send to each other: outputs of drivers and nodes, stored leases, packets.
+//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::RngExt;
 
+use crate::cluster::Cluster;
 use crate::cluster::context::{Context, MICROS_PER_MILLI};
-use crate::cluster::event::{ClusterEvent, ClusterOutput, ConnectionEvent, Event, WatchedBatch};
-use crate::cluster::message::Message;
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::process::node_index;
 use crate::cluster::scenario::Process;
-use crate::cluster::{Cluster, connections};
-use crate::exchange::driver_connection::StoredLeases;
-use crate::exchange::endpoint::ConnectionId;
-use crate::exchange::message::{NodeMessage, Offer};
+use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
 use crate::model::batch::Row;
 use crate::model::hlc::HybridTimestamp;
@@ -22,18 +19,36 @@ use crate::model::lease::{LeaderReport, LeaseGranted};
 use crate::placement::messages::{DriverEvent, Input, Output};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::replica;
+use crate::sketch::statistics::KeySnapshot;
 
 impl Cluster {
     /// Gives a driver an input, and carries out its outputs.
-    pub(super) fn step_driver(&mut self, index: usize, input: Input) {
+    pub(super) fn step_driver(&mut self, index: usize, input: DriverInput<'_>) {
         let step = self.drivers[index].step(&self.ctx, input);
         for output in step.outputs {
-            self.on_driver_output(index, output);
+            match output {
+                DriverOutput::Placement(output) => self.on_driver_output(index, output),
+                DriverOutput::Transmit(id) => self.transmit_from_driver(index, id),
+                DriverOutput::Topology(topology) => {
+                    self.ctx.emit(ClusterEvent::Topology(index, topology))
+                }
+                DriverOutput::NodeDown(node) => self.report_leaders_after_election(&node.name),
+                DriverOutput::NodeUp(_) => {}
+                DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
+                DriverOutput::Disconnected(node, reason) => {
+                    self.ctx.emit(ClusterEvent::Disconnected(node, reason))
+                }
+                DriverOutput::Clock(state) => {
+                    self.ctx.emit(ClusterEvent::DriverClock(index, state))
+                }
+                DriverOutput::ClockMoved(added_ms) => self
+                    .ctx
+                    .emit(ClusterEvent::DriverClockMoved(index, added_ms)),
+            }
         }
         if let Some(downtime) = step.crash {
             self.restart_driver(index, downtime);
         }
-        self.update_endpoint_role(index);
     }
 
     fn on_driver_output(&mut self, index: usize, output: Output) {
@@ -42,10 +57,7 @@ impl Cluster {
                 let driver = &mut self.drivers[index];
                 driver.send_request(&mut self.ctx, &mut self.network, id, request);
             }
-            Output::Offer(id, offer) => match self.node_by_id(id) {
-                Some(node) => self.offer_lease(Some(index), node, id, offer),
-                None => (self.external).send_to_nodes(&mut self.ctx, Message::Offer(id, offer)),
-            },
+            Output::Offer(id, offer) => self.offer_lease(index, id, offer),
             Output::StopAnswer(_, answer) => {
                 let is_accepted = answer.expiration.is_some();
                 self.ctx.emit(ClusterEvent::StopAnswered(is_accepted));
@@ -63,32 +75,27 @@ impl Cluster {
         }
     }
 
-    /// Offers a lease to a node. `driver` is `None` if the offer comes from another process.
-    pub(super) fn offer_lease(
-        &mut self,
-        driver: Option<usize>,
-        index: usize,
-        id: NodeId,
-        offer: LeaseGranted,
-    ) {
+    /// Offers a lease to a node that watches the store.
+    fn offer_lease(&mut self, driver: usize, id: NodeId, offer: LeaseGranted) {
+        let Some(index) = self
+            .nodes
+            .iter()
+            .position(|node| node.id() == Some(id) && !node.uses_push())
+        else {
+            return;
+        };
         let leader = self.leader(offer.group);
-        let ctx = &mut self.ctx;
-        if self.nodes[index].uses_push() {
-            let offer = Offer {
-                lease: offer,
-                leader,
-            };
-            return (self.connections).send_offer(ctx, driver.unwrap_or(0), id, offer);
-        }
-        let input = replica::Input::Offered { offer, leader };
-        let event = Event::Node { index, id, input };
-        match driver {
-            Some(driver) => {
-                let (from, to) = (Process::Driver(driver), Process::Node(index));
-                self.network.send(ctx, from, to, event);
-            }
-            None => ctx.schedule(ctx.now, event),
-        }
+        let event = Event::Node {
+            index,
+            id,
+            input: replica::Input::Offered { offer, leader },
+        };
+        self.network.send(
+            &mut self.ctx,
+            Process::Driver(driver),
+            Process::Node(index),
+            event,
+        );
     }
 
     /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
@@ -111,32 +118,24 @@ impl Cluster {
         }
     }
 
-    /// Index of the node with this id, if it is up.
-    pub(super) fn node_by_id(&self, id: NodeId) -> Option<usize> {
-        self.nodes.iter().position(|node| node.id() == Some(id))
-    }
-
     /// Gives a node an input, and carries out its outputs.
     pub(super) fn step_node(&mut self, index: usize, id: NodeId, input: replica::Input) {
-        let outputs = self.nodes[index].step(self.ctx.now, id, input);
-        self.on_node_outputs(index, id, outputs);
-    }
-
-    pub(super) fn on_node_outputs(
-        &mut self,
-        index: usize,
-        id: NodeId,
-        outputs: Vec<replica::Output>,
-    ) {
-        for output in outputs {
+        if let (replica::Input::Resign(group, candidate), true) =
+            (&input, self.nodes[index].uses_push())
+        {
+            return self.step_connected_node(index, |node, now| {
+                node.resign(now, *group, candidate.clone())
+            });
+        }
+        for output in self.nodes[index].step(self.ctx.now, input) {
             match output {
                 replica::Output::Answer(answer) => {
                     let answered = ClusterEvent::OfferAnswered(index, answer.clone());
                     self.ctx.emit(answered);
-                    self.send_from_node(index, Input::Answer(answer));
+                    self.send_to_active_drivers(index, Input::Answer(answer));
                 }
                 replica::Output::Stop(stop) => {
-                    self.send_from_node(index, Input::StopProlongation(stop))
+                    self.send_to_active_drivers(index, Input::StopProlongation(stop))
                 }
                 replica::Output::TakeLeadership(group) => {
                     let name = self.nodes[index].name.clone();
@@ -161,39 +160,14 @@ impl Cluster {
         }
     }
 
-    /// Sends an answer or a request to stop prolongation: over the node's connections, if it has some.
-    fn send_from_node(&mut self, index: usize, input: Input) {
-        if !self.nodes[index].uses_push() {
-            return self.send_to_active_drivers(index, input);
-        }
-        let (ctx, network) = (&mut self.ctx, &self.network);
-        (self.connections).send_to_drivers(ctx, network, index, |now, end| match &input {
-            Input::Answer(answer) => end.answer_offer(now, answer.clone()),
-            Input::StopProlongation(stop) => end.stop_prolongation(now, stop.clone()),
-            _ => {}
-        });
-    }
-
     /// Sends a message from a node to every driver that considers itself active.
     pub(super) fn send_to_active_drivers(&mut self, node: usize, input: Input) {
-        self.external.send_to_active_drivers(&mut self.ctx, &input);
         for (index, driver) in self.drivers.iter().enumerate() {
             if driver.is_active() {
                 let (from, to) = (Process::Node(node), Process::Driver(index));
                 let event = driver.event(input.clone());
                 self.network.send(&mut self.ctx, from, to, event);
             }
-        }
-    }
-
-    /// A driver's process receives an input from a node. Active drivers in other processes get it, too.
-    pub(super) fn on_input_from_node(&mut self, at: Process, input: Input) {
-        self.external.send_to_active_drivers(&mut self.ctx, &input);
-        if let Process::Driver(index) = at
-            && let Some(driver) = self.drivers.get(index)
-            && driver.running.is_some()
-        {
-            self.ctx.schedule(self.ctx.now, driver.event(input));
         }
     }
 
@@ -241,6 +215,7 @@ impl Cluster {
             Process::Driver(index) => Some(drivers.get(index)?.event(Input::Observed {
                 epoch: Some(store.epoch()),
                 heartbeat: None,
+                reached_nodes: None,
             })),
         };
         let compacted = store.compacted_revision();
@@ -249,51 +224,23 @@ impl Cluster {
 
     pub(super) fn publish_topology(&mut self) {
         self.stream_to_drivers(None, &Input::Topology(self.topology.clone()));
-        let message = || Message::Topology(self.topology.clone());
-        self.external.send_to_drivers(&mut self.ctx, message);
     }
 
     /// Sends a stored revision to all watchers.
     pub(super) fn on_watch(&mut self, event: &LeaseEvent) {
         let batch = self.store.on_watch(event);
-        let revision = Some(event.revision);
-        let input = Input::Observed {
-            epoch: revision.filter(|_| event.is_new_epoch),
-            heartbeat: revision.filter(|_| event.heartbeat.is_some() && !event.is_new_epoch),
-        };
-        self.stream_to_drivers(revision, &input);
+
+        for input in event.driver_inputs() {
+            self.stream_to_drivers(Some(event.revision), &input);
+        }
         let Some(batch) = batch else { return };
         for index in 0..self.nodes.len() {
             self.stream_to_node(index, batch.clone());
         }
-        self.forward_stored_leases(&batch);
+
         let leases = (batch.update.changes.iter()).filter_map(|change| change.new.as_ref());
         let denied = leases.filter(|lease| !lease.prolongable);
         self.report_leaders_of(denied.map(|lease| lease.group).collect());
-    }
-
-    /// Gives stored leases to the drivers' endpoints, which send them to their nodes.
-    pub(super) fn forward_stored_leases(&mut self, batch: &WatchedBatch) {
-        if !self.nodes.iter().any(|node| node.uses_push()) {
-            return;
-        }
-        let leases = StoredLeases {
-            epoch: self.store.epoch(),
-            revision: batch.update.revision,
-            time: batch.update.time,
-            batch: batch.update.batch.clone(),
-        };
-        for driver in 0..self.connections.endpoint_count() {
-            let leases = leases.clone();
-            if driver < self.drivers.len() {
-                let leases = Box::new(leases);
-                let event = Event::Connection(ConnectionEvent::Stored { driver, leases });
-                let revision = Some(batch.update.revision);
-                self.stream(Process::Driver(driver), revision, event);
-            } else {
-                (self.connections).publish(&mut self.ctx, &self.network, driver, leases);
-            }
-        }
     }
 
     /// Checks the membership of all nodes, and sends progress to those that watch the store.
@@ -318,43 +265,33 @@ impl Cluster {
     pub(super) fn on_client_requests(&mut self) {
         self.clients.schedule_requests(&mut self.ctx);
         if let Some(window) = self.clients.close_window(self.ctx.now) {
-            self.report_load(window);
+            for index in 0..self.nodes.len() {
+                match self.nodes[index].close_window(window) {
+                    Some(statistics) => self.report_load(index, Arc::new(statistics)),
+                    None => self.set_node_timer(index, self.ctx.now),
+                }
+            }
         }
         let nodes = self.nodes.iter().enumerate();
         let indexes: BTreeMap<NodeId, usize> = nodes
             .filter_map(|(index, node)| Some((node.id()?, index)))
             .collect();
-        let mut external_requests = vec![Vec::new(); self.nodes.len()];
+
         for request in (self.clients).draw_requests(&self.ctx, self.catalog.objects()) {
             let latest = self.store.latest();
             let holder = latest.and_then(|latest| latest.holder(request.group));
-            let is_served = match holder.and_then(|id| indexes.get(&id).copied()) {
-                None => false,
-                Some(index) if self.nodes[index].external.is_some() => {
-                    external_requests[index].push(request);
-                    true
-                }
-                Some(index) => self.nodes[index].serve_request(self.ctx.now, &request),
-            };
+            let index = holder.and_then(|id| indexes.get(&id).copied());
+            let is_served =
+                index.is_some_and(|index| self.nodes[index].serve_request(self.ctx.now, &request));
             self.clients.unserved += u64::from(!is_served);
-        }
-        for (node, requests) in self.nodes.iter().zip(external_requests) {
-            if !requests.is_empty() {
-                let requests = ClusterOutput::ClientRequests(node.name.clone(), requests);
-                self.ctx.outputs.push(requests);
-            }
         }
     }
 
-    fn report_load(&mut self, window: u64) {
-        for index in 0..self.nodes.len() {
-            if let Some(statistics) = self.nodes[index].close_window(window) {
-                let report = statistics.load.clone();
-                let statistics = ClusterOutput::Load(Arc::new(statistics));
-                self.ctx.outputs.push(statistics);
-                self.send_to_active_drivers(index, Input::Load(report));
-            }
-        }
+    /// Sends the load of a node to the active drivers.
+    pub(super) fn report_load(&mut self, index: usize, statistics: Arc<KeySnapshot>) {
+        let report = statistics.load.clone();
+        self.ctx.outputs.push(ClusterOutput::Load(statistics));
+        self.send_to_active_drivers(index, Input::Load(report));
     }
 
     /// The leader of a group's consensus; `None` during an election.
@@ -376,7 +313,7 @@ impl Cluster {
         let is_prolonged = |row: &&Row| {
             let node = batch.map(|batch| batch.dictionary().node(row.holder()));
             row.is_prolongable()
-                && node.is_some_and(|(id, name)| self.topology.id_of(name) == Some(id))
+                && node.is_some_and(|(id, name)| self.topology().id_of(name) == Some(id))
         };
         let rows = batch.map_or(&[][..], |batch| batch.rows());
         let mut prolonged = rows.iter().filter(is_prolonged).map(Row::group).peekable();
@@ -388,9 +325,9 @@ impl Cluster {
         self.report_leaders_of(groups);
     }
 
-    /// Nodes report to the active drivers which of these groups they lead.
+    /// The nodes that watch the store report to the active drivers which of these groups they lead.
     pub(super) fn report_leaders_of(&mut self, groups: Vec<GroupId>) {
-        if groups.is_empty() || self.is_driver_only() || !self.ctx.scenario.rules().knows_leaders {
+        if groups.is_empty() || !self.ctx.scenario.rules().knows_leaders {
             return;
         }
         let mut led = vec![Vec::new(); self.nodes.len()];
@@ -413,93 +350,6 @@ impl Cluster {
                 };
                 self.send_to_active_drivers(index, Input::Leaders(report));
             }
-        }
-    }
-
-    /// Activates a driver's endpoint if the driver is active. The first endpoint also serves active drivers in
-    /// other processes.
-    pub(super) fn update_endpoint_role(&mut self, driver: usize) {
-        let is_active = (self.drivers.get(driver)).is_some_and(|driver| driver.is_active());
-        let is_remote_active = driver == 0 && self.external.active_flags().any(|active| active);
-        let active = is_active || is_remote_active;
-        (self.connections).set_active(&mut self.ctx, &self.network, driver, active);
-    }
-
-    /// Connects a node to all drivers, if it gets its leases from them.
-    pub(super) fn connect_to_drivers(&mut self, index: usize) {
-        let node = &self.nodes[index];
-        if let (Some(id), true) = (node.id(), node.uses_push()) {
-            for driver in 0..self.drivers.len() {
-                let connect = ConnectionEvent::Connect { index, id, driver };
-                self.ctx.schedule(self.ctx.now, Event::Connection(connect));
-            }
-        }
-    }
-
-    pub(super) fn on_connection_event(&mut self, event: ConnectionEvent) {
-        let (ctx, network) = (&mut self.ctx, &self.network);
-        match event {
-            ConnectionEvent::Connect { index, id, driver } => {
-                let node = &mut self.nodes[index];
-                let reader_version = node.reader_version;
-                if let Some(running) = node.incarnation(id) {
-                    let incarnation = running.replica.incarnation().clone();
-                    let hello = connections::hello(index, incarnation, reader_version);
-                    let is_up = self.drivers[driver].running.is_some();
-                    (self.connections).connect(ctx, network, index, hello, driver, is_up);
-                }
-            }
-            ConnectionEvent::Packet {
-                connection,
-                at,
-                bytes,
-            } => self.on_packet(connection, at, &bytes),
-            ConnectionEvent::Flush { connection, at } => {
-                self.connections.on_timer(ctx, network, connection, at);
-            }
-            ConnectionEvent::Retransmit { connection, to } => {
-                self.connections.retransmit(ctx, network, connection, to);
-            }
-            ConnectionEvent::Closed { connection, at } => {
-                self.connections.remove_end(ctx, connection, at);
-            }
-            ConnectionEvent::Stored { driver, leases } => {
-                self.connections.publish(ctx, network, driver, *leases);
-            }
-        }
-    }
-
-    /// A packet arrives at one end of a connection.
-    pub(super) fn on_packet(&mut self, connection: ConnectionId, at: Process, bytes: &[u8]) {
-        let messages = (self.connections).receive(&mut self.ctx, connection, at, bytes);
-        for message in messages {
-            self.on_node_message(connection, at, message);
-        }
-        (self.connections).flush(&mut self.ctx, &self.network, connection, at);
-    }
-
-    /// Handles a message of a node to a driver.
-    fn on_node_message(&mut self, connection: ConnectionId, at: Process, message: NodeMessage) {
-        match message {
-            NodeMessage::Hello(hello) => self.on_hello(connection, &hello),
-            NodeMessage::OfferAnswers(answers) => {
-                for answer in answers {
-                    self.on_input_from_node(at, Input::Answer(answer));
-                }
-            }
-            NodeMessage::StopProlongations(stops) => {
-                for stop in stops {
-                    self.on_input_from_node(at, Input::StopProlongation(stop));
-                }
-            }
-            NodeMessage::Leaving => {
-                let external = || self.external_node_at(connection).map(|(index, _)| index);
-                let node = self.connections.simulated_node(connection);
-                if let Some(index) = node.or_else(external) {
-                    self.start_leaving(index);
-                }
-            }
-            NodeMessage::Heartbeat(_) | NodeMessage::Close(_) => {}
         }
     }
 }

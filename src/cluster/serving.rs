@@ -11,9 +11,6 @@ use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 
-/// Updates are at most half as far apart, unless the process was suspended. Microseconds.
-const STALL_THRESHOLD: Micros = 1_000_000;
-
 /// The groups that no node serves.
 ///
 /// A node serves a group while its process runs, it has received the accepted lease, and its clock shows less
@@ -242,14 +239,14 @@ impl ServingState {
         }
     }
 
-    /// Compares the present leases of all nodes with those of the last update. For a node that can't serve, `nodes`
-    /// has the time since when it can't. Returns the groups that are served again, or for the first time, and the
+    /// Compares the present leases of all nodes with those of the last update. `nodes` has `None` for a node that
+    /// can't serve. Returns the groups that are served again, or for the first time, and the
     /// outage that this has ended. `latest` is the latest stored revision, and `exists` whether a group exists.
     /// `expects_renewal` is false if the lease of the node with this index ends as planned.
     pub(crate) fn update<'a>(
         &mut self,
         now: Micros,
-        nodes: impl Iterator<Item = Result<NodeLeases<'a>, Micros>>,
+        nodes: impl Iterator<Item = Option<NodeLeases<'a>>>,
         latest: Option<&LeaseUpdate>,
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
@@ -257,20 +254,17 @@ impl ServingState {
         self.interrupt_unserved_resumed(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
-        let has_stalled = now - last_update > STALL_THRESHOLD;
+
         for (index, node) in nodes.enumerate() {
             if self.nodes.len() == index {
                 self.nodes.push(KnownLeases::default());
             }
             let known = &self.nodes[index];
-            let (node, lost_at) = match node {
-                Ok(node) => (Some(node), now),
-                // During a stall, nothing was received from any node.
-                Err(_) if has_stalled => (None, now),
-                Err(since) => (None, since),
-            };
             let (id, physical) = (node.map(|node| node.id), node.map_or(0, |it| it.physical));
-            let is_same = id == known.id;
+            // After a restore of the store, the common expiration can go back. That is not among the changes.
+            let is_restored = node
+                .is_some_and(|it| it.batch.common_expiration() < known.batch.common_expiration());
+            let is_same = id == known.id && !is_restored;
             let passes_expiration = is_same && known.passes_expiration(physical);
             if is_same && !passes_expiration && node.is_none_or(|it| it.revision == known.revision)
             {
@@ -280,7 +274,7 @@ impl ServingState {
                 if node.is_none() {
                     // It served until its lease expired, at the latest.
                     let left = expiration.saturating_sub(known.physical) * MICROS_PER_MILLI;
-                    return (group, lost_at.min(last_update + left));
+                    return (group, now.min(last_update + left));
                 }
                 let expired_for = physical.saturating_sub(expiration) * MICROS_PER_MILLI;
                 // A hybrid clock jumps forward when a message has a later time.
@@ -453,7 +447,7 @@ mod tests {
                     revision: self.revision,
                     batch: &self.batch,
                 };
-                if is_up { Ok(leases) } else { Err(now) }
+                is_up.then_some(leases)
             });
             let (starts, _) = self.state.update(now, nodes, None, |_| true, |_, _| true);
             let longest = starts.iter().map(|start| start.unserved_for).max();
@@ -509,22 +503,6 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_node_has_served_until_its_last_sign_or_in_a_stall_until_its_leases_expired() {
-        // The leases expire after 5 s.
-        for (last_update, now, unserved_since) in [(3, 4, 2), (3, 12, 5)] {
-            let mut nodes = Nodes::new();
-            nodes.update(last_update, [true; 2]);
-            let lost = [nodes.start + 2 * SECOND; 2].map(Err);
-            let now = nodes.start + now * SECOND;
-            nodes
-                .state
-                .update(now, lost.into_iter(), None, |_| true, |_, _| true);
-            let (_, unserved) = nodes.state.unserved().next().unwrap();
-            assert_eq!(unserved.since, nodes.start + unserved_since * SECOND);
-        }
-    }
-
-    #[test]
     fn groups_can_be_unserved_since_before_the_start() {
         let mut nodes = Nodes::new();
         for row in nodes.batch.rows() {
@@ -547,7 +525,7 @@ mod tests {
         let now = nodes.start + 7 * SECOND;
         let [old, new] = [(0, &outdated, 3), (1, &nodes.batch, nodes.revision)].map(
             |(index, batch, revision)| {
-                Ok(NodeLeases {
+                Some(NodeLeases {
                     physical: now / MICROS_PER_MILLI - 3_000 * (1 - index as u64),
                     id: nodes.ids[index],
                     revision,

@@ -1,18 +1,24 @@
 //! The queue of commands to the event loop.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use thiserror::Error;
 use tokio::sync::oneshot;
+use tracing::info;
 
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult};
 use crate::daemon::DaemonError;
-use crate::daemon::sockets::SocketEvent;
+use crate::daemon::metadata::ClusterMetadata;
+use crate::daemon::sockets::{Socket, SocketEvent};
 use crate::daemon::store_client::StoreEvent;
 use crate::exchange::endpoint::ConnectionId;
 use crate::model::lease::LoadReport;
+
+/// Receives the result of an admin command.
+pub type AdminReply = oneshot::Sender<Result<AdminResult, AdminError>>;
 
 /// A command to the event loop, or an event that it has to handle.
 #[derive(Debug)]
@@ -22,18 +28,26 @@ pub enum Command {
     /// End the event loop with an error.
     Fail(DaemonError),
     /// Execute an admin command and send the result.
-    Admin(
-        AdminCommand,
-        oneshot::Sender<Result<AdminResult, AdminError>>,
-    ),
-    /// An event of the socket of another process.
-    Socket(ConnectionId, SocketEvent),
-    /// The load of a node in another process, in one window.
-    Load(LoadReport),
+    Admin(AdminCommand, AdminReply),
+    /// An input of a driver's process.
+    Driver(DriverCommand),
     /// The result of a store call, or an event of the watch.
     Store(StoreEvent),
     /// No command: tests whether the event loop is running.
     Ping,
+}
+
+/// An input of a driver's process that a simulated cluster does not have.
+#[derive(Debug)]
+pub enum DriverCommand {
+    /// A node has connected from an address. With a client certificate, its name must be one of these.
+    Connected(ConnectionId, Socket, IpAddr, Option<Vec<String>>),
+    /// An event of the socket of a node.
+    Socket(ConnectionId, SocketEvent),
+    /// The load of a node in one window.
+    Load(LoadReport),
+    /// The stored metadata has changed.
+    Metadata(Box<ClusterMetadata>),
 }
 
 /// The sending side of the queue. Clones share the queue.
@@ -91,9 +105,15 @@ impl CommandQueue {
     /// If the command was refused, or the event loop has ended.
     pub async fn execute(&self, command: AdminCommand) -> Result<AdminResult, AdminRequestError> {
         let (sender, result) = oneshot::channel();
+        let text = command.to_string();
         if !self.send(Command::Admin(command, sender)) {
             return Err(AdminRequestError::Ended);
         }
-        Ok(result.await.map_err(|_| AdminRequestError::Ended)??)
+        let result = result.await.map_err(|_| AdminRequestError::Ended)?;
+        match &result {
+            Ok(_) => info!(command = %text, "admin command executed"),
+            Err(error) => info!(command = %text, %error, "admin command refused"),
+        }
+        Ok(result?)
     }
 }

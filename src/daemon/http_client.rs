@@ -217,20 +217,6 @@ impl HttpClient {
         self.send(request, Bytes::new()).await
     }
 
-    /// Sends a POST request.
-    ///
-    /// # Errors
-    /// Those of [`get`](Self::get).
-    pub async fn post(
-        &self,
-        server: &ServerUrl,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, HttpError> {
-        self.send(Request::post(format!("{server}{path}")), body)
-            .await
-    }
-
     /// Upgrades a connection to another protocol.
     ///
     /// # Errors

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::message::PackedAssignments;
 use crate::daemon::DaemonError;
 use crate::metastorage::store::{Metastorage, StoreError, Transaction};
+use crate::model::packed_assignments::PackedAssignments;
 use crate::model::topology::Assignments;
 
 /// Store key of the [`ImportedCluster`], as JSON.

@@ -70,9 +70,6 @@ pub struct Metrics {
     pub lateness: Histogram,
     /// Delay of the event loop: time from when an event was due until it was handled.
     pub lag: Histogram,
-    /// Requests of simulated clients to nodes in other processes, by result: `served`, `unserved`, `dropped`
-    /// before they reached the node.
-    pub client_requests: Family<Label, Counter>,
     /// Steps of this machine's clock.
     pub clock_steps: Counter,
     /// Seconds of cluster time in a second of real time; 0 at full speed.
@@ -102,7 +99,7 @@ impl Default for Metrics {
             margin: Histogram::new(MARGIN_BUCKETS),
             lateness: Histogram::new(LATENESS_BUCKETS),
             lag: Histogram::new(LAG_BUCKETS),
-            client_requests: Family::default(),
+
             clock_steps: Counter::default(),
             speed: Gauge::default(),
         }
@@ -138,9 +135,6 @@ impl Metrics {
         let help = "Compare-and-set writes of batches";
         let results = ["committed", "conflict", "unknown", "failed"];
         by_result("batch_writes", help, &results, &self.writes);
-        let help = "Requests of simulated clients to nodes in other processes";
-        let results = ["served", "unserved", "dropped"];
-        by_result("client_requests", help, &results, &self.client_requests);
         let help = "Seconds of cluster time in a second of real time; 0 at full speed";
         registry.register("speed", help, self.speed.clone());
 

@@ -1,34 +1,38 @@
-//! The daemon: runs a cluster in real time against a real store.
+//! The daemon: runs a simulated cluster, a driver or a node in real time.
 //!
-//! * [`recovery`] opens the store and restores the cluster, with the [`cluster_settings`] and [`stored_settings`]
-//!   that the store keeps, and the replicas of an [`imported`] cluster;
-//! * [`event_loop`] runs it: store calls go through [`store_client`], results are shown by `view_updater`;
+//! * [`recovery`] opens the store and restores the cluster, with the [`metadata`], [`cluster_settings`] and
+//!   [`stored_settings`] that the store keeps, and the replicas of an [`imported`] cluster;
+//! * [`event_loop`] runs a [`state_machine`]: store calls go through [`store_client`], results are shown by
+//!   `view_updater`;
+//! * [`driver_process`] is the state machine of `leasehold driver`; `metadata_sync` reads and changes its tables;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;
-//! * [`sockets`] connects the event loop to the other processes of the cluster, [`transfer`] reads and writes the
-//!   network, with a [`message_stream`] between drivers and nodes;
-//! * [`remote_driver`] connects a driver's process to that of the nodes, which a [`registration`] in the store names;
-//! * [`node`] is a node as a process of its own, [`node_client`] calls the HTTP API of such nodes;
+//! * [`node`] runs the node of `leasehold node`, [`node_client`] calls the HTTP API of such nodes;
+//! * [`sockets`] connect drivers and nodes;
+//! * a [`registration`] keeps other processes from the etcd of a simulated cluster;
 //! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`].
 
 pub mod clock;
 pub mod cluster_settings;
 pub mod commands;
+pub mod driver_process;
 pub mod event_loop;
 pub mod http_client;
 pub mod imported;
-pub mod message_stream;
+pub mod metadata;
+mod metadata_sync;
 pub mod metrics;
 pub mod node;
 pub mod node_client;
 pub mod recovery;
 pub mod registration;
-pub mod remote_driver;
+
 pub mod sockets;
+pub mod state_machine;
 pub mod store_client;
 pub mod stored_settings;
 pub mod tls;
-pub mod transfer;
+
 pub mod view;
 mod view_updater;
 
@@ -79,7 +83,7 @@ pub enum DaemonError {
     /// Another process has registered as the owner of the nodes.
     #[error(
         "another process has taken over the nodes of this cluster: {0}. This one was stopped or cut off from \
-         the store meanwhile, and its leases are void. Run one process with nodes for each --store prefix"
+         the store meanwhile, and its leases are void. Run one `leasehold run` for each --store prefix"
     )]
     Replaced(String),
     /// This build has no support for etcd.

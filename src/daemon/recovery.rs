@@ -8,34 +8,39 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::catalog::{Catalog, Objects};
+use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::message::ClusterInfo;
-use crate::cluster::scenario::{ClusterShape, InitialState, MAX_GROUPS, Scenario};
+use crate::cluster::scenario::{InitialState, Scenario};
 use crate::cluster::settings::{Origin, Settings};
 use crate::cluster::{Cluster, RestoredState};
 use crate::codec::record::{RecordFormatError, decode_record};
 use crate::daemon::DaemonError;
-use crate::daemon::clock::{self, PersistentClock, Speed};
-use crate::daemon::cluster_settings::{KeptSetting, ResolvedObjects, StoredCluster, of_kind};
+use crate::daemon::clock::{self, Speed};
+use crate::daemon::cluster_settings::{KeptSetting, ResolvedObjects};
+use crate::daemon::commands::CommandQueue;
+use crate::daemon::driver_process::DriverProcess;
 use crate::daemon::imported::ImportedCluster;
+use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::node::random_seed;
-use crate::daemon::sockets::NODES_CONNECTION;
-use crate::daemon::stored_settings::{self, StoredSettings};
+use crate::daemon::store_client::OpenStore;
+use crate::placement::lost_leases::Members;
+
 #[cfg(feature = "etcd")]
 use crate::metastorage::etcd::EtcdStore;
 use crate::metastorage::etcd_options::EtcdOptions;
-use crate::metastorage::faulty::{FaultyStore, StoreFaults};
+
 use crate::metastorage::memory::MemoryStore;
 use crate::metastorage::sled::{SledOptions, SledStore};
-use crate::metastorage::store::{Metastorage, Revision, StoreError, Transaction};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::metastorage::store::{Metastorage, Revision, StoreError};
+use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupKind, Incarnation, NodeId};
+use crate::model::ids::NodeId;
 use crate::model::topology::Assignments;
 use crate::placement::record::watch::LeaseEvent;
-use crate::placement::record::{self, BATCH_KEY, HEARTBEAT_KEY, StoredState, decode_time};
+use crate::placement::record::{
+    self, BATCH_KEY, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time,
+};
 
 /// The kind and place of a store.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,39 +55,6 @@ pub enum StoreKind {
 
 /// Shortest interval at which sled cleans up.
 const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(1);
-
-/// An open store.
-#[derive(Clone)]
-pub struct OpenStore {
-    /// The store.
-    pub store: Arc<dyn Metastorage>,
-    /// The same store, if it is sled.
-    pub sled: Option<Arc<SledStore>>,
-    /// Whether other processes write to it, too.
-    pub is_shared: bool,
-}
-
-impl OpenStore {
-    /// Injects faults into the calls of this store.
-    #[must_use]
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "injected latency blocks the caller"
-    )]
-    pub fn with_faults(self, faults: StoreFaults, seed: u64) -> Self {
-        let store = FaultyStore::new(
-            self.store,
-            faults,
-            seed,
-            record::has_checksum,
-            std::thread::sleep,
-        );
-        Self {
-            store: Arc::new(store),
-            ..self
-        }
-    }
-}
 
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
 /// if cluster time passes faster.
@@ -175,16 +147,15 @@ pub struct Overrides {
     pub settings: Settings,
     /// Whether to change the stored cluster if it has other settings than the given ones.
     pub change_cluster: bool,
-    /// No driver runs in this process, only in others.
-    pub no_driver: bool,
+
     /// Nodes get new ids, because another process may still run nodes with the stored ones.
     pub new_ids: bool,
 }
 
-/// A cluster that is ready to run, new or from stored data.
-pub struct RecoveredCluster {
-    /// The cluster.
-    pub cluster: Cluster,
+/// A cluster or a driver that is ready to run, new or from stored data.
+pub struct Recovered<M> {
+    /// The cluster or the driver.
+    pub machine: M,
     /// Its metadata, as stored.
     pub metadata: ClusterMetadata,
     /// The revision of the store before its data was read. The watch starts after it, so that no write of another
@@ -196,12 +167,10 @@ pub struct RecoveredCluster {
     pub update: Option<Arc<LeaseUpdate>>,
     /// Whether the cluster was stored before.
     pub resumed: bool,
-    /// Cluster time, if nodes run in other processes.
-    pub clock: Option<PersistentClock>,
-    /// How long the drivers wait before they start, because leases may be held that were granted before an unknown
-    /// downtime.
-    pub grant_delay: Duration,
 }
+
+/// A driver, and what its start has changed in the stored cluster.
+pub type StartedDriver = (Recovered<DriverProcess>, Vec<String>);
 
 /// Checks that a cluster can start with these settings, without writing anything. Returns what the start changes in
 /// the stored cluster, such as `drops 980 tables with 24,500 partitions`.
@@ -246,65 +215,40 @@ pub fn recover_cluster(
     store: &dyn Metastorage,
     mut scenario: Scenario,
     overrides: Overrides,
-) -> Result<RecoveredCluster, DaemonError> {
+) -> Result<Recovered<Cluster>, DaemonError> {
     let stored = ClusterMetadata::read(store)?;
     let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
-    let earlier_timings = match &stored {
-        Some(stored) => stored.to_settings(store)?.to_scenario()?.timings,
-        None => scenario.timings,
-    };
     let imported = ImportedCluster::read(store)?;
-
     let data = StoredData::read(store)?;
-    let last_time = data.time.map(next_cluster_time);
-    let mut start = last_time.unwrap_or_else(wall_clock);
-    let mut clock = None;
-    if scenario.exchange.external_nodes {
-        let timings = &scenario.timings;
-        // Nodes may still have the leases and the timings of the last run.
-        let interval_ms = timings
-            .lease_interval_ms
-            .max(earlier_timings.lease_interval_ms);
-        let skew_ms = timings.max_skew_ms.max(earlier_timings.max_skew_ms);
-        let longest_lease =
-            (data.remaining_lease_ms().max(interval_ms) + skew_ms) * MICROS_PER_MILLI;
-        // A backup has no history.
-        let is_restored = data.revision > 0 && store.compacted_revision()? == data.revision;
-        // With a lower skew, the driver would consider these leases over too early.
-        let must_wait = is_restored || timings.max_skew_ms < skew_ms;
-        let restored =
-            clock::restore_clock(store, last_time, wall_clock(), must_wait, longest_lease)?;
-        start = restored.now();
-        clock = Some(restored);
-    }
-    let grant_delay = clock.as_ref().map_or(0, PersistentClock::grant_delay);
-
-    let mut settings =
-        StoredSettings::new(&scenario, &overrides.settings, imported.is_some(), start);
+    let start = data.time.map_or_else(wall_clock, next_cluster_time);
+    let mut metadata = ClusterMetadata::for_start(
+        store,
+        stored.as_ref(),
+        &scenario,
+        &overrides.settings,
+        overrides.change_cluster,
+        start,
+    )?;
     let earlier = stored.as_ref().and_then(|stored| stored.settings.as_ref());
-    let lowest = earlier.map_or(earlier_timings.max_skew_ms, |it| it.lowest_max_skew_ms);
-    settings.lowest_max_skew_ms = lowest.min(scenario.timings.max_skew_ms);
     let mut next_node_index = 0;
-    if let (Some(earlier), Origin::Stored) = (earlier, overrides.settings.origin("operation")) {
+    if let (Some(earlier), Some(settings), Origin::Stored) = (
+        earlier,
+        &mut metadata.settings,
+        overrides.settings.origin("operation"),
+    ) {
         next_node_index = settings.continue_operations(earlier, &mut scenario);
     }
-    if overrides.no_driver {
-        scenario.cluster.drivers = 0;
-    }
-
-    // Operations since the first start don't change the requested tables, so that its settings still fit.
-    let requested = stored.as_ref().and_then(|stored| stored.requested_shape);
-    let requested = requested.filter(|_| !overrides.change_cluster);
-    let requested_shape = requested.unwrap_or_else(|| scenario.cluster.into());
     let mut state = RestoredState {
         node_ids: match &stored {
-            _ if overrides.new_ids => random_ids(scenario.cluster.nodes),
+            _ if overrides.new_ids || stored.as_ref().is_some_and(|it| it.min_nodes.is_some()) => {
+                random_ids(scenario.cluster.nodes)
+            }
             Some(stored) => stored.nodes.iter().map(|node| node.id).collect(),
             None => Vec::new(),
         },
         objects: resolved.map(|resolved| resolved.objects),
         last_table: stored.as_ref().map_or(0, |stored| stored.last_table),
-        driver_delay: grant_delay,
+
         next_node_index,
         ..RestoredState::default()
     };
@@ -316,20 +260,99 @@ pub fn recover_cluster(
         state.assignments = Arc::new(imported.to_assignments());
         state.leases = data.leases().cloned().unwrap_or_default();
     }
-    let cluster = Cluster::restore(scenario, start, &state);
-
-    let mut metadata = ClusterMetadata::new(cluster.scenario().seed, Some(requested_shape));
-    metadata.settings = Some(settings);
+    let mut cluster = Cluster::restore(scenario, start, &state);
     metadata.update_from(&cluster);
     if stored.as_ref() != Some(&metadata) {
         metadata.write(store)?;
     }
-    Ok(RecoveredCluster {
+    let event = data.to_event();
+    if let Some(update) = &event.update {
+        cluster.schedule_watch_event(start, &event);
+        cluster.on_stored_leases(&update.batch, 0);
+    }
+    Ok(Recovered {
+        machine: cluster,
+        metadata,
+        revision: data.revision,
+        state: data.state,
+        update: event.update,
         resumed: stored.is_some(),
-        clock,
-        grant_delay: Duration::from_micros(grant_delay),
-        ..data.into_recovered(cluster, metadata)
     })
+}
+
+/// Starts the driver of a stored cluster, or creates the cluster of the scenario. `host` is the name of this machine.
+/// Returns `None` if another driver has changed the metadata meanwhile.
+///
+/// # Errors
+/// As [`recover_cluster`].
+pub fn recover_driver(
+    open: &OpenStore,
+    mut scenario: Scenario,
+    mut overrides: Overrides,
+    host: String,
+    commands: &CommandQueue,
+) -> Result<Option<StartedDriver>, DaemonError> {
+    let store = &*open.store;
+    let (stored, revision) = ClusterMetadata::read_with_revision(store)?.unzip();
+    // Further nodes can always join, so any number fits the stored cluster.
+    let given_nodes = overrides
+        .settings
+        .is_given("nodes")
+        .then_some(scenario.cluster.nodes);
+    let mut earlier_timings = scenario.timings;
+    if let Some(stored) = &stored {
+        overrides.settings.remove(|key| key.name == "nodes");
+        earlier_timings = stored.to_settings(store)?.to_scenario()?.timings;
+    }
+    let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
+    scenario.validate_for_several_processes()?;
+    let mut metadata = ClusterMetadata::for_start(
+        store,
+        stored.as_ref(),
+        &scenario,
+        &overrides.settings,
+        overrides.change_cluster,
+        0,
+    )?;
+    let mut catalog = Catalog::new(scenario.seed, Vec::new(), 0);
+    let ResolvedObjects { objects, changes } = resolved.unwrap_or_else(|| ResolvedObjects {
+        objects: scenario.objects(),
+        changes: Vec::new(),
+    });
+    catalog.create_all(&objects);
+    catalog.reserve_table_ids(stored.as_ref().map_or(0, |stored| stored.last_table));
+    metadata.set_tables(&catalog);
+    metadata.replicas = Some(scenario.cluster.replicas);
+    let min_nodes = stored.as_ref().and_then(|stored| stored.min_nodes);
+    metadata.min_nodes = given_nodes.or(min_nodes).or(Some(scenario.cluster.nodes));
+    // The nodes of a simulated cluster do not exist.
+    if let (Some(stored), Some(_)) = (&stored, min_nodes) {
+        metadata.nodes.clone_from(&stored.nodes);
+    }
+    let data = StoredData::read(store)?;
+    if stored.as_ref() != Some(&metadata) && !metadata.replace(store, revision)? {
+        return Ok(None);
+    }
+    let min_wait_ms = Members::wait_ms(&earlier_timings);
+    let machine = DriverProcess::start(
+        scenario,
+        metadata.clone(),
+        host,
+        min_wait_ms,
+        open.is_shared,
+        open.store.clone(),
+        commands,
+    )?;
+    let update = data.to_event().update;
+    let recovered = Recovered {
+        machine,
+        metadata,
+        revision: data.revision,
+        state: data.state,
+        update,
+        resumed: stored.is_some(),
+    };
+    Ok(Some((recovered, changes)))
 }
 
 /// Replaces the cluster of a scenario by the stored one, so that a simulation continues from its leases. Writes
@@ -342,6 +365,9 @@ pub fn load_initial_state(
     scenario: &mut Scenario,
 ) -> Result<bool, DaemonError> {
     let data = StoredData::read(store)?;
+    if let Some(error) = data.missing_key {
+        return Err(error.into());
+    }
     let (Some(metadata), Some(leases), Some(time)) = (
         ClusterMetadata::read(store)?,
         data.leases().filter(|leases| !leases.is_empty()),
@@ -375,24 +401,6 @@ pub fn load_initial_state(
     Ok(true)
 }
 
-/// Creates a cluster that has one driver and whose nodes are in another process, which has sent `info`.
-pub fn join(store: &dyn Metastorage, info: &ClusterInfo) -> Result<RecoveredCluster, DaemonError> {
-    let mut scenario = info.scenario.clone();
-    scenario.operations.clear();
-    scenario.cluster = ClusterShape {
-        tables: 0,
-        zones: 0,
-        nodes: 0,
-        drivers: 1,
-        ..scenario.cluster
-    };
-    let data = StoredData::read(store)?;
-    let cluster = Cluster::new(scenario, info.time).with_remote_nodes(NODES_CONNECTION);
-    // The other process stores the nodes and tables.
-    let metadata = ClusterMetadata::new(cluster.scenario().seed, None);
-    Ok(data.into_recovered(cluster, metadata))
-}
-
 /// Ids that differ from those of every other process. Ids from the scenario's seed would not.
 fn random_ids(nodes: u32) -> Vec<NodeId> {
     (0..nodes)
@@ -414,6 +422,8 @@ fn wall_clock() -> Micros {
 struct StoredData {
     revision: Revision,
     state: Option<StoredState>,
+    /// Why there is no state, if keys of the leases are missing. A driver replaces them.
+    missing_key: Option<RecordError>,
     /// The latest time of the cluster.
     time: Option<HybridTimestamp>,
 }
@@ -421,12 +431,16 @@ struct StoredData {
 impl StoredData {
     fn read(store: &dyn Metastorage) -> Result<Self, DaemonError> {
         let revision = store.revision()?;
-        let state = record::read(store, None)?;
+        let (state, missing_key) = match record::read(store, None) {
+            Err(ReadError::Record(error)) if error.is_missing_key() => (None, Some(error)),
+            state => (state?, None),
+        };
         let heartbeat = store.get(HEARTBEAT_KEY, None)?;
         let time = heartbeat.as_ref().map(decode_time).transpose()?;
         Ok(Self {
             revision,
             state,
+            missing_key,
             time,
         })
     }
@@ -435,291 +449,25 @@ impl StoredData {
         self.state.as_ref().map(|state| state.delta_log.batch())
     }
 
-    /// Time from the latest stored time until all accepted leases have expired, milliseconds.
-    fn remaining_lease_ms(&self) -> u64 {
-        let (Some(state), Some(time)) = (&self.state, self.time) else {
-            return 0;
+    /// The stored leases, as the watch would deliver them.
+    fn to_event(&self) -> LeaseEvent {
+        let Some(state) = &self.state else {
+            return LeaseEvent::default();
         };
         let batch = state.delta_log.batch();
-        let accepted = batch.rows().iter().filter(|row| row.is_accepted());
-        let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).physical());
-        expirations
-            .max()
-            .map_or(0, |last| last.saturating_sub(time.physical()))
-    }
-
-    /// Shows the stored leases to the cluster, as the watch would.
-    fn into_recovered(self, mut cluster: Cluster, metadata: ClusterMetadata) -> RecoveredCluster {
-        let mut stored_update = None;
-        if let Some(state) = &self.state {
-            let batch = state.delta_log.batch();
-            let update = Arc::new(LeaseUpdate {
-                revision: state.revision,
-                previous_revision: 0,
-                time: self.time.unwrap_or(HybridTimestamp::MIN),
-                changes: diff(&LeaseBatch::default(), batch).into(),
-                batch: batch.clone(),
-            });
-            let event = LeaseEvent {
-                revision: update.revision,
-                is_new_epoch: false,
-                heartbeat: None,
-                update: Some(update.clone()),
-                required_version: state.required_version,
-                is_snapshot: false,
-                reread_reason: None,
-            };
-            cluster.schedule_watch_event(cluster.started_at(), &event);
-            cluster.on_stored_leases(batch, 0);
-            stored_update = Some(update);
-        }
-        RecoveredCluster {
-            cluster,
-            metadata,
-            revision: self.revision,
-            resumed: self.state.is_some(),
-            state: self.state,
-            update: stored_update,
-            clock: None,
-            grant_delay: Duration::ZERO,
-        }
-    }
-}
-
-/// Store key of the metadata.
-const METADATA_KEY: &[u8] = b"cluster/identity";
-
-/// The metadata of the cluster to which a store belongs.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ClusterMetadata {
-    /// The seed, which determines the placement of replicas.
-    pub seed: u64,
-    /// The nodes with their latest ids, by number.
-    pub nodes: Vec<Incarnation>,
-    /// The tables and zones. Missing in stores of early releases.
-    #[serde(default)]
-    pub tables: Option<Vec<ObjectRange>>,
-    /// Id of the last table that was created. Ids are not reused.
-    #[serde(default)]
-    pub last_table: i32,
-    /// Replicas per partition. Missing in stores of early releases.
-    #[serde(default)]
-    pub replicas: Option<u32>,
-    /// The tables and zones that were requested for a new cluster. If the same are requested again, the cluster
-    /// keeps its present ones.
-    #[serde(default)]
-    #[serde(rename = "asked")]
-    pub requested_shape: Option<RequestedShape>,
-    /// The other settings. Missing after an import, and in stores of early releases.
-    #[serde(default)]
-    pub settings: Option<StoredSettings>,
-}
-
-/// The tables and zones of a new cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RequestedShape {
-    tables: u32,
-    partitions: u32,
-    zones: u32,
-    zone_partitions: u32,
-}
-
-impl From<ClusterShape> for RequestedShape {
-    fn from(shape: ClusterShape) -> Self {
-        Self {
-            tables: shape.tables,
-            partitions: shape.partitions,
-            zones: shape.zones,
-            zone_partitions: shape.zone_partitions,
-        }
-    }
-}
-
-impl RequestedShape {
-    /// The shape of existing tables and zones. `default` has the partitions for a kind that does not exist.
-    fn of(objects: &Objects, default: ClusterShape) -> Self {
-        let shape = |kind, default| {
-            let partitions = of_kind(objects, kind).map(|(_, partitions)| u64::from(partitions));
-            let count = of_kind(objects, kind).count() as u64;
-            let mean = partitions.sum::<u64>().checked_div(count);
-            (count as u32, mean.map_or(default, |mean| mean as u32))
+        let update = LeaseUpdate {
+            revision: state.revision,
+            previous_revision: 0,
+            time: self.time.unwrap_or(HybridTimestamp::MIN),
+            changes: diff(&LeaseBatch::default(), batch).into(),
+            batch: batch.clone(),
         };
-        let (tables, partitions) = shape(GroupKind::Table, default.partitions);
-        let (zones, zone_partitions) = shape(GroupKind::Zone, default.zone_partitions);
-        Self {
-            tables,
-            partitions,
-            zones,
-            zone_partitions,
+        LeaseEvent {
+            revision: update.revision,
+            update: Some(Arc::new(update)),
+            required_version: state.required_version,
+            ..LeaseEvent::default()
         }
-    }
-}
-
-impl ClusterMetadata {
-    /// Metadata without nodes and tables.
-    pub const fn new(seed: u64, requested_shape: Option<RequestedShape>) -> Self {
-        Self {
-            seed,
-            nodes: Vec::new(),
-            tables: None,
-            last_table: 0,
-            replicas: None,
-            requested_shape,
-            settings: None,
-        }
-    }
-
-    /// Reads the metadata; `None` if the store is new.
-    pub fn read(store: &dyn Metastorage) -> Result<Option<Self>, DaemonError> {
-        let Some(entry) = store.get(METADATA_KEY, None)? else {
-            return Ok(None);
-        };
-        serde_json::from_slice(&entry.value)
-            .map(Some)
-            .map_err(|error| DaemonError::Metadata(error.to_string()))
-    }
-
-    /// The stored settings, or those that the data shows. Includes the number of nodes, on which defaults depend.
-    pub fn to_settings(&self, store: &dyn Metastorage) -> Result<Settings, DaemonError> {
-        let mut settings = match &self.settings {
-            Some(settings) => settings.to_layer()?,
-            None => stored_settings::infer(store)?,
-        };
-        settings.set("nodes", self.nodes.len(), Origin::Stored)?;
-        Ok(settings)
-    }
-
-    /// Stores the metadata.
-    pub fn write(&self, store: &dyn Metastorage) -> Result<(), StoreError> {
-        let value = serde_json::to_vec(self).unwrap_or_default();
-        store.invoke(Transaction::put(METADATA_KEY, value))?;
-        Ok(())
-    }
-
-    /// The tables and zones, if they are stored.
-    ///
-    /// # Errors
-    /// If they have more partitions than a cluster can have.
-    pub fn objects(&self) -> Result<Option<Objects>, DaemonError> {
-        let Some(ranges) = &self.tables else {
-            return Ok(None);
-        };
-        let groups = |range: &ObjectRange| {
-            let ids = u64::from(range.last.abs_diff(range.first)) + 1;
-            ids.saturating_mul(range.partitions.into())
-        };
-        let groups = ranges.iter().map(groups).fold(0, u64::saturating_add);
-        if groups > MAX_GROUPS {
-            let reason = format!("it has {groups} partitions, the maximum is {MAX_GROUPS}");
-            return Err(DaemonError::Metadata(reason));
-        }
-        Ok(Some(ranges.iter().flat_map(ObjectRange::objects).collect()))
-    }
-
-    /// Updates the tables and the ids of nodes. A node that is down keeps its id. Nodes in other processes choose
-    /// their ids themselves: the stored ones are for simulated nodes that may replace them.
-    pub fn update_from(&mut self, cluster: &Cluster) {
-        let before = std::mem::take(&mut self.nodes);
-        let nodes = cluster.nodes().iter().enumerate();
-        self.nodes = nodes
-            .map(|(index, node)| {
-                let present = node.id().filter(|_| !cluster.has_external_nodes());
-                let id = present.or(before.get(index).map(|node| node.id));
-                Incarnation {
-                    name: node.name.clone(),
-                    id: id.unwrap_or(NodeId::from_halves(self.seed, index as u64)),
-                }
-            })
-            .collect();
-        self.tables = Some(ObjectRange::from_objects(cluster.catalog().objects()));
-        self.last_table = cluster.catalog().last_table();
-        self.replicas = Some(cluster.scenario().cluster.replicas);
-    }
-
-    /// The stored cluster. What early releases have not stored is taken from the stored leases and the scenario.
-    fn to_cluster(
-        &self,
-        store: &dyn Metastorage,
-        scenario: &Scenario,
-    ) -> Result<StoredCluster, DaemonError> {
-        let objects = match self.objects()? {
-            Some(objects) => objects,
-            None => leased_objects(
-                record::read(store, None)?
-                    .unwrap_or_default()
-                    .delta_log
-                    .batch(),
-            ),
-        };
-        let mut settings = scenario.clone();
-        settings.seed = self.seed;
-        let names = self.nodes.iter().map(|node| node.name.clone());
-        settings.node_names = names.collect();
-        let cluster = &mut settings.cluster;
-        cluster.nodes = self.nodes.len() as u32;
-        cluster.replicas = self.replicas.unwrap_or(cluster.replicas);
-        let requested = self.requested_shape;
-        let requested = requested.unwrap_or_else(|| RequestedShape::of(&objects, *cluster));
-        cluster.tables = requested.tables;
-        cluster.partitions = requested.partitions;
-        cluster.zones = requested.zones;
-        cluster.zone_partitions = requested.zone_partitions;
-        Ok(StoredCluster {
-            settings,
-            last_table: self.last_table,
-            objects,
-        })
-    }
-}
-
-/// The tables and zones that have leases.
-pub(crate) fn leased_objects(batch: &LeaseBatch) -> Objects {
-    let mut objects = Objects::new();
-    // Rows ascend, so the last partition of each object remains.
-    for group in batch.rows().iter().map(Row::group) {
-        objects.insert(
-            (group.kind(), group.object()),
-            group.partition().saturating_add(1),
-        );
-    }
-    objects
-}
-
-/// Tables or zones with consecutive ids and the same number of partitions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ObjectRange {
-    kind: GroupKind,
-    first: i32,
-    last: i32,
-    partitions: u32,
-}
-
-impl ObjectRange {
-    /// The smallest number of ranges for these tables and zones.
-    pub(crate) fn from_objects(objects: &Objects) -> Vec<Self> {
-        let mut ranges: Vec<Self> = Vec::new();
-        for (&(kind, id), &partitions) in objects {
-            match ranges.last_mut() {
-                Some(range)
-                    if (range.kind, range.partitions) == (kind, partitions)
-                        && range.last.checked_add(1) == Some(id) =>
-                {
-                    range.last = id;
-                }
-                _ => ranges.push(Self {
-                    kind,
-                    first: id,
-                    last: id,
-                    partitions,
-                }),
-            }
-        }
-        ranges
-    }
-
-    fn objects(&self) -> impl Iterator<Item = ((GroupKind, i32), u32)> + use<> {
-        let (kind, partitions) = (self.kind, self.partitions);
-        (self.first..=self.last).map(move |id| ((kind, id), partitions))
     }
 }
 
@@ -766,39 +514,5 @@ impl Instance {
     /// Deletes the instance file.
     pub fn remove(data: &Path) {
         let _ = fs::remove_file(data.join(INSTANCE_FILE));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tables_are_stored_as_few_ranges() {
-        let table = |id, partitions| ((GroupKind::Table, id), partitions);
-        let zone = ((GroupKind::Zone, 3), 25);
-        let equal = (1..=1000).map(|id| table(id, 25)).collect::<Objects>();
-        let mixed = [table(1, 25), table(2, 25), table(4, 25), table(5, 7), zone];
-        for (objects, ranges) in [(equal, 1), (mixed.into(), 4), (Objects::new(), 0)] {
-            let tables = ObjectRange::from_objects(&objects);
-            assert_eq!(tables.len(), ranges);
-            let metadata = ClusterMetadata {
-                tables: Some(tables),
-                ..ClusterMetadata::new(1, None)
-            };
-            let text = serde_json::to_string(&metadata).unwrap();
-            let read: ClusterMetadata = serde_json::from_str(&text).unwrap();
-            assert_eq!(read.objects().unwrap(), Some(objects));
-        }
-        let old: ClusterMetadata = serde_json::from_str(r#"{"seed":1,"nodes":[]}"#).unwrap();
-        assert_eq!(old.objects().unwrap(), None);
-    }
-
-    #[test]
-    fn too_many_partitions_are_refused() {
-        let text = r#"{"seed":1,"nodes":[],"tables":[{"kind":"table","first":-2147483648,
-            "last":2147483647,"partitions":4294967295}]}"#;
-        let read: ClusterMetadata = serde_json::from_str(text).unwrap();
-        assert!(read.objects().is_err());
     }
 }

@@ -1,6 +1,7 @@
-//! `Registration`: which process has the nodes of a cluster whose store several processes use.
+//! `Registration`: which process simulates the cluster in an etcd. There must be only one, and no `leasehold driver`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::daemon::DaemonError;
 use crate::daemon::commands::{Command, CommandQueue};
 use crate::daemon::http_client::{BlockingHttpClient, HttpError, ServerUrl};
 use crate::daemon::tls::Tls;
-use crate::metastorage::store::{Condition, Metastorage, Op, Revision, StoreError, Transaction};
+use crate::metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
 
 /// Store key of the registration.
 const KEY: &[u8] = b"cluster/nodes";
@@ -30,7 +31,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Registration {
     store: Arc<dyn Metastorage>,
-    revision: Revision,
+    url: String,
+    revision: Arc<AtomicU64>,
     /// Whether it has replaced the registration of another process, which may only be stopped or cut off. Until that
     /// process ends, its nodes may hold leases, so nodes of this process must not have the same ids.
     pub is_takeover: bool,
@@ -41,21 +43,8 @@ impl Registration {
     ///
     /// # Errors
     /// If another process is registered and answers, or if the store fails.
-    pub fn new(store: Arc<dyn Metastorage>, url: &str) -> Result<Self, DaemonError> {
-        let registered = store.get(KEY, None)?;
-        let in_use = |url: &[u8]| {
-            let url = String::from_utf8_lossy(url);
-            DaemonError::InUse(format!(
-                "the nodes of this cluster run already in the process that listens on {url}: stop it, or \
-                 choose another prefix with --store"
-            ))
-        };
-        if let Some(entry) = &registered
-            && *entry.value != *url.as_bytes()
-            && is_reachable(&String::from_utf8_lossy(&entry.value))
-        {
-            return Err(in_use(&entry.value));
-        }
+    pub fn new(store: Arc<dyn Metastorage>, url: &str, tls: &Tls) -> Result<Self, DaemonError> {
+        let registered = read_unused(&*store, url, tls)?;
         let is_takeover = registered.is_some();
         let revision = registered.map_or(0, |entry| entry.mod_revision);
         let outcome = store.invoke(Transaction {
@@ -66,14 +55,15 @@ impl Registration {
         if outcome.succeeded {
             return Ok(Self {
                 store,
-                revision: outcome.revision,
+                revision: Arc::new(outcome.revision.into()),
+                url: url.to_owned(),
                 is_takeover,
             });
         }
         match outcome.reads.into_iter().flatten().next() {
             Some(entry) => Err(in_use(&entry.value)),
             // The other process has removed its registration meanwhile.
-            None => Self::new(store, url),
+            None => Self::new(store, url, tls),
         }
     }
 
@@ -95,24 +85,37 @@ impl Registration {
         });
     }
 
-    /// The process that has replaced the registration, if there is one.
+    /// The process that has replaced the registration, if there is one. Registers again if the store has lost it.
     fn replaced_by(&self) -> Result<Option<String>, StoreError> {
-        let owner = match self.store.get(KEY, None)? {
-            Some(entry) if entry.mod_revision == self.revision => return Ok(None),
-            Some(entry) => format!(
+        let (own, entry) = (
+            self.revision.load(Ordering::Relaxed),
+            self.store.get(KEY, None)?,
+        );
+        let revision = entry.as_ref().map_or(0, |entry| entry.mod_revision);
+        if let Some(entry) =
+            entry.filter(|entry| revision > own && *entry.value != *self.url.as_bytes())
+        {
+            return Ok(Some(format!(
                 "the one that listens on {}",
                 String::from_utf8_lossy(&entry.value)
-            ),
-            None => "a process that has ended since".to_owned(),
-        };
-        Ok(Some(owner))
+            )));
+        }
+        if revision != own {
+            let mut transaction = Transaction::put(KEY, self.url.clone().into_bytes());
+            transaction
+                .conditions
+                .push(Condition::ModRevision(KEY.into(), revision));
+            let outcome = self.store.invoke(transaction)?;
+            if outcome.succeeded {
+                self.revision.store(outcome.revision, Ordering::Relaxed);
+            }
+        }
+        Ok(None)
     }
 
     /// Removes the registration, unless another process has replaced it. Waits for the store 2 s at most.
     pub fn withdraw(&self) {
-        let Self {
-            store, revision, ..
-        } = self.clone();
+        let (store, revision) = (self.store.clone(), self.revision.load(Ordering::Relaxed));
         let (sender, result) = channel();
         spawn("withdraw", move || {
             let _ = sender.send(store.invoke(Transaction {
@@ -127,21 +130,40 @@ impl Registration {
     }
 }
 
-/// The URL of the process that is registered.
+/// Reads the registration that a process has left behind, if any. `url` is that of this process.
 ///
 /// # Errors
-/// If the store fails.
-pub fn registered_url(store: &dyn Metastorage) -> Result<Option<String>, StoreError> {
-    let entry = store.get(KEY, None)?;
-    Ok(entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()))
+/// If another process is registered and answers, or if the store fails.
+pub fn read_unused(
+    store: &dyn Metastorage,
+    url: &str,
+    tls: &Tls,
+) -> Result<Option<Entry>, DaemonError> {
+    match store.get(KEY, None)? {
+        Some(entry)
+            if *entry.value != *url.as_bytes()
+                && is_reachable(&String::from_utf8_lossy(&entry.value), tls) =>
+        {
+            Err(in_use(&entry.value))
+        }
+        entry => Ok(entry),
+    }
+}
+
+fn in_use(url: &[u8]) -> DaemonError {
+    let url = String::from_utf8_lossy(url);
+    DaemonError::InUse(format!(
+        "the nodes of this cluster run already in the process that listens on {url}: stop it, or \
+         choose another prefix with --store"
+    ))
 }
 
 /// Whether a server answers at a URL, whatever its status.
-fn is_reachable(url: &str) -> bool {
+fn is_reachable(url: &str, tls: &Tls) -> bool {
     let Ok(server) = url.parse::<ServerUrl>() else {
         return false;
     };
-    let client = BlockingHttpClient::new(None, &Tls::default(), RESPONSE_TIMEOUT);
+    let client = BlockingHttpClient::new(None, tls, RESPONSE_TIMEOUT);
     client.is_ok_and(|client| {
         let response = client.get(&server, "/healthz");
         !matches!(response, Err(HttpError::Unreachable(_)))

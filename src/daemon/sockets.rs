@@ -1,118 +1,147 @@
-//! The event loop's side of the sockets of other processes: nodes, placement drivers, and the process of the nodes.
+//! The socket between a driver and a node. Both processes use this side of it.
 //!
-//! [`transfer`](crate::daemon::transfer) reads and writes the network; the event loop only fills queues, and never
-//! waits for the network.
+//! A task reads and writes the network. The event loop only fills a queue, and never waits for the network.
 
-use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tracing::warn;
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::timeout;
 
-use crate::cluster::message::Message;
-use crate::exchange::endpoint::ConnectionId;
-use crate::model::topology::ReaderVersion;
-
-/// Path of the HTTP request that connects a node or a driver.
+/// Path of the HTTP request that connects a node.
 pub const CONNECT_PATH: &str = "/v1/exchange/connect";
 
 /// Protocol to which that request upgrades the connection.
 pub const PROTOCOL: &str = "leasehold-exchange";
 
-/// The only connection of a driver's process: to the process of the nodes.
-pub const NODES_CONNECTION: ConnectionId = 0;
+/// Time to send the last bytes of a connection, and for the other process to close its side.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of queued packets or messages for a socket: offers and replies of a whole cluster at once. The
-/// cluster limits the bytes for a node far below that.
-const MAX_QUEUED: usize = 1 << 18;
+/// Bytes per read.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 
-/// What is at the other end of a socket.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PeerKind {
-    /// A node. It exchanges packets with the driver of this process.
-    Node,
-    /// A placement driver that reads the stored formats of this version. It exchanges messages.
-    Driver(ReaderVersion),
-    /// The process of the nodes. It exchanges messages with the driver of this process.
-    MainProcess,
-}
-
-/// Data that is sent or received.
-#[derive(Debug)]
-pub enum SocketData {
-    /// Packets of or for a node.
-    Packets(Bytes),
-    /// Messages between the processes of a driver and of the nodes.
-    Messages(Vec<Message>),
-}
+/// Number of reads that the event loop has not processed yet.
+const MAX_PENDING_READS: usize = 4;
 
 /// An event of a socket.
 #[derive(Debug)]
 pub enum SocketEvent {
-    /// The connection is open.
-    Connected(PeerKind, Socket),
-    /// Data has arrived. Dropping the permit allows to read more.
-    Received(SocketData, OwnedSemaphorePermit),
+    /// Bytes have arrived. Dropping the permit allows to read more.
+    Received(Bytes, OwnedSemaphorePermit),
     /// This number of bytes was written.
     Sent(usize),
     /// The connection is closed.
     Closed,
 }
 
-/// The event loop's side of a socket. Dropping it closes the connection after all queued data is written.
+/// The event loop's side of a socket. Dropping it closes the connection after all queued bytes are written.
 #[derive(Debug)]
 pub struct Socket {
-    queue: Sender<SocketData>,
+    queue: UnboundedSender<Bytes>,
+    queued_bytes: usize,
     _close_on_drop: oneshot::Sender<()>,
 }
 
+/// The network's side of a socket.
+#[derive(Debug)]
+pub struct Transfer {
+    outgoing: UnboundedReceiver<Bytes>,
+    closed: oneshot::Receiver<()>,
+}
+
 impl Socket {
-    /// A socket for a new connection, the data to write, and a receiver that resolves, with an error, when the socket is
-    /// dropped.
-    pub fn new() -> (Self, Receiver<SocketData>, oneshot::Receiver<()>) {
-        let (queue, outgoing) = channel(MAX_QUEUED);
+    /// Both sides of a socket for a new connection.
+    pub fn new() -> (Self, Transfer) {
+        let (queue, outgoing) = unbounded_channel();
         let (close_on_drop, closed) = oneshot::channel();
-        let socket = Self {
-            queue,
-            _close_on_drop: close_on_drop,
-        };
-        (socket, outgoing, closed)
+        (
+            Self {
+                queue,
+                queued_bytes: 0,
+                _close_on_drop: close_on_drop,
+            },
+            Transfer { outgoing, closed },
+        )
+    }
+
+    /// Number of bytes that are not written yet.
+    pub fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Queues packets while there are some and fewer than `max_bytes` are queued. Returns whether there is room left.
+    pub fn fill(&mut self, max_bytes: u64, mut next_packet: impl FnMut() -> Option<Bytes>) -> bool {
+        while (self.queued_bytes as u64) < max_bytes {
+            let Some(bytes) = next_packet() else {
+                return true;
+            };
+            self.queued_bytes += bytes.len();
+            // If the connection is closed, `SocketEvent::Closed` follows.
+            let _ = self.queue.send(bytes);
+        }
+        false
+    }
+
+    /// Handles [`SocketEvent::Sent`].
+    pub fn on_sent(&mut self, bytes: usize) {
+        self.queued_bytes = self.queued_bytes.saturating_sub(bytes);
     }
 }
 
-/// All open sockets.
-#[derive(Debug, Default)]
-pub struct Sockets(BTreeMap<ConnectionId, Socket>);
-
-impl Sockets {
-    /// Adds a new connection.
-    pub fn add(&mut self, id: ConnectionId, socket: Socket) {
-        self.0.insert(id, socket);
-    }
-
-    /// Queues data. Closes the connection if its queue is full: the other process connects again and gets the
-    /// complete state.
-    pub fn send(&mut self, id: ConnectionId, data: SocketData) {
-        if let Some(Socket { queue, .. }) = self.0.get(&id)
-            && let Err(TrySendError::Full(_)) = queue.try_send(data)
-        {
-            warn!(
-                connection = id,
-                "closed the connection of a process that does not read"
-            );
-            self.0.remove(&id);
+impl Transfer {
+    /// Transfers bytes until the event loop or the other process closes the connection.
+    pub async fn run(
+        self,
+        stream: impl AsyncRead + AsyncWrite,
+        post: &(dyn Fn(SocketEvent) + Sync),
+    ) {
+        let (reader, writer) = tokio::io::split(stream);
+        let mut transfer = pin!(async {
+            tokio::try_join!(write(writer, self.outgoing, post), read(reader, post))
+        });
+        tokio::select! {
+            _ = &mut transfer => {}
+            // Sends queued bytes and receives those on their way, which would otherwise be lost.
+            _ = self.closed => drop(timeout(CLOSE_TIMEOUT, transfer).await),
         }
+        post(SocketEvent::Closed);
     }
+}
 
-    /// Closes a connection after all queued data is written.
-    pub fn close(&mut self, id: ConnectionId) {
-        self.0.remove(&id);
+async fn write(
+    mut writer: impl AsyncWrite + Unpin,
+    mut outgoing: UnboundedReceiver<Bytes>,
+    post: &(dyn Fn(SocketEvent) + Sync),
+) -> io::Result<()> {
+    while let Some(bytes) = outgoing.recv().await {
+        writer.write_all(&bytes).await?;
+        writer.flush().await?;
+        post(SocketEvent::Sent(bytes.len()));
     }
+    writer.shutdown().await
+}
 
-    /// Closes all connections after all queued data is written.
-    pub fn close_all(&mut self) {
-        self.0.clear();
+/// Pauses while the event loop has not processed the last [`MAX_PENDING_READS`].
+async fn read(
+    mut reader: impl AsyncRead + Unpin,
+    post: &(dyn Fn(SocketEvent) + Sync),
+) -> io::Result<()> {
+    let permits = Arc::new(Semaphore::new(MAX_PENDING_READS));
+    let mut buffer = BytesMut::new();
+    loop {
+        buffer.reserve(READ_BUFFER_BYTES);
+        if reader.read_buf(&mut buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let permit = Arc::clone(&permits)
+            .acquire_owned()
+            .await
+            .map_err(io::Error::other)?;
+        post(SocketEvent::Received(buffer.split().freeze(), permit));
     }
 }

@@ -16,7 +16,11 @@ use crate::cluster::event::{CallId, StoreCall};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::monotonic as now;
-use crate::daemon::recovery::{ClusterMetadata, OpenStore, RecoveredCluster};
+use crate::daemon::metadata::ClusterMetadata;
+use crate::metastorage::faulty::{FaultyStore, StoreFaults};
+use crate::metastorage::sled::SledStore;
+use crate::placement::record::StoredState;
+
 use crate::daemon::view::HistoryPins;
 use crate::metastorage::store::{Metastorage, Revision, StoreError, Watch};
 use crate::model::diff::LeaseUpdate;
@@ -24,6 +28,39 @@ use crate::placement::messages::{StoreReply, StoreRequest};
 use crate::placement::record::watch::{LeaseEvent, WatchDecoder};
 use crate::placement::record::{self, LEASE_PREFIX, ReadError, SizeRow, size_key};
 use crate::retry::Backoff;
+
+/// An open store.
+#[derive(Clone)]
+pub struct OpenStore {
+    /// The store.
+    pub store: Arc<dyn Metastorage>,
+    /// The same store, if it is sled.
+    pub sled: Option<Arc<SledStore>>,
+    /// Whether other processes write to it, too.
+    pub is_shared: bool,
+}
+
+impl OpenStore {
+    /// Injects faults into the calls of this store.
+    #[must_use]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "injected latency blocks the caller"
+    )]
+    pub fn with_faults(self, faults: StoreFaults, seed: u64) -> Self {
+        let store = FaultyStore::new(
+            self.store,
+            faults,
+            seed,
+            record::has_checksum,
+            std::thread::sleep,
+        );
+        Self {
+            store: Arc::new(store),
+            ..self
+        }
+    }
+}
 
 /// Maximum number of pending calls with which another heartbeat is sent. A driver sends a heartbeat every 500 ms,
 /// even if the store hangs.
@@ -34,6 +71,9 @@ const MAX_PENDING_DELETIONS: usize = 2;
 
 /// How long the watch waits before it checks whether the process ends.
 const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time without a revision after which the watch checks whether the store was restored.
+const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
 
 /// Delays between attempts to read the leases again after the watch has missed revisions.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -160,18 +200,22 @@ struct PendingCall {
 }
 
 impl StoreClient {
-    /// A client that runs all calls in place. Compaction is refused while there are `history_pins`.
+    /// A client that runs all calls in place, and watches the store after `revision`, at which it had these `leases`.
+    /// Compaction is refused while there are `history_pins`.
     pub fn new(
         store: OpenStore,
-        recovered: &RecoveredCluster,
+        revision: Revision,
+        metadata: ClusterMetadata,
+        leases: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         history_pins: HistoryPins,
     ) -> Result<Self, StoreError> {
-        let decoder = recovered.state.as_ref().map(WatchDecoder::from_state);
-        let watch = store.store.watch(LEASE_PREFIX, recovered.revision + 1)?;
+        let decoder = leases.map(|(state, _)| WatchDecoder::from_state(state));
+        let watch = store.store.watch(LEASE_PREFIX, revision + 1)?;
         let watcher = LeaseWatcher {
             watch,
             decoder: decoder.unwrap_or_default(),
             is_behind: false,
+            revision,
         };
         Ok(Self {
             store,
@@ -179,10 +223,10 @@ impl StoreClient {
             threads: None,
             history_pins,
             pending_calls: Vec::new(),
-            metadata: recovered.metadata.clone(),
+            metadata,
             is_metadata_dirty: false,
             is_metadata_write_pending: false,
-            latest_batch: recovered.update.clone(),
+            latest_batch: leases.map(|(_, update)| update.clone()),
             unmatched_writes: BTreeMap::new(),
             unmatched_batches: BTreeMap::new(),
         })
@@ -375,7 +419,13 @@ impl StoreClient {
         self.write_metadata()
     }
 
-    /// Stores the settings that have changed. The process of a driver alone stores none.
+    /// Stores the metadata again, because the store may have lost it.
+    pub fn rewrite_metadata(&mut self) -> Result<(), DaemonError> {
+        self.is_metadata_dirty = true;
+        self.write_metadata()
+    }
+
+    /// Stores the settings that have changed.
     pub fn update_settings(
         &mut self,
         before: &Scenario,
@@ -538,6 +588,8 @@ struct LeaseWatcher {
     decoder: WatchDecoder,
     /// Whether revisions were missed and the leases have not been read again yet.
     is_behind: bool,
+    /// The last revision that was delivered.
+    revision: Revision,
 }
 
 impl LeaseWatcher {
@@ -550,13 +602,28 @@ impl LeaseWatcher {
         is_stopping: &AtomicBool,
     ) -> Result<(), DaemonError> {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut check_at = now() + MAX_WATCH_SILENCE;
         while !is_stopping.load(Ordering::Relaxed) {
             match self.next(store, WATCH_POLL_INTERVAL)? {
                 Some((event, decode_time)) => {
                     backoff.reset();
+                    (self.revision, check_at) = (event.revision, now() + MAX_WATCH_SILENCE);
                     post(StoreEvent::Watched(Box::new(event), decode_time));
                 }
                 None if self.is_behind => thread::sleep(backoff.next_delay()),
+                // After a restore, the watch waits for a revision that is far ahead.
+                None if now() >= check_at => {
+                    self.is_behind = store
+                        .revision()
+                        .is_ok_and(|revision| revision < self.revision);
+                    check_at = now() + MAX_WATCH_SILENCE / 3;
+                    if self.is_behind {
+                        warn!(
+                            "the store has lost writes: it is back before revision {}",
+                            self.revision
+                        );
+                    }
+                }
                 None => {}
             }
         }

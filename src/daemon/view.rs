@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,7 @@ use crate::cluster::catalog::Objects;
 use crate::cluster::context::MICROS_PER_MILLI;
 use crate::cluster::scenario::{Scenario, StoreSettings};
 use crate::cluster::serving;
+use crate::daemon::clock::uptime;
 use crate::daemon::metrics::Metrics;
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::{Metastorage, Revision};
@@ -20,6 +23,9 @@ use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::placement::record::SizeRow;
 use crate::sketch::statistics::KeySnapshot;
+
+/// Time by which an event loop must be late to count as standing still.
+pub const MAX_STALL: Duration = Duration::from_secs(3);
 
 /// Maximum number of events that are queued for a subscriber. A slower subscriber loses the oldest ones.
 const MAX_QUEUED_EVENTS: usize = 65_536;
@@ -43,6 +49,8 @@ const MAX_HOLDER_VALUES: usize = 500_000;
 /// them.
 pub struct View {
     status: watch::Sender<Status>,
+    /// The [`uptime`] by which the event loop must have taken its next turn.
+    turn_due_at: AtomicU64,
     update: watch::Sender<Option<Arc<LeaseUpdate>>>,
     change_revisions: watch::Sender<ChangeRevisions>,
     objects: watch::Sender<Arc<Objects>>,
@@ -87,6 +95,7 @@ impl View {
     pub fn new(store: Arc<dyn Metastorage>, status: Status) -> Self {
         Self {
             status: watch::Sender::new(status),
+            turn_due_at: AtomicU64::new(u64::MAX),
             update: watch::Sender::default(),
             change_revisions: watch::Sender::default(),
             objects: watch::Sender::default(),
@@ -105,7 +114,24 @@ impl View {
 
     /// The status of the daemon.
     pub fn status(&self) -> Status {
-        self.status.borrow().clone()
+        let mut status = self.status.borrow().clone();
+        let late = Duration::from_micros(
+            uptime().saturating_sub(self.turn_due_at.load(Ordering::Relaxed)),
+        );
+        if late > MAX_STALL {
+            status.error = Some(format!(
+                "the event loop has stood still for {} s",
+                late.as_secs()
+            ));
+            (status.served, status.unknown) = (0, status.groups);
+        }
+        status
+    }
+
+    /// Sets the time within which the event loop takes its next turn. If it does not, the status has an error.
+    pub fn expect_turn_within(&self, time: Duration) {
+        let due_at = uptime().saturating_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        self.turn_due_at.store(due_at, Ordering::Relaxed);
     }
 
     /// Changes the status.
@@ -317,9 +343,11 @@ pub struct Status {
     pub groups: u64,
     /// Leases in the stored batch.
     pub leases: u64,
-    /// Groups that a node serves now: one that is up and has a valid lease. Estimated for nodes and drivers in
-    /// other processes.
+    /// Groups that a node serves now. For a driver, the sum of what the nodes report.
     pub served: u64,
+    /// Groups of which that is not known: they have a valid lease, but its holder does not report to this driver.
+    #[serde(default)]
+    pub unknown: u64,
     /// The present outage, or the latest one.
     pub outage: Option<Outage>,
     /// Number of outages that have ended.
@@ -365,11 +393,15 @@ pub struct Status {
     /// Margin of the latest renewal, milliseconds: the time left on the leases when it was stored, minus the maximum
     /// clock skew, and with `ignite-3` minus `clock-skew`.
     pub margin_ms: Option<i64>,
+    /// `run` for a simulated cluster, `driver` for the driver of node processes.
+    #[serde(default)]
+    #[schemars(extend("enum" = ["run", "driver"]))]
+    pub command: String,
     /// Whether admin commands may inject faults and change the cluster.
     pub faults_allowed: bool,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
-    /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`.
+    /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`. `leasehold driver` lists only itself.
     pub drivers: Vec<String>,
 }
 
@@ -426,11 +458,11 @@ pub struct NodeStatus {
     pub name: NodeName,
     /// Id of the present incarnation. Null if the node is down.
     pub id: Option<NodeId>,
-    /// `up`, `wrong-clock`, `paused` or `down`. `wrong-clock`: up, but its clock differs by more than the maximum
-    /// skew, so that it gets no new leases.
-    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "down"]))]
+    /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no new leases.
+    /// `unknown`: it does not report to this driver, but may still serve.
+    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "unknown", "down"]))]
     pub state: String,
-    /// Accepted leases that it holds.
+    /// Accepted leases that it holds. For a node process, those under which it reports to serve.
     pub leases: u64,
     /// Number of its starts since this process started.
     pub starts: u64,
@@ -453,6 +485,8 @@ pub struct Timeline {
     events: VecDeque<(u64, Arc<LiveEvent>)>,
     /// Oldest first. The first entry can be older than an hour: it holds until the second one.
     holders: VecDeque<HolderCounts>,
+    /// The nodes that the entries of `holders` count.
+    nodes: Vec<NodeName>,
 }
 
 /// Number of leases of each node, from a time until that of the next entry.
@@ -493,6 +527,20 @@ impl Timeline {
         let start = status.time.saturating_sub(TIMELINE_MS);
         while (self.events.front()).is_some_and(|(time, _)| *time < start) {
             self.events.pop_front();
+        }
+        let names = status.nodes.iter().map(|node| &node.name);
+        if !names.clone().eq(&self.nodes) {
+            // A node has joined, at any place in the list.
+            let earlier = std::mem::replace(&mut self.nodes, names.clone().cloned().collect());
+            let indexes: Vec<_> = names
+                .map(|name| earlier.iter().position(|it| it == name))
+                .collect();
+            for counts in &mut self.holders {
+                let leases = indexes
+                    .iter()
+                    .map(|index| index.map_or(0, |index| counts.leases[index]));
+                counts.leases = leases.collect();
+            }
         }
         let max_holders = MAX_HOLDER_VALUES / status.nodes.len().max(1);
         while (self.holders.get(1)).is_some_and(|second| second.time <= start)

@@ -6,29 +6,29 @@ use std::time::{Duration, Instant};
 
 use tracing::{debug, info, warn};
 
-use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::ClusterEvent;
-use crate::cluster::process::NodeProcess;
+
 use crate::cluster::scenario::Scenario;
 use crate::cluster::serving;
 use crate::codec::naive_size;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{ClockStepDetector, Speed, monotonic as now};
 use crate::daemon::metrics::{Metrics, observe};
-use crate::daemon::recovery::RecoveredCluster;
+use crate::daemon::state_machine::{LeasesByHolder, StateMachine};
 use crate::daemon::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
 use crate::daemon::view::{
-    BatchStats, LeaseInfo, LiveEvent, NodeLoad, NodeStatus, Outage, Renewal, Status, SteadyState,
-    View,
+    BatchStats, LeaseInfo, LiveEvent, NodeLoad, Outage, Renewal, Status, SteadyState, View,
 };
+use crate::driver::clock::ClockState;
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::diff::{
     LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
 };
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
-use crate::placement::leadership::Role;
+use crate::placement::record::StoredState;
+
 use crate::placement::messages::{DriverEvent, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::tracker::{TrackerEvent, tracker_events};
@@ -72,15 +72,15 @@ pub struct ViewUpdater {
     grant_progress: Option<(Instant, u64)>,
 }
 
-/// Number of leases by the id of their holder.
-type LeasesByHolder = BTreeMap<NodeId, u64>;
-
 impl ViewUpdater {
     /// Shows the recovered state in the view. Recovered leases do not count as granted.
-    pub fn new(view: Arc<View>, recovered: &RecoveredCluster, speed: Speed) -> Self {
-        let cluster = &recovered.cluster;
+    pub fn new(
+        view: Arc<View>,
+        cluster: &dyn StateMachine,
+        stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
+        speed: Speed,
+    ) -> Self {
         view.set_objects(cluster.catalog().objects().clone());
-        view.set_scenario(cluster.scenario().clone());
         view.metrics().speed.set(match speed {
             Speed::Times(factor) => factor,
             Speed::Max => 0.0,
@@ -99,7 +99,8 @@ impl ViewUpdater {
             status_logged_at: (cluster.now(), None),
             grant_progress: None,
         };
-        if let (Some(state), Some(update)) = (&recovered.state, &recovered.update) {
+        updater.on_settings_changed(cluster.scenario());
+        if let Some((state, update)) = stored {
             updater.count_changes(cluster, update);
             view.set_leases(update.clone());
             view.update_status(|status| {
@@ -122,12 +123,17 @@ impl ViewUpdater {
     }
 
     /// Shows the load of a simulated node.
-    pub fn on_load(&self, cluster: &Cluster, snapshot: Arc<KeySnapshot>) {
+    pub fn on_load(&self, cluster: &dyn StateMachine, snapshot: Arc<KeySnapshot>) {
         self.view.set_load(NodeLoad {
             snapshot,
-            received_at: cluster.now() / MICROS_PER_MILLI,
+            received_at: cluster.time_ms(cluster.now()),
             error: None,
         });
+    }
+
+    /// The event loop waits for at most this time.
+    pub fn on_wait(&self, timeout: Duration) {
+        self.view.expect_turn_within(timeout);
     }
 
     /// Records how late the event loop handles an event.
@@ -165,15 +171,11 @@ impl ViewUpdater {
     }
 
     /// Shows and logs an event of the cluster.
-    pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+    pub fn on_cluster_event(&mut self, cluster: &dyn StateMachine, event: &ClusterEvent) {
         log_event(event);
-        let (view, time) = (&self.view, cluster.now() / MICROS_PER_MILLI);
+        let (view, time) = (&self.view, cluster.time_ms(cluster.now()));
         match event {
             ClusterEvent::Driver(driver, event) => self.on_driver_event(time, *driver, event),
-            ClusterEvent::RemoteActive(link) => view.publish(LiveEvent::DriverActive {
-                time,
-                driver: cluster.scenario().cluster.drivers as usize + *link as usize,
-            }),
             ClusterEvent::NodeUp(node) => {
                 // A node that connects again under the same id has not started again.
                 let before = self.starts.get(&node.name);
@@ -259,7 +261,12 @@ impl ViewUpdater {
     }
 
     /// Shows a revision from the watch.
-    pub fn on_watched(&mut self, cluster: &Cluster, event: &LeaseEvent, decode_time: Duration) {
+    pub fn on_watched(
+        &mut self,
+        cluster: &dyn StateMachine,
+        event: &LeaseEvent,
+        decode_time: Duration,
+    ) {
         if let Some(reason) = &event.reread_reason {
             warn!("{reason}: the leases were read again from the store");
         }
@@ -271,7 +278,7 @@ impl ViewUpdater {
             self.publish_changes(update);
             // A renewal that changes nothing but expirations, and finds a lease for every group.
             let is_steady = latest.is_some_and(|it| it.batch.shares_rows_with(&update.batch))
-                && self.accepted.values().sum::<u64>() == cluster.group_count();
+                && self.accepted.values().sum::<u64>() == cluster.catalog().group_count();
             let real_us = self.started_at.elapsed().as_micros() as u64;
             self.view.update_status(|status| {
                 status.batches += 1;
@@ -295,7 +302,7 @@ impl ViewUpdater {
     }
 
     /// Counts how leases have ended, and who holds how many.
-    fn count_changes(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+    fn count_changes(&mut self, cluster: &dyn StateMachine, update: &LeaseUpdate) {
         let metrics = self.view.metrics();
         let mut negotiations = BTreeMap::<_, u64>::new();
         for LeaseChange { old, new } in update.changes.iter() {
@@ -360,12 +367,16 @@ impl ViewUpdater {
     }
 
     /// Shows the size and timing of stored batches.
-    pub fn on_stored(&mut self, cluster: &Cluster, batches: impl IntoIterator<Item = StoredBatch>) {
+    pub fn on_stored(
+        &mut self,
+        cluster: &dyn StateMachine,
+        batches: impl IntoIterator<Item = StoredBatch>,
+    ) {
         for (write, batch) in batches {
             let metrics = self.view.metrics();
             match write.stored_at {
                 Some((stored_at, _)) => observe(&metrics.watch_latency, stored_at.elapsed()),
-                None => count_external_write(metrics, write.is_renewal, &batch.update),
+                None => count_write_of_other_driver(metrics, write.is_renewal, &batch.update),
             }
             let renewal = self.measure_renewal(cluster, &write, &batch);
             if let Some(renewal) = renewal {
@@ -406,7 +417,7 @@ impl ViewUpdater {
     /// The timing of a batch, if it is a renewal that prolongs any lease.
     fn measure_renewal(
         &self,
-        cluster: &Cluster,
+        cluster: &dyn StateMachine,
         write: &WriteStats,
         batch: &ReceivedBatch,
     ) -> Option<Renewal> {
@@ -438,7 +449,7 @@ impl ViewUpdater {
 
     /// Shows the present status, and logs it now and then. `late` is the cluster time by which the latest event was
     /// late.
-    pub fn refresh(&mut self, cluster: &Cluster, late: Micros) {
+    pub fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Micros) {
         self.update_status(cluster);
         self.view.update_timeline();
         self.log_status(cluster);
@@ -464,37 +475,41 @@ impl ViewUpdater {
     }
 
     /// Shows the final status when the event loop ends, with the error that has ended it.
-    pub fn on_end(&mut self, cluster: &Cluster, error: Option<&DaemonError>) {
+    pub fn on_end(&mut self, cluster: &mut dyn StateMachine, error: Option<&DaemonError>) {
+        self.view.expect_turn_within(Duration::MAX);
         if let Some(error) = error {
             self.store_error = Some(error.to_string());
         }
         self.update_status(cluster);
     }
 
-    fn update_status(&mut self, cluster: &Cluster) {
+    fn update_status(&mut self, cluster: &mut dyn StateMachine) {
         let view = Arc::clone(&self.view);
         let metrics = view.metrics();
-        let unserved = cluster.unserved_requests();
+        let unserved = cluster
+            .as_cluster()
+            .map_or(0, |cluster| cluster.unserved_requests());
         (metrics.unserved).inc_by(unserved.saturating_sub(metrics.unserved.get()));
         let leases = view.leases();
         view.update_status(|status| self.write_status(status, cluster, leases.as_deref()));
-        if cluster.nodes().iter().any(NodeProcess::uses_push) {
-            view.set_exchange(cluster.exchange_peers(), cluster.exchange_counts());
+        cluster.write_exchange(&view);
+        // Another driver may have changed it.
+        if *view.scenario() != *cluster.scenario() {
+            self.on_settings_changed(cluster.scenario());
         }
     }
 
     fn write_status(
         &mut self,
         status: &mut Status,
-        cluster: &Cluster,
+        cluster: &mut dyn StateMachine,
         leases: Option<&LeaseUpdate>,
     ) {
-        status.time = cluster.now() / MICROS_PER_MILLI;
+        status.time = cluster.time_ms(cluster.now());
         status.elapsed_ms = (cluster.now() - cluster.started_at()) / MICROS_PER_MILLI;
         status.real_us = self.started_at.elapsed().as_micros() as u64;
         status.tables = cluster.catalog().table_count() as u64;
-        status.groups = cluster.group_count();
-        status.without_candidate = cluster.groups_without_candidate() as u64;
+        status.groups = cluster.catalog().group_count();
 
         let metrics = self.view.metrics();
         let writes = |result| metrics.writes.get_or_create(&[("result", result)]).get();
@@ -514,26 +529,22 @@ impl ViewUpdater {
         }
         let held = held.as_ref().unwrap_or(&self.accepted);
         status.accepted = held.values().sum();
-        let serving = cluster.serving();
-        status.served = match cluster.is_driver_only() {
-            true => status.accepted,
-            false => status.groups - serving.unserved_count() as u64,
-        };
-        if let Some(outage) = serving.outage(cluster.now()) {
-            status.outage = Some(Outage::from(&outage));
+        status.error = None;
+        let unserved_since = cluster.write_status(status, held);
+        for node in &mut status.nodes {
+            node.starts += self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
         }
-        status.nodes = self.node_statuses(cluster, held);
-        let remote_state = |active| if active { "active" } else { "standby" };
-        let remote = cluster.remote_active_flags().map(remote_state);
-        let drivers = cluster.driver_roles().map(driver_state).chain(remote);
-        status.drivers = drivers.map(str::to_owned).collect();
-
-        let store_error = self.store_error.clone();
-        status.error = store_error.or_else(|| self.serving_error(status, cluster));
+        let error = self.store_error.clone().or(status.error.take());
+        status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
     }
 
     /// Why no group is served. `None` if some are, or while the first leases are being granted.
-    fn serving_error(&self, status: &Status, cluster: &Cluster) -> Option<String> {
+    fn serving_error(
+        &self,
+        status: &Status,
+        cluster: &dyn StateMachine,
+        unserved_since: Option<Micros>,
+    ) -> Option<String> {
         if status.groups > 0 && status.without_candidate == status.groups {
             let has_wrong_clock = status.nodes.iter().any(|node| node.state == "wrong-clock");
             return Some(match has_wrong_clock {
@@ -543,8 +554,8 @@ impl ViewUpdater {
         }
         let timings = &cluster.scenario().timings;
         let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
-        let is_overdue = (cluster.serving().unserved().next())
-            .is_some_and(|(_, it)| cluster.now() > it.since + MAX_START_INTERVALS * interval);
+        let is_overdue = unserved_since
+            .is_some_and(|since| cluster.now() > since + MAX_START_INTERVALS * interval);
         let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
         let has_accepted = self.accepted.values().any(|count| *count > 0);
         let error = if has_accepted && status.accepted == 0 {
@@ -561,33 +572,7 @@ impl ViewUpdater {
         Some(error.to_owned())
     }
 
-    fn node_statuses(&self, cluster: &Cluster, held: &LeasesByHolder) -> Vec<NodeStatus> {
-        // Simulated nodes have started with the cluster.
-        let initial_starts = u64::from(!cluster.has_external_nodes());
-        let max_skew = cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
-        let status = |node: &NodeProcess| {
-            let ahead = node.clock.ahead(cluster.now());
-            let state = match node.id() {
-                None => "down",
-                Some(_) if node.is_paused() => "paused",
-                Some(_) if ahead.unsigned_abs() > max_skew => "wrong-clock",
-                Some(_) => "up",
-            };
-            let leases = node.id().and_then(|id| held.get(&id).copied());
-            let starts = self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
-            NodeStatus {
-                name: node.name.clone(),
-                id: node.id(),
-                state: state.to_owned(),
-                leases: leases.unwrap_or(0),
-                starts: initial_starts + starts,
-                clock_ahead_ms: ahead as f64 / 1e3,
-            }
-        };
-        cluster.nodes().iter().map(status).collect()
-    }
-
-    fn log_status(&mut self, cluster: &Cluster) {
+    fn log_status(&mut self, cluster: &dyn StateMachine) {
         let (logged_at, real_time) = self.status_logged_at;
         let is_recent = real_time.is_some_and(|time| time.elapsed() < Duration::from_secs(1));
         if cluster.now() < logged_at + STATUS_LOG_INTERVAL || is_recent {
@@ -641,7 +626,21 @@ fn log_event(event: &ClusterEvent) {
         ClusterEvent::NodeDown(name) => info!(node = %name, "node down"),
         ClusterEvent::TablesCreated(groups) => info!(groups, "tables created"),
         ClusterEvent::TablesDropped(groups) => info!(groups, "tables dropped"),
-        ClusterEvent::RemoteActive(link) => info!(link, "driver in another process is active"),
+        ClusterEvent::DriverClock(driver, ClockState::Wrong(ahead_ms)) => {
+            warn!(
+                driver,
+                ahead_ms,
+                "this driver's clock differs from the nodes' by more than max-skew: it does not become active. Set the machine's clock"
+            );
+        }
+        ClusterEvent::DriverClock(driver, _) => info!(driver, "this driver's clock is right again"),
+        ClusterEvent::DriverClockMoved(driver, added_ms) => {
+            warn!(
+                driver,
+                added_ms,
+                "cluster time differs from this machine's clock: the driver adds the difference"
+            );
+        }
         ClusterEvent::DriverUp(driver) => info!(driver, "driver up"),
         ClusterEvent::DriverDown(driver) => info!(driver, "driver down"),
         ClusterEvent::Healed => info!("all faults have ended"),
@@ -650,7 +649,10 @@ fn log_event(event: &ClusterEvent) {
             info!(%process, "watch is behind a compaction: leases read again");
         }
         // One for each lease.
-        ClusterEvent::OfferAnswered(..) | ClusterEvent::TrackerEvents(..) => {}
+        ClusterEvent::OfferAnswered(..)
+        | ClusterEvent::OfferReceived(..)
+        | ClusterEvent::TrackerEvents(..)
+        | ClusterEvent::LeasesApplied(..) => {}
         event => debug!(?event, "cluster event"),
     }
 }
@@ -672,6 +674,33 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             warn!(driver, %node, ahead_ms, "a node's clock is wrong: it gets no new lease");
         }
         DriverEvent::ClockCorrected(node) => info!(driver, %node, "a node's clock is right again"),
+        DriverEvent::Stalled(node) => {
+            warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
+        }
+        DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
+        DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
+        DriverEvent::WaitingForNodes {
+            nodes,
+            remaining_ms,
+        } => {
+            let nodes = if nodes.is_empty() {
+                "not connected yet".to_owned()
+            } else {
+                nodes.join(", ")
+            };
+            warn!(
+                driver,
+                nodes,
+                remaining_ms,
+                "new leases wait: nodes may hold leases that the store has lost"
+            );
+        }
+        DriverEvent::ReachesMoreNodes { own, active } => {
+            warn!(
+                driver,
+                own, active, "taking over: this driver reaches more nodes than the active one"
+            );
+        }
         DriverEvent::Unreachable(node) => {
             warn!(driver, %node, "a node can't be reached: its offers go to other replicas, if there are any");
         }
@@ -681,22 +710,12 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
     }
 }
 
-fn driver_state(role: Option<&Role>) -> &'static str {
-    match role {
-        None => "down",
-        Some(Role::Active { .. }) => "active",
-        Some(Role::Standby { .. }) => "standby",
-        Some(Role::Halted(_)) => "halted",
-        Some(_) => "starting",
-    }
-}
-
 fn count_write(metrics: &Metrics, result: &'static str) {
     metrics.writes.get_or_create(&[("result", result)]).inc();
 }
 
-/// Counts a batch that a driver in another process has written.
-fn count_external_write(metrics: &Metrics, is_renewal: bool, update: &LeaseUpdate) {
+/// Counts a batch that another driver has written.
+fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &LeaseUpdate) {
     metrics.renewals.inc_by(is_renewal.into());
     let start = |lease: &Option<Lease>| lease.as_ref().map(|lease| lease.start);
     let is_grant = |it: &&LeaseChange| it.new.is_some() && start(&it.new) != start(&it.old);

@@ -1,10 +1,7 @@
 //! Settings of connections: protocol versions, time limits and batching.
 
-use std::sync::Arc;
-
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::packet::VersionRange;
-use crate::model::ids::NodeName;
 
 /// Rows that fill a packet if `min_rows` is −1.
 const DEFAULT_PACKET_ROWS: u64 = 8192;
@@ -24,8 +21,8 @@ pub const MIN_QUEUE_BYTES: u64 = 4096;
 /// Settings of a driver for connections from its nodes.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConnectionConfig {
-    /// Names of the cluster's nodes. Other nodes are rejected.
-    pub nodes: Arc<[NodeName]>,
+    /// Number of the cluster's nodes.
+    pub node_count: u64,
     /// Name of the driver's machine. Packets to nodes on the same machine are not compressed.
     pub host: String,
     /// Protocol versions that the driver supports.
@@ -34,6 +31,8 @@ pub struct ConnectionConfig {
     pub batching: BatchingConfig,
     /// Maximum difference between two clocks of the cluster, milliseconds.
     pub max_skew_ms: u64,
+    /// Duration of a lease, milliseconds.
+    pub lease_interval_ms: u64,
     /// Maximum time that a replica takes to catch up before it accepts a lease, milliseconds.
     pub catch_up_ms: u64,
     /// Interval between heartbeats of each side, milliseconds.

@@ -225,6 +225,11 @@ impl Connection {
         self.last_received_at + IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval
     }
 
+    /// Makes the next heartbeat due.
+    pub fn request_heartbeat(&mut self, now: u64) {
+        self.next_heartbeat_at = now;
+    }
+
     pub fn heartbeat_due(&self, now: u64) -> bool {
         now >= self.next_heartbeat_at && self.is_open()
     }

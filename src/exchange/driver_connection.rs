@@ -28,6 +28,8 @@ pub(crate) struct DriverConnection {
     pub inner: Connection,
     /// The node, once it has sent a valid `Hello`.
     pub peer: Option<Hello>,
+    /// The names in the node's client certificate, if it must have one.
+    pub certified_names: Option<Vec<String>>,
     /// The leases that were sent last.
     pub last_sent: Option<StoredLeases>,
     /// The update that is being sent: its latest message, and the changes that are still to be sent.
@@ -43,6 +45,7 @@ impl DriverConnection {
         Self {
             inner: Connection::new(now, versions, batching, config.heartbeat_ms),
             peer: None,
+            certified_names: None,
             last_sent: None,
             unsent: None,
             offers: Batcher::new(batching),
@@ -64,7 +67,7 @@ impl DriverConnection {
             let message = NodeMessage::read(body, node.unwrap_or(NodeId::from_halves(0, 0)))?;
             match &message {
                 NodeMessage::Hello(hello) if node.is_none() => {
-                    match accept(connection, hello, config) {
+                    match accept(connection, hello, config, self.certified_names.as_deref()) {
                         Ok(()) => *peer = Some(hello.clone()),
                         Err(reason) => {
                             reject(connection, &reason);
@@ -131,7 +134,13 @@ impl DriverConnection {
 
     /// If the send queue is empty, fills it with everything that is due. `time` is cluster time, and `latest` has
     /// the leases to publish.
-    pub fn fill_queue(&mut self, now: u64, time: u64, latest: Option<&PublishedLeases>) {
+    pub fn fill_queue(
+        &mut self,
+        now: u64,
+        time: u64,
+        node_count: u64,
+        latest: Option<&PublishedLeases>,
+    ) {
         self.inner.check_idle_timeout(now);
         if self.inner.queued_bytes() > 0 || !self.inner.is_open() {
             return;
@@ -143,7 +152,12 @@ impl DriverConnection {
         if requested_at > 0 || self.inner.heartbeat_due(now) {
             // After a reply, the node's next request comes before a heartbeat of the driver is due.
             let intervals = if requested_at > 0 { 2 } else { 1 };
-            let heartbeat = Heartbeat { requested_at, time };
+            let heartbeat = Heartbeat {
+                requested_at,
+                time,
+                node_count,
+                status: None,
+            };
             self.inner.send_heartbeat(now, heartbeat, intervals);
         }
         let offers = self.offers.take_due(now);
@@ -185,13 +199,13 @@ fn accept(
     connection: &mut Connection,
     hello: &Hello,
     config: &ConnectionConfig,
+    certified_names: Option<&[String]>,
 ) -> Result<(), String> {
     let name = &hello.node.name;
-    if !config.nodes.contains(name) {
-        let (first, last) = (config.nodes.first(), config.nodes.last());
-        let [first, last] = [first, last].map(|name| name.map_or("", |name| name));
+    if let Some(names) = certified_names.filter(|names| !names.iter().any(|it| **it == **name)) {
         return Err(format!(
-            "unknown node `{name}`: the cluster has the nodes {first} to {last}"
+            "the client certificate is for {}, not for `{name}`",
+            names.join(", ")
         ));
     }
     let version = negotiate(config.versions, hello.versions)
@@ -205,6 +219,7 @@ fn accept(
         max_skew_ms: config.max_skew_ms,
         catch_up_ms: config.catch_up_ms,
         heartbeat_ms: config.heartbeat_ms,
+        lease_interval_ms: config.lease_interval_ms,
     };
     connection.send(PacketKind::Welcome, |out| welcome.write(out));
     connection.set_version(version);
@@ -229,8 +244,9 @@ pub struct StoredLeases {
 }
 
 impl StoredLeases {
+    /// The time decides, because a restored store uses revisions again.
     pub(crate) fn is_newer_than(&self, other: Option<&Self>) -> bool {
-        other.is_none_or(|other| (self.epoch, self.revision) > (other.epoch, other.revision))
+        other.is_none_or(|other| (self.time, self.revision) > (other.time, other.revision))
     }
 
     /// An update whose `changes` are still empty. They start from `previous`; without it they are all leases.

@@ -49,7 +49,7 @@ impl Endpoint {
         &self.config
     }
 
-    /// Changes the settings for new connections.
+    /// Changes the settings.
     pub fn set_config(&mut self, config: ConnectionConfig) {
         self.config = config;
     }
@@ -65,19 +65,46 @@ impl Endpoint {
         self.active
     }
 
-    /// Sets the leases to send. They must be stored already. Older leases are ignored.
-    pub fn publish(&mut self, leases: StoredLeases) {
+    /// Sets the leases to send. They must be stored already. Returns false for leases that are not newer, and ignores them.
+    pub fn publish(&mut self, leases: StoredLeases) -> bool {
         let previous = self.latest.as_ref().map(|latest| &latest.stored);
-        if leases.is_newer_than(previous) {
+        let is_newer = leases.is_newer_than(previous);
+        if is_newer {
             let previous = previous.map(|previous| previous.batch.clone());
             self.latest = Some(PublishedLeases::new(leases, previous));
         }
+        is_newer
     }
 
     /// Adds a connection that a node has opened.
     pub fn add_connection(&mut self, now: u64, id: ConnectionId) {
         let connection = DriverConnection::new(now, &self.config);
         self.connections.insert(id, connection);
+    }
+
+    /// Accepts only a node with one of these names on a connection.
+    pub fn set_certified_names(&mut self, id: ConnectionId, names: Vec<String>) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.certified_names = Some(names);
+        }
+    }
+
+    /// The node at the other end of a connection that is open, after the handshake.
+    pub fn peer(&self, id: ConnectionId) -> Option<&Hello> {
+        self.connections
+            .get(&id)
+            .filter(|connection| connection.inner.is_open())?
+            .peer
+            .as_ref()
+    }
+
+    /// Sends the node a reason, and closes its connection.
+    pub fn refuse(&mut self, id: ConnectionId, reason: &str) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection
+                .inner
+                .close(reason, CloseReason::Refused(reason.to_owned()));
+        }
     }
 
     /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
@@ -133,7 +160,7 @@ impl Endpoint {
     pub fn poll_transmit(&mut self, now: u64, time: u64, id: ConnectionId) -> Option<Bytes> {
         let connection = self.connections.get_mut(&id)?;
         let latest = self.latest.as_ref().filter(|_| self.active);
-        connection.fill_queue(now, time, latest);
+        connection.fill_queue(now, time, self.config.node_count, latest);
         connection.inner.next_packet()
     }
 
@@ -173,12 +200,6 @@ impl Endpoint {
     /// Ids of all connections.
     pub fn connections(&self) -> impl Iterator<Item = ConnectionId> + '_ {
         self.connections.keys().copied()
-    }
-
-    /// When data was last received on a connection, microseconds.
-    pub fn last_received_at(&self, id: ConnectionId) -> Option<u64> {
-        let connection = self.connections.get(&id);
-        connection.map(|connection| connection.inner.last_received_at)
     }
 
     /// All nodes that have ever connected. `in_flight` returns the number of bytes that were taken from a

@@ -8,12 +8,13 @@ use crate::exchange::compression::Locality;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::connection::{Batcher, CloseReason, Connection};
 use crate::exchange::message::{
-    DriverMessage, Heartbeat, Hello, LeasesMessage, Offer, Welcome, write_offer_answers,
-    write_stop_prolongations,
+    DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome,
+    write_offer_answers, write_stop_prolongations,
 };
 use crate::exchange::packet::{PacketKind, Version};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseUpdate, diff};
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseGrantedResponse, StopProlongation};
 
@@ -46,6 +47,8 @@ pub struct NodeConnection {
     stops: Batcher<StopProlongation>,
     /// The latest cluster time that the driver has sent.
     cluster_time: u64,
+    /// What the next heartbeats say about the node: the number of nodes that it knows of, and its status.
+    status: Option<(u64, NodeStatus)>,
 }
 
 impl NodeConnection {
@@ -61,6 +64,7 @@ impl NodeConnection {
             offer_answers: Batcher::new(batching),
             stops: Batcher::new(batching),
             cluster_time: 0,
+            status: None,
         }
     }
 
@@ -99,6 +103,21 @@ impl NodeConnection {
             }
             Ok(())
         });
+    }
+
+    /// Whether the next [`poll_transmit`](Self::poll_transmit) sends a heartbeat.
+    pub fn is_heartbeat_due(&self, now: u64) -> bool {
+        self.version().is_some() && self.inner.heartbeat_due(now)
+    }
+
+    /// Sends the next heartbeat at once.
+    pub fn request_heartbeat(&mut self, now: u64) {
+        self.inner.request_heartbeat(now);
+    }
+
+    /// Sets what heartbeats say about the node.
+    pub fn set_status(&mut self, node_count: u64, status: NodeStatus) {
+        self.status = Some((node_count, status));
     }
 
     /// Replies to an offer.
@@ -140,6 +159,8 @@ impl NodeConnection {
                 let heartbeat = Heartbeat {
                     requested_at: now,
                     time: self.cluster_time,
+                    node_count: self.status.map_or(0, |(count, _)| count),
+                    status: self.status.map(|(_, status)| status),
                 };
                 self.inner.send_heartbeat(now, heartbeat, 1);
             }
@@ -178,7 +199,7 @@ impl NodeConnection {
 /// because changes apply to what was sent on the same connection.
 #[derive(Debug, Default)]
 struct LeaseReplica {
-    epoch: u64,
+    time: Option<HybridTimestamp>,
     revision: u64,
     batch: LeaseBatch,
     /// Changes of a revision whose last message has not arrived yet.
@@ -192,7 +213,7 @@ impl LeaseReplica {
     /// # Errors
     /// If the changes apply to another revision than the current one.
     fn apply(&mut self, message: LeasesMessage) -> Result<Option<LeaseUpdate>, String> {
-        if (message.epoch, message.revision) <= (self.epoch, self.revision) {
+        if (Some(message.time), message.revision) <= (self.time, self.revision) {
             return Ok(None);
         }
         if let Some(previous) = message.previous
@@ -220,7 +241,7 @@ impl LeaseReplica {
             changes: diff(&self.batch, &batch).into(),
             batch: batch.clone(),
         };
-        (self.epoch, self.revision, self.batch) = (message.epoch, message.revision, batch);
+        (self.time, self.revision, self.batch) = (Some(message.time), message.revision, batch);
         Ok(Some(update))
     }
 }

@@ -53,7 +53,7 @@ pub enum PacketKind {
     Leaving = 8,
     /// Both directions: a columnar block.
     Block = 9,
-    /// Between the processes of a driver and of the nodes: data that `exchange` does not read.
+    /// Reserved: earlier releases sent it between processes that no longer exist.
     Messages = 10,
 }
 

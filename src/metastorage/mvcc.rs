@@ -255,6 +255,10 @@ fn holds<H: History>(
     let (key, expected) = match condition {
         Condition::Absent(key) => (key, 0),
         Condition::ModRevision(key, expected) => (key, *expected),
+        Condition::Value(key, expected) => {
+            let entry = get(history, key, revision)?;
+            return Ok(entry.is_some_and(|entry| entry.value == *expected));
+        }
     };
     let version = live_version(history, key, revision)?;
     Ok(version.map_or(0, |version| version.mod_revision) == expected)
@@ -315,7 +319,9 @@ impl Limits {
             )));
         }
         for condition in conditions {
-            let (Condition::Absent(key) | Condition::ModRevision(key, _)) = condition;
+            let (Condition::Absent(key)
+            | Condition::ModRevision(key, _)
+            | Condition::Value(key, _)) = condition;
             self.check_key(key)?;
         }
         for op in success.iter().chain(failure) {

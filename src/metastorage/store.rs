@@ -50,6 +50,9 @@ pub enum Condition {
     Absent(Bytes),
     /// The key was last put at this revision; 0 means that it does not exist.
     ModRevision(Bytes, Revision),
+    /// The key exists and has this value. Unlike a revision, a value can't be reused by another writer after the store
+    /// was restored from a backup.
+    Value(Bytes, Bytes),
 }
 
 /// One operation of a transaction.
@@ -97,6 +100,7 @@ impl Transaction {
     pub fn size(&self) -> usize {
         let conditions = self.conditions.iter().map(|condition| match condition {
             Condition::Absent(key) | Condition::ModRevision(key, _) => key.len(),
+            Condition::Value(key, value) => key.len() + value.len(),
         });
         let ops = self.success.iter().chain(&self.failure);
         let ops = ops.map(|op| match op {

@@ -171,8 +171,8 @@ pub enum GrantDecision {
     Redirect(NodeName),
 }
 
-/// Node → driver, every second. From it, the driver detects that the node's clock is wrong or that
-/// offers do not arrive.
+/// Node → all drivers, at least every second. From it, a driver detects that the node's clock is wrong, or that
+/// offers or renewals do not arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
     /// The sender.
@@ -184,6 +184,22 @@ pub struct NodeReport {
     pub last_driver_time: Option<HybridTimestamp>,
     /// Time of sending, on the driver's clock, of the latest offer that has reached the node.
     pub last_offer_time: Option<HybridTimestamp>,
+    /// The leases that the node has applied.
+    pub leases: AppliedLeases,
+}
+
+/// The leases that a node has applied, as part of a [`NodeReport`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct AppliedLeases {
+    /// Time of the newest batch. The node ignores batches with an earlier time.
+    pub batch_time: Option<HybridTimestamp>,
+    /// Common expiration of that batch.
+    pub expiration: Option<HybridTimestamp>,
+    /// Until this time the node may have served under leases that are not in that batch: leases that the store has
+    /// lost, or those of an earlier incarnation.
+    pub held_until: Option<HybridTimestamp>,
+    /// Whether batches reach the node in one ordered stream, the store's watch, and not from several drivers.
+    pub is_ordered: bool,
 }
 
 /// Node → driver: the groups that the node leads and that need a new lease, because they have none

@@ -11,7 +11,7 @@ use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::{HybridClock, HybridTimestamp};
-use crate::model::ids::{GroupId, NodeId};
+use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
     GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport, StopProlongation,
     StopProlongationResponse,
@@ -23,11 +23,12 @@ use crate::placement::grants::GrantWindow;
 use crate::placement::health::clock_error_ms;
 use crate::placement::leadership::{Leadership, Role};
 use crate::placement::leases::LeaseTable;
+use crate::placement::lost_leases::{LostLeases, Members};
 use crate::placement::messages::{
-    BatchWrite, Cause, ClockReadings, DriverEvent, Input, Output, RecordKind, RequestId,
+    BatchWrite, Cause, ClockReadings, DriverEvent, Epoch, Input, Output, RecordKind, RequestId,
     StoreContents, StoreReply, StoreRequest,
 };
-use crate::placement::negotiation::{ClusterView, Negotiation};
+use crate::placement::negotiation::{ClusterView, Negotiation, candidates};
 use crate::placement::record::{self, MAX_READ_ATTEMPTS};
 use crate::placement::renewal::{RenewalPlan, RenewalPlanner};
 use crate::placement::requests::{PendingRequests, ResendTimer};
@@ -61,6 +62,15 @@ pub struct PlacementDriver {
     leases: LeaseTable,
     negotiations: BTreeMap<GroupId, Negotiation>,
     grants: GrantWindow,
+    /// `None` if the store is trusted never to lose a write.
+    members: Option<Members>,
+    lost_leases: LostLeases,
+    /// When the store last confirmed this driver's epoch (as `now`).
+    confirmed_at: u64,
+    /// Whether this driver may become active.
+    may_take_over: bool,
+    /// Time of the newest batch that this driver has written, or of its takeover.
+    batch_time: HybridTimestamp,
     /// Requests to stop prolongation, for the next batch.
     stops: BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease. They get the first offer.
@@ -68,13 +78,15 @@ pub struct PlacementDriver {
     balancer: Balancer,
     /// Number of assigned groups without a candidate at the last tick.
     without_candidate: usize,
+    /// Whether each group has a replica that is up and not stalled. `None` after a change of nodes or groups.
+    are_all_groups_reached: Option<bool>,
     /// `now` and `time` of the last tick since the driver took the epoch.
     last_tick: Option<(u64, HybridTimestamp)>,
 
     requests: PendingRequests,
     /// The last takeover request that the store refused. If it was sent several times, an earlier
     /// copy may have succeeded, and the reply to that copy may arrive later.
-    refused_takeover: Option<RequestId>,
+    refused_takeover: Option<(RequestId, HybridTimestamp)>,
     /// Number of successive replies with unreadable contents.
     read_failures: u32,
     /// The plan of the batch that is being written.
@@ -130,10 +142,16 @@ impl PlacementDriver {
             leases: LeaseTable::default(),
             negotiations: BTreeMap::new(),
             grants: GrantWindow::default(),
+            members: None,
+            lost_leases: LostLeases::default(),
+            confirmed_at: 0,
+            may_take_over: true,
+            batch_time: HybridTimestamp::MIN,
             stops: BTreeMap::new(),
             leaders: BTreeMap::new(),
             balancer: Balancer::default(),
             without_candidate: 0,
+            are_all_groups_reached: None,
             last_tick: None,
             requests: PendingRequests::default(),
             refused_takeover: None,
@@ -164,6 +182,33 @@ impl PlacementDriver {
     /// Configures load balancing. Call it before [`Input::Start`].
     pub fn set_balance_config(&mut self, config: BalanceConfig) {
         self.balancer = Balancer::new(config);
+    }
+
+    /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
+    /// lost](crate::placement::lost_leases), and a standby that reaches more nodes replaces it.
+    pub fn set_members(&mut self, members: Members) {
+        self.members = Some(members);
+    }
+
+    /// Sets whether the driver may become active. An active driver stays so.
+    pub fn set_may_take_over(&mut self, may_take_over: bool) {
+        self.may_take_over = may_take_over;
+    }
+
+    /// While the driver is active: its epoch, and the stored leases with their revision and their time.
+    pub fn stored_leases(&self) -> Option<(Revision, Revision, HybridTimestamp, &LeaseBatch)> {
+        let epoch = self.leadership.active_epoch()?.revision;
+        Some((
+            epoch,
+            self.leases.revision,
+            self.batch_time,
+            self.leases.batch(),
+        ))
+    }
+
+    /// Records that a node is up which sends no [`NodeReport`].
+    pub fn record_heartbeat(&mut self, node: NodeId) {
+        self.view.health.record_progress(node, Some(true), self.now);
     }
 
     /// The driver's role.
@@ -199,7 +244,15 @@ impl PlacementDriver {
             Input::Start => self.send(StoreRequest::Read),
             Input::Tick => self.on_tick(),
             Input::Reply(id, reply) => self.on_reply(id, reply),
-            Input::Observed { epoch, heartbeat } => {
+            Input::KeysDeleted => self.snapshot_requested = is_active,
+            Input::Observed {
+                epoch,
+                heartbeat,
+                reached_nodes,
+            } => {
+                if let Some(nodes) = reached_nodes {
+                    self.leadership.observe_reach(nodes, now);
+                }
                 if self.leadership.observe(epoch, heartbeat, now) {
                     self.step_down();
                 }
@@ -247,6 +300,7 @@ impl PlacementDriver {
         };
         self.requests.resend_due(now, max_pause, &mut self.outputs);
         self.expire_wrong_clocks();
+        self.update_stalled_nodes();
         self.take_over_if_due();
         if self.leadership.read_due(now) && !self.has_pending_leadership_request() {
             self.send(StoreRequest::Read);
@@ -254,12 +308,16 @@ impl PlacementDriver {
         let Some(epoch) = self.leadership.own_epoch() else {
             return;
         };
+        // Before the time of this tick is drawn: new leases must start after the begin and the end of the wait.
+        self.wait_if_unconfirmed();
+        self.end_wait_if_safe();
         let time = self.clock.now(self.physical);
         let last_tick = self.last_tick.replace((now, time));
         if !self.role().is_active() {
             self.send_heartbeat_if_due(epoch, time);
             return;
         }
+
         if self.leases.are_all_steady() {
             self.leaders.clear();
         }
@@ -269,7 +327,7 @@ impl PlacementDriver {
         if !self.renew(time) {
             self.send_heartbeat_if_due(epoch, time);
         }
-        self.delete_expired_history(epoch, time);
+        self.delete_expired_history(epoch.revision, time);
     }
 
     /// Limits the offers in flight, finds unreachable nodes, and repeats unanswered offers.
@@ -303,7 +361,7 @@ impl PlacementDriver {
         }
     }
 
-    fn send_heartbeat_if_due(&mut self, epoch: Revision, time: HybridTimestamp) {
+    fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
         let is_heartbeat = |request: &_| matches!(request, StoreRequest::Heartbeat { .. });
         if self.is_stuck()
@@ -316,8 +374,36 @@ impl PlacementDriver {
         // Readers conclude from a heartbeat that all batches before its time are stored.
         let time = self.requests.batch_time().unwrap_or(time);
         let timer = ResendTimer::new(now, self.timings.due_within_ms());
-        let heartbeat = StoreRequest::Heartbeat { epoch, time };
+        let reached_nodes = self.too_few_reached_nodes();
+        let heartbeat = StoreRequest::Heartbeat {
+            epoch,
+            time,
+            reached_nodes,
+        };
         self.requests.send(heartbeat, timer, &mut self.outputs);
+    }
+
+    /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
+    /// serves, and the cluster has more nodes.
+    fn too_few_reached_nodes(&mut self) -> Option<u32> {
+        let (members, view) = (self.members.as_ref()?, &self.view);
+        let reached = view.health.reached_nodes(&self.timings);
+        if !members.has_other_drivers
+            || !self.role().is_active()
+            || reached as usize >= members.nodes.len()
+        {
+            return None;
+        }
+        let serves = |name: &NodeName| {
+            view.topology
+                .id_of(name)
+                .is_some_and(|id| !view.health.is_stalled(id))
+        };
+        let has_server = |assignment| candidates(assignment, &view.topology).any(serves);
+        let are_all_reached = *self
+            .are_all_groups_reached
+            .get_or_insert_with(|| view.assignments.values().all(has_server));
+        (!are_all_reached).then_some(reached)
     }
 
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
@@ -351,6 +437,7 @@ impl PlacementDriver {
         if self.pending_write.is_some() || self.now < self.retry_at {
             return false;
         }
+        self.wait_if_unconfirmed();
         // Expired leases are not prolonged, so each of them needs a decision.
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
@@ -369,6 +456,7 @@ impl PlacementDriver {
             negotiations: &self.negotiations,
             stops: &self.stops,
             leaders: &self.leaders,
+            lost_leases: &self.lost_leases,
             timings: &self.timings,
             rules: self.rules,
             is_write_forced: is_fallback || self.snapshot_requested,
@@ -382,6 +470,10 @@ impl PlacementDriver {
         .plan();
         plan.cause.fallback = is_fallback;
         plan.cause.snapshot = self.snapshot_requested;
+        if plan.is_held_back {
+            plan.cause.confirmation = self.lost_leases.needs_batch(time);
+            self.report_wait(time);
+        }
         self.grants.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
         self.refuse_unplanned_stops(&plan);
@@ -393,6 +485,7 @@ impl PlacementDriver {
         let storage = self.preferred_format.for_reader(common_version);
         let write = BatchWrite {
             epoch,
+            previous_revision: self.leases.revision,
             delta_log: self.leases.delta_log.clone(),
             record_kind: self.choose_record_kind(storage.snapshot_every, &batch, &changed),
             format: storage.format,
@@ -405,6 +498,7 @@ impl PlacementDriver {
         };
         self.snapshot_requested = false;
         self.pending_write = Some(plan);
+        self.lost_leases.record_batch(time);
         self.unstored_since.get_or_insert(self.now);
         self.leadership.heartbeat_sent(self.now);
         self.send(StoreRequest::Write(Box::new(write)));
@@ -463,10 +557,11 @@ impl PlacementDriver {
 
     fn on_reply(&mut self, id: RequestId, reply: StoreReply) {
         let Some(request) = self.requests.get(id) else {
-            if self.refused_takeover == Some(id)
+            if let Some((refused, time)) = self.refused_takeover
+                && refused == id
                 && let StoreReply::Committed(epoch) = reply
             {
-                self.on_epoch_acquired(epoch);
+                self.on_epoch_acquired(epoch, time);
             }
             return;
         };
@@ -500,6 +595,10 @@ impl PlacementDriver {
             }
             _ => {}
         }
+        // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
+        if matches!(reply, StoreReply::Unavailable(_)) && self.requests.is_repeated(id) {
+            self.wait_for_lost_leases();
+        }
         let Some(request) = self.requests.finish(id) else {
             return;
         };
@@ -516,12 +615,16 @@ impl PlacementDriver {
                 self.write_denials();
             }
             (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(stored),
-            (StoreRequest::TakeEpoch { .. }, StoreReply::Committed(epoch)) => {
-                self.on_epoch_acquired(epoch);
+            (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
+                self.on_epoch_acquired(epoch, time)
+            }
+            (StoreRequest::Heartbeat { .. }, StoreReply::Committed(_)) => self.on_epoch_confirmed(),
+            (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
+                self.send(StoreRequest::Read)
             }
             (request, StoreReply::Conflict(stored)) => {
-                if matches!(request, StoreRequest::TakeEpoch { .. }) {
-                    self.refused_takeover = Some(id);
+                if let StoreRequest::TakeEpoch { time, .. } = request {
+                    self.refused_takeover = Some((id, time));
                 }
                 self.on_epoch_lost(&stored);
             }
@@ -550,7 +653,9 @@ impl PlacementDriver {
             }
             // Lost acknowledgement: the stored leases are those of this write.
             StoreReply::Conflict(stored)
-                if stored.epoch == write.epoch && *stored.delta_log.batch() == write.batch =>
+                if stored.epoch == write.epoch
+                    && stored.revision > write.previous_revision
+                    && *stored.delta_log.batch() == write.batch =>
             {
                 self.on_batch_stored(write, plan, (stored.revision, stored.delta_log));
                 self.set_required_version(stored.required_version.unwrap_or_default());
@@ -560,9 +665,22 @@ impl PlacementDriver {
                     let own = self.leases.batch().clone();
                     stored.delta_log = DeltaLog::new(stored.delta_log.snapshot_revision(), own);
                 }
-                self.emit(DriverEvent::WriteConflict);
+                let is_lost = stored.revision < write.previous_revision;
                 self.on_write_failed(plan);
-                self.load_stored(stored);
+                if !is_lost {
+                    self.emit(DriverEvent::WriteConflict);
+                }
+                if self.leadership.own_epoch() != Some(stored.epoch) {
+                    self.on_epoch_lost(&stored);
+                } else if is_lost {
+                    let (stored, written) = (stored.revision, write.previous_revision);
+                    self.emit(DriverEvent::StateLost(format!("the batch of revision {written} is gone, the newest readable one has revision {stored}")));
+                    self.step_down();
+                    self.leadership.read_again(write.epoch.revision);
+                    self.send(StoreRequest::Read);
+                } else {
+                    self.load_stored(stored);
+                }
             }
             StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
                 self.emit(DriverEvent::WriteFailed(reason));
@@ -589,6 +707,8 @@ impl PlacementDriver {
     ) {
         self.write_failures = 0;
         self.unstored_since = None;
+        self.on_epoch_confirmed();
+        (self.leases.revision, self.batch_time) = (revision, write.time);
         self.retention.record_batch(write.time, revision);
         for (group, change) in &plan.changes {
             // The negotiation continues if only the expiration of its lease has changed.
@@ -657,16 +777,18 @@ impl PlacementDriver {
 
     /// Replaces the driver's leases by the stored ones, and offers those that are not accepted yet.
     fn load_stored(&mut self, stored: StoreContents) {
-        if (self.leadership.active_epoch()).is_some_and(|own| own != stored.epoch) {
-            self.on_epoch_lost(&stored);
-            return;
-        }
         if let Some(time) = stored.time {
             self.clock.restore(time);
         }
         self.required_version = stored.required_version;
         self.view.topology = self.eligible_nodes();
+        self.are_all_groups_reached = None;
+        self.leases.revision = stored.revision;
         self.leases.load_stored(stored.delta_log, &self.view);
+        let is_skipped_by_bug = match stored.revision {
+            0 => bug_enabled(Bug::NoWaitAfterDeletion),
+            _ => bug_enabled(Bug::NoWaitAfterRestore),
+        };
         let batch = self.leases.batch();
         if let Some(start) = batch.rows().iter().map(Row::start).max() {
             self.clock.restore(start);
@@ -698,43 +820,158 @@ impl PlacementDriver {
         }
         self.grants.clear();
         self.send_offers(&offered);
+        if !is_skipped_by_bug {
+            self.wait_for_lost_leases();
+        }
+    }
+
+    // Leases that the store may have lost
+
+    fn wait_for_lost_leases(&mut self) {
+        if let Some(members) = &self.members {
+            let time = self.clock.now(self.physical);
+            self.lost_leases
+                .begin(self.now, time, &self.timings, members);
+        }
+    }
+
+    /// Waits if the store has not confirmed the epoch for the takeover time. Another driver may have been active
+    /// meanwhile, and the store may have lost its takeover.
+    fn wait_if_unconfirmed(&mut self) {
+        let has_other_drivers = self
+            .members
+            .as_ref()
+            .is_some_and(|members| members.has_other_drivers);
+        if has_other_drivers
+            && self.role().is_active()
+            && self.now >= self.confirmed_at + self.timings.takeover_ms
+        {
+            self.wait_for_lost_leases();
+        }
+    }
+
+    fn on_epoch_confirmed(&mut self) {
+        self.wait_if_unconfirmed();
+        self.confirmed_at = self.now;
+    }
+
+    /// Returns whether the wait has ended now.
+    fn end_wait_if_safe(&mut self) -> bool {
+        let Some(members) = self
+            .members
+            .as_ref()
+            .filter(|_| self.lost_leases.is_waiting())
+        else {
+            return false;
+        };
+        let time = self.clock.now(self.physical);
+        self.lost_leases.end_if_safe(self.now, time, members)
+    }
+
+    fn report_wait(&mut self, time: HybridTimestamp) {
+        if let Some(members) = &self.members
+            && let Some((nodes, remaining_ms)) =
+                self.lost_leases
+                    .take_missing_nodes(self.now, time, &self.timings, members)
+        {
+            self.emit(DriverEvent::WaitingForNodes {
+                nodes,
+                remaining_ms,
+            });
+        }
+    }
+
+    /// Handles what a node reports about its leases while the driver waits.
+    fn on_confirmation(&mut self, report: &NodeReport) {
+        let Some(node) = self
+            .reported_topology
+            .nodes()
+            .find(|node| node.id == report.node)
+        else {
+            return;
+        };
+        if !self
+            .lost_leases
+            .record_report(&node.name, &report.leases, self.timings.max_skew_ms)
+        {
+            return;
+        }
+        if let Some(until) = report
+            .leases
+            .held_until
+            .filter(|until| *until > report.sent)
+        {
+            let left_ms = until.physical() - report.sent.physical();
+            self.emit(DriverEvent::StateLost(format!(
+                "{} holds leases that are not stored, for {left_ms} ms more",
+                node.name
+            )));
+        }
+        if self.end_wait_if_safe()
+            && self.negotiations.values().all(|it| it.answer.is_some())
+            && !self.negotiations.is_empty()
+        {
+            self.renew_between_ticks();
+        }
     }
 
     // Leadership
 
     fn take_over_if_due(&mut self) {
-        let takeover = (self.leadership).takeover_due(self.now, &self.timings);
-        if let Some((expected_epoch, heartbeat)) = takeover
-            && !self.has_pending_leadership_request()
-        {
-            let request = StoreRequest::TakeEpoch {
-                expected_epoch,
-                heartbeat,
-                time: self.clock.now(self.physical),
-            };
-            self.send(request);
+        let (now, timings) = (self.now, self.timings);
+        let own = self.view.health.reached_nodes(&timings);
+        let replacement = self.leadership.replacement_due(own, now, &timings);
+        if !self.may_take_over || self.has_pending_leadership_request() {
+            return;
         }
+        let (expected_epoch, heartbeat) =
+            match (self.leadership.takeover_due(now, &timings), replacement) {
+                (Some((epoch, heartbeat)), _) => (epoch, Some(heartbeat)),
+                (None, Some((epoch, active))) => {
+                    self.emit(DriverEvent::ReachesMoreNodes { own, active });
+                    (epoch, None)
+                }
+                (None, None) => return,
+            };
+        let time = self.clock.now(self.physical);
+        self.send(StoreRequest::TakeEpoch {
+            expected_epoch,
+            heartbeat,
+            time,
+        });
     }
 
     /// Whether a pending request decides about this driver's role.
     fn has_pending_leadership_request(&self) -> bool {
-        let is_leadership_request =
-            |request: &_| matches!(request, StoreRequest::Read | StoreRequest::TakeEpoch { .. });
+        let is_leadership_request = |request: &_| {
+            matches!(
+                request,
+                StoreRequest::Read
+                    | StoreRequest::TakeEpoch { .. }
+                    | StoreRequest::DeleteRemains(_)
+            )
+        };
         self.requests.count(is_leadership_request) > 0
     }
 
     /// Reads the leases that other drivers have stored, before this driver becomes active.
-    fn on_epoch_acquired(&mut self, epoch: Revision) {
-        if self.leadership.epoch_acquired(epoch) {
+    fn on_epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) {
+        if self.leadership.epoch_acquired(epoch, time) {
+            self.batch_time = time;
             self.send(StoreRequest::Read);
         }
     }
 
     /// Handles the result of a read. Only drivers that are not active yet read the store.
     fn on_read(&mut self, stored: StoreContents) {
-        let epoch = stored.epoch;
-        if self.leadership.own_epoch() == Some(epoch) {
+        let epoch = stored.epoch.revision;
+        if self.leadership.own_epoch() == Some(stored.epoch) {
+            if let Some(missing) = stored.missing_key {
+                self.emit(DriverEvent::StateLost(missing));
+                return self.send(StoreRequest::DeleteRemains(stored.epoch));
+            }
             self.leadership.activate(epoch);
+            self.confirmed_at = self.now;
             self.retention = Retention::new(self.retention_config);
             self.write_failures = 0;
             self.retry_at = 0;
@@ -749,11 +986,18 @@ impl PlacementDriver {
         }
     }
 
-    /// Another driver has the epoch.
+    /// Another driver has the epoch, or the store has lost this driver's takeover.
     fn on_epoch_lost(&mut self, stored: &StoreContents) {
-        let had_epoch = self.leadership.own_epoch().is_some();
-        (self.leadership).become_standby(stored.epoch, stored.heartbeat, self.now);
-        if had_epoch {
+        let own = self.leadership.own_epoch();
+        if let Some(Epoch { revision, .. }) = own.filter(|own| stored.epoch.revision < own.revision)
+        {
+            self.emit(DriverEvent::StateLost(format!(
+                "the takeover of revision {revision} is gone"
+            )));
+        }
+        self.leadership
+            .become_standby(stored.epoch.revision, stored.heartbeat, self.now);
+        if own.is_some() {
             self.step_down();
         }
     }
@@ -768,6 +1012,7 @@ impl PlacementDriver {
         self.negotiations.clear();
         self.leaders.clear();
         self.grants = GrantWindow::default();
+        self.lost_leases = LostLeases::default();
         self.last_tick = None;
         self.view.health.clear_pending_offers();
         self.balancer.reset();
@@ -797,6 +1042,7 @@ impl PlacementDriver {
     // Nodes and groups
 
     fn on_assignments(&mut self, changes: Vec<(GroupId, Option<Assignment>)>) {
+        self.are_all_groups_reached = None;
         let assignments = Arc::make_mut(&mut self.view.assignments);
         let mut groups = Vec::with_capacity(changes.len());
         for (group, change) in changes {
@@ -829,10 +1075,15 @@ impl PlacementDriver {
         if answer.decision != GrantDecision::Accepted {
             self.emit(DriverEvent::Redirected(answer.group));
         }
-        // The last answer triggers a write at once, not only at the next tick. After a pause of the
-        // driver, the overdue tick is handled first.
+        if self.grants.offer_answered() {
+            self.renew_between_ticks();
+        }
+    }
+
+    /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
+    fn renew_between_ticks(&mut self) {
         let next_tick = self.last_tick.map(|(last, _)| last + self.timings.tick_ms);
-        if self.grants.offer_answered() && next_tick.is_some_and(|next| self.now < next) {
+        if next_tick.is_some_and(|next| self.now < next) {
             let time = self.clock.now(self.physical);
             self.renew(time);
         }
@@ -840,6 +1091,21 @@ impl PlacementDriver {
 
     fn on_node_report(&mut self, report: &NodeReport) {
         self.view.health.report_arrived(report);
+        // Only while the stored leases are renewed in time can the node be blamed for expired ones.
+        let is_renewed = self.leases.steady_count() > 0
+            && self
+                .leases
+                .batch()
+                .common_expiration()
+                .after(self.clock.peek(self.physical), self.timings.max_skew_ms);
+        let is_valid = report.leases.expiration > Some(report.sent);
+        let has_valid_leases = (is_valid || is_renewed).then_some(is_valid);
+        self.view
+            .health
+            .record_progress(report.node, has_valid_leases, self.now);
+        if self.lost_leases.is_waiting() {
+            self.on_confirmation(report);
+        }
         match clock_error_ms(report, self.physical, self.timings.max_skew_ms) {
             Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms),
             None if (self.view.health).record_correct_clock(report.node, self.now) => {
@@ -863,6 +1129,32 @@ impl PlacementDriver {
         self.update_eligible_nodes();
     }
 
+    fn update_stalled_nodes(&mut self) {
+        if !self.rules.tracks_node_health {
+            return;
+        }
+        let changed = self.view.health.update_progress(self.now, &self.timings);
+        if !self.role().is_active() {
+            return;
+        }
+        let health = &self.view.health;
+
+        let has_effect =
+            health.has_stalled_nodes() || changed.iter().any(|(_, was_stalled)| *was_stalled);
+        if has_effect && !changed.is_empty() {
+            self.are_all_groups_reached = None;
+            self.leases.recheck_all(&self.view);
+        }
+        for (id, was_stalled) in changed {
+            let node = self.reported_topology.nodes().find(|node| node.id == id);
+            match (node, was_stalled, self.view.health.is_stalled(id)) {
+                (Some(node), false, true) => self.emit(DriverEvent::Stalled(node.name)),
+                (Some(node), true, false) => self.emit(DriverEvent::Resumed(node.name)),
+                _ => {}
+            }
+        }
+    }
+
     fn expire_wrong_clocks(&mut self) {
         let corrected = self.view.health.expire(self.now);
         if corrected.is_empty() {
@@ -873,6 +1165,9 @@ impl PlacementDriver {
         let events = nodes.map(|node| DriverEvent::ClockCorrected(node.name));
         self.outputs.extend(events.map(Output::Event));
         self.update_eligible_nodes();
+        if self.role().is_active() && self.view.health.has_stalled_nodes() {
+            self.leases.recheck_all(&self.view);
+        }
     }
 
     fn set_required_version(&mut self, required_version: ReaderVersion) {
@@ -886,6 +1181,7 @@ impl PlacementDriver {
         let eligible = self.eligible_nodes();
         if eligible != self.view.topology {
             self.view.topology = eligible;
+            self.are_all_groups_reached = None;
             if self.role().is_active() {
                 self.leases.recheck_all(&self.view);
             }

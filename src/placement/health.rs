@@ -1,4 +1,4 @@
-//! Health of the nodes that are up: wrong clocks, recent absences, and whether offers reach them.
+//! Health of the nodes that are up: wrong clocks, recent absences, and whether offers and renewals reach them.
 //!
 //! **Wrong clocks.** A node whose clock differs from the driver's by more than the maximum skew
 //! gets no new lease. The leases that it holds depend on the direction:
@@ -17,6 +17,10 @@
 //! **Reachability.** A node can be up while the driver's offers, or the node's answers, are lost.
 //! The node's reports contain the time of the last offer that arrived. An offer that has arrived,
 //! but is not answered because the replica still catches up, does not make a node unreachable.
+//!
+//! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
+//! show expired leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
+//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +28,7 @@ use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::NodeReport;
+use crate::model::timings::Timings;
 use crate::model::topology::Topology;
 
 /// A clock counts as wrong for this time after the last message that showed it, milliseconds.
@@ -31,6 +36,9 @@ const WRONG_CLOCK_MS: u64 = 5_000;
 
 /// A clock must be fast for this time before leases are not prolonged, milliseconds.
 const FAST_CLOCK_CONFIRMATION_MS: u64 = 1_500;
+
+/// Reports must show expired leases over this time before a node is stalled, milliseconds.
+const STALL_CONFIRMATION_MS: u64 = 1_500;
 
 /// A single absence is remembered for this time after the node's return, milliseconds.
 const ABSENCE_MS: u64 = 60_000;
@@ -45,6 +53,52 @@ pub(crate) struct NodeHealth {
     absences: BTreeMap<NodeName, Absences>,
     /// The nodes that have to answer offers.
     pending_offers: BTreeMap<NodeId, PendingOffers>,
+    /// All nodes that are up.
+    progress: BTreeMap<NodeId, Progress>,
+}
+
+/// Whether a node's reports arrive, and whether they show valid leases.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    /// Number of ticks since the last report.
+    silent_ticks: u64,
+    /// Times of the first and the last of the recent reports with expired leases.
+    expired: Option<(u64, u64)>,
+    /// Whether the last report that could be judged had valid leases.
+    is_valid: bool,
+    state: ProgressState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum ProgressState {
+    #[default]
+    Serving,
+    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over none of a stalled node.
+    Suspected,
+    Stalled,
+}
+
+impl Progress {
+    /// The state at a tick.
+    fn next_state(&mut self, now: u64, timings: &Timings) -> ProgressState {
+        let silent_ms = self.silent_ticks * timings.tick_ms;
+        self.expired = self
+            .expired
+            .filter(|(_, last)| now < last + timings.lease_interval_ms);
+        let is_repeated = self
+            .expired
+            .is_some_and(|(first, last)| last >= first + STALL_CONFIRMATION_MS);
+        let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
+        let has_recovered = self.is_valid && !is_suspected;
+        match self.state {
+            _ if is_repeated || silent_ms > timings.unreachable_after_ms() => {
+                ProgressState::Stalled
+            }
+            ProgressState::Stalled if !has_recovered => ProgressState::Stalled,
+            _ if is_suspected => ProgressState::Suspected,
+            _ => ProgressState::Serving,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -154,6 +208,9 @@ impl NodeHealth {
 
     /// Counts an absence for each node that has left or has another id.
     pub fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
+        let known = |id| self.progress.get(&id).copied().unwrap_or_default();
+        self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
+
         for node in old.nodes() {
             if new.id_of(&node.name) != Some(node.id) {
                 let absences = self.absences.entry(node.name).or_default();
@@ -240,6 +297,61 @@ impl NodeHealth {
             }
         }
         unreachable
+    }
+
+    /// Records that a node is heard. `has_valid_leases` is `None` if that can't be judged.
+    pub fn record_progress(&mut self, node: NodeId, has_valid_leases: Option<bool>, now: u64) {
+        let Some(progress) = self.progress.get_mut(&node) else {
+            return;
+        };
+        progress.silent_ticks = 0;
+        progress.is_valid = has_valid_leases.unwrap_or(progress.is_valid);
+        if has_valid_leases == Some(false) {
+            progress.expired = Some((progress.expired.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
+    pub fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
+        let mut changed = Vec::new();
+        for (node, progress) in &mut self.progress {
+            progress.silent_ticks += 1;
+            let state = progress.next_state(now, timings);
+            if state != progress.state {
+                changed.push((*node, progress.state == ProgressState::Stalled));
+            }
+            progress.state = state;
+        }
+        changed
+    }
+
+    /// Whether a node is up but does not serve.
+    pub fn is_stalled(&self, node: NodeId) -> bool {
+        self.progress
+            .get(&node)
+            .is_some_and(|progress| progress.state == ProgressState::Stalled)
+            && !bug_enabled(Bug::StalledHolderKept)
+    }
+
+    /// Whether any node is stalled.
+    pub fn has_stalled_nodes(&self) -> bool {
+        self.progress.keys().any(|node| self.is_stalled(*node))
+    }
+
+    /// Whether a node would serve a new lease, as far as the driver knows.
+    pub fn can_serve(&self, node: NodeId) -> bool {
+        self.progress
+            .get(&node)
+            .is_some_and(|progress| progress.state == ProgressState::Serving)
+            && !self.has_wrong_clock(node)
+    }
+
+    /// Number of nodes whose reports arrive.
+    pub fn reached_nodes(&self, timings: &Timings) -> u32 {
+        let is_heard = |progress: &&Progress| {
+            progress.silent_ticks * timings.tick_ms <= timings.unreachable_after_ms()
+        };
+        self.progress.values().filter(is_heard).count() as u32
     }
 
     /// Forgets the pending offers of all nodes.

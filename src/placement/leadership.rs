@@ -13,9 +13,16 @@
 //! clock have no influence. It may have missed heartbeats, because it was paused or the store's
 //! watch lags. The store therefore checks again: it commits a takeover only if no heartbeat was
 //! stored since the last one that the standby has seen.
+//!
+//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. A standby that
+//! has reached more for twice the takeover time replaces it. Each such takeover raises the number, so drivers
+//! with equal faults do not replace each other.
 
+use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::timings::Timings;
+use crate::placement::messages::Epoch;
 
 /// Role of a driver.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -65,6 +72,12 @@ pub(crate) struct Leadership {
     heartbeat_sent_at: Option<u64>,
     /// When to read the store again, if this release can't read the stored leases.
     reread_at: Option<u64>,
+    /// Time of this driver's last takeover.
+    epoch_time: Option<HybridTimestamp>,
+    /// Number of nodes that the active driver reaches, and when a heartbeat last had that number.
+    reached_by_active: Option<(u32, u64)>,
+    /// Since when this standby reaches more nodes.
+    reaches_more_since: Option<u64>,
 }
 
 impl Leadership {
@@ -73,17 +86,17 @@ impl Leadership {
     }
 
     /// The own epoch, while the driver is active.
-    pub fn active_epoch(&self) -> Option<Revision> {
-        match self.role {
-            Role::Active { epoch } => Some(epoch),
-            _ => None,
-        }
+    pub fn active_epoch(&self) -> Option<Epoch> {
+        self.own_epoch().filter(|_| self.role.is_active())
     }
 
     /// The own epoch, while the driver is active or reads the stored leases before that.
-    pub fn own_epoch(&self) -> Option<Revision> {
+    pub fn own_epoch(&self) -> Option<Epoch> {
         match self.role {
-            Role::Active { epoch } | Role::Reading { epoch } => Some(epoch),
+            Role::Active { epoch } | Role::Reading { epoch } => Some(Epoch {
+                revision: epoch,
+                time: self.epoch_time,
+            }),
             _ => None,
         }
     }
@@ -108,6 +121,32 @@ impl Leadership {
         }
     }
 
+    /// Records that the active driver reaches only this number of nodes.
+    pub fn observe_reach(&mut self, nodes: u32, now: u64) {
+        self.reached_by_active = Some((nodes, now));
+    }
+
+    /// If this standby has to replace a driver that reaches fewer nodes, returns that driver's epoch and number of nodes.
+    pub fn replacement_due(
+        &mut self,
+        reached: u32,
+        now: u64,
+        timings: &Timings,
+    ) -> Option<(Revision, u32)> {
+        let recent = self
+            .reached_by_active
+            .filter(|(_, seen_at)| now < seen_at + timings.takeover_ms);
+        let fewer =
+            recent.filter(|(nodes, _)| *nodes < reached && !bug_enabled(Bug::IsolatedDriverKept));
+        let (Role::Standby { epoch }, Some((nodes, _)), None) = (&self.role, fewer, self.reread_at)
+        else {
+            self.reaches_more_since = None;
+            return None;
+        };
+        let since = *self.reaches_more_since.get_or_insert(now);
+        (now >= since + 2 * timings.takeover_ms).then_some((*epoch, nodes))
+    }
+
     /// Handles a new epoch or heartbeat that the store's watch delivered. Returns whether this
     /// driver has lost the epoch to another one.
     pub fn observe(
@@ -116,7 +155,8 @@ impl Leadership {
         heartbeat: Option<Revision>,
         now: u64,
     ) -> bool {
-        self.heartbeat_revision = self.heartbeat_revision.max(heartbeat.unwrap_or(0));
+        // After a restore of the store, revisions are lower than the known ones.
+        self.heartbeat_revision = heartbeat.unwrap_or(self.heartbeat_revision);
         match self.role {
             Role::Active { epoch: own } | Role::Reading { epoch: own } => {
                 let newer = epoch.filter(|epoch| *epoch > own);
@@ -127,9 +167,10 @@ impl Leadership {
             }
             Role::Standby { epoch: known } => {
                 // The new epoch may be the own one, whose reply is still on the way.
-                if let Some(epoch) = epoch.filter(|epoch| *epoch > known) {
+                if let Some(epoch) = epoch.filter(|epoch| *epoch != known) {
                     self.role = Role::Standby { epoch };
                     self.heartbeat_seen_at = now;
+                    self.reaches_more_since = None;
                 } else if heartbeat.is_some() {
                     self.heartbeat_seen_at = now;
                 }
@@ -142,7 +183,9 @@ impl Leadership {
     /// Another driver has the epoch. `heartbeat` is the revision of its last heartbeat.
     pub fn become_standby(&mut self, epoch: Revision, heartbeat: Revision, now: u64) {
         self.role = Role::Standby { epoch };
-        self.heartbeat_revision = self.heartbeat_revision.max(heartbeat);
+
+        self.heartbeat_revision = heartbeat;
+        self.reaches_more_since = None;
         self.heartbeat_seen_at = now;
         self.heartbeat_sent_at = None;
         self.reread_at = None;
@@ -159,12 +202,18 @@ impl Leadership {
 
     /// The store has committed a takeover by this driver. Returns whether the epoch is valid: the
     /// driver is still a standby and has seen no later epoch.
-    pub fn epoch_acquired(&mut self, epoch: Revision) -> bool {
+    pub fn epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) -> bool {
         let is_valid = matches!(self.role, Role::Standby { epoch: known } if known <= epoch);
         if is_valid {
             self.role = Role::Reading { epoch };
+            self.epoch_time = Some(time);
         }
         is_valid
+    }
+
+    /// The driver keeps its epoch, but has to read the stored leases again.
+    pub fn read_again(&mut self, epoch: Revision) {
+        self.role = Role::Reading { epoch };
     }
 
     /// The driver has the epoch and has read the stored leases.

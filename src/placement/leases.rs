@@ -10,10 +10,11 @@ use std::collections::BTreeSet;
 use crate::codec::delta::DeltaLog;
 use crate::codec::naive_size;
 use crate::injected_bugs::{Bug, bug_enabled};
+use crate::metastorage::store::Revision;
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
-use crate::model::topology::{Assignment, Topology};
+use crate::model::ids::{GroupId, NodeName};
+use crate::model::topology::Assignment;
 use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
 
 /// The stored leases, and the groups to decide about.
@@ -21,6 +22,8 @@ use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
 pub(crate) struct LeaseTable {
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,
+    /// Revision of the stored batch; 0 if there is none.
+    pub revision: Revision,
     /// Number of leases changed by the deltas since the last snapshot.
     pub changed_since_snapshot: usize,
     /// Size of the leases in the naive format, bytes. Updated with each change.
@@ -126,21 +129,30 @@ impl LeaseTable {
         row.is_accepted()
             && row.is_prolongable()
             && row.own_expiration().is_none()
-            && self.is_holder_candidate(row, view.assignments.get(&row.group()), &view.topology)
+            && self.is_holder_candidate(row, view.assignments.get(&row.group()), view)
     }
 
-    /// Whether the holder is up, has not restarted since, and is still a candidate.
+    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
+    /// other candidate could serve.
     pub fn is_holder_candidate(
         &self,
         row: &Row,
         assignment: Option<&Assignment>,
-        topology: &Topology,
+        view: &ClusterView,
     ) -> bool {
+        let (topology, health) = (&view.topology, &view.health);
         let (id, name) = self.batch().dictionary().node(row.holder());
         let current_id = topology.id_of(name);
         let is_up = current_id == Some(id)
             || (current_id.is_some() && bug_enabled(Bug::ProlongForRestartedNode));
-        is_up && assignment.is_some_and(|assignment| is_candidate(name, assignment, topology))
+        let can_serve =
+            |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
+        let is_replaceable =
+            |assignment| health.is_stalled(id) && candidates(assignment, topology).any(can_serve);
+        is_up
+            && assignment.is_some_and(|assignment| {
+                is_candidate(name, assignment, topology) && !is_replaceable(assignment)
+            })
     }
 }
 

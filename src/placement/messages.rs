@@ -43,7 +43,11 @@ pub enum Input {
         epoch: Option<Revision>,
         /// Revision of the active driver's new heartbeat.
         heartbeat: Option<Revision>,
+        /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
+        reached_nodes: Option<u32>,
     },
+    /// The store's watch has delivered the deletion of keys of the leases.
+    KeysDeleted,
     /// A node's answer to an offered lease.
     Answer(LeaseGrantedResponse),
     /// A holder requests that its lease is not prolonged.
@@ -83,20 +87,25 @@ pub enum StoreRequest {
     TakeEpoch {
         /// The epoch to replace; 0 if there is none yet. It must be unchanged.
         expected_epoch: Revision,
-        /// Revision of the last heartbeat that this driver has seen. No later one may be stored.
-        heartbeat: Revision,
+        /// Revision of the last heartbeat that this driver has seen. No later one may be stored. `None` to replace a
+        /// driver that sends heartbeats.
+        heartbeat: Option<Revision>,
         /// Time of the takeover.
         time: HybridTimestamp,
     },
     /// Store a heartbeat.
     Heartbeat {
         /// The driver's epoch. It must be unchanged.
-        epoch: Revision,
+        epoch: Epoch,
         /// All batches up to this time are stored.
         time: HybridTimestamp,
+        /// Number of nodes that the driver reaches, if some group has no replica on them that serves.
+        reached_nodes: Option<u32>,
     },
     /// Store a batch of leases.
     Write(Box<BatchWrite>),
+    /// Delete the snapshot and the deltas, if some of them are missing. The epoch must be unchanged.
+    DeleteRemains(Epoch),
     /// Delete the store's history up to a revision.
     Compact(Revision),
     /// Delete old size rows.
@@ -108,11 +117,23 @@ pub enum StoreRequest {
     },
 }
 
+/// The write of the key `lease/epoch` by which a driver became active. A restored store uses revisions again, so
+/// the revision alone does not identify it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Epoch {
+    /// Revision of the write; 0 if the key does not exist.
+    pub revision: Revision,
+    /// Time of the takeover, which is the value of the key.
+    pub time: Option<HybridTimestamp>,
+}
+
 /// A new batch of leases, committed only if epoch and stored leases are unchanged.
 #[derive(Clone, Debug)]
 pub struct BatchWrite {
     /// The driver's epoch.
-    pub epoch: Revision,
+    pub epoch: Epoch,
+    /// Revision of the previous batch; 0 if there is none.
+    pub previous_revision: Revision,
     /// The stored leases that the new batch is made of.
     pub delta_log: DeltaLog,
     /// The new batch.
@@ -161,6 +182,8 @@ pub struct Cause {
     pub fallback: bool,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
+    /// Whether new leases wait until all nodes have confirmed a batch of this driver.
+    pub confirmation: bool,
 }
 
 impl Cause {
@@ -181,6 +204,7 @@ impl fmt::Display for Cause {
             (self.removed > 0, "remove"),
             (self.fallback, "fallback"),
             (self.snapshot, "snapshot"),
+            (self.confirmation, "confirmation"),
         ];
         let names = names.into_iter().filter(|(applies, _)| *applies);
         let names: Vec<_> = names.map(|(_, name)| name).collect();
@@ -229,8 +253,10 @@ pub enum StoreReply {
 /// Contents of the store, as far as a driver needs them.
 #[derive(Clone, Debug, Default)]
 pub struct StoreContents {
-    /// The epoch; 0 if there is none yet.
-    pub epoch: Revision,
+    /// The epoch.
+    pub epoch: Epoch,
+    /// Which key of the leases is missing, if one is. The other fields are then those of a store without leases.
+    pub missing_key: Option<String>,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
     /// The stored leases, and the position of the next delta.
@@ -281,6 +307,27 @@ pub enum DriverEvent {
     ClockCorrected(NodeName),
     /// Offers do not reach a node, or its answers do not reach the driver.
     Unreachable(NodeName),
+    /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases go to other
+    /// replicas.
+    Stalled(NodeName),
+    /// A stalled node gets its renewals in time again.
+    Resumed(NodeName),
+    /// The store has lost writes that it had acknowledged. Contains the evidence.
+    StateLost(String),
+    /// New leases wait, because nodes may hold leases that the store has lost.
+    WaitingForNodes {
+        /// The known nodes that have not reported what they hold.
+        nodes: Vec<NodeName>,
+        /// The longest time that the driver still waits, milliseconds.
+        remaining_ms: u64,
+    },
+    /// This standby replaces the active driver, because it reaches more nodes.
+    ReachesMoreNodes {
+        /// Number of nodes that this driver reaches.
+        own: u32,
+        /// Number of nodes that the active driver reaches.
+        active: u32,
+    },
     /// The stored leases need a newer release. The driver waits as a standby.
     TooNew(ReaderVersion),
     /// The stored leases are unreadable, and the driver has stopped. Contains the reason.

@@ -11,6 +11,8 @@
 //! | Which node gets a new lease? | `negotiation.rs`, `choose_holder` |
 //! | When may a node serve a group? | `replica.rs`, `Replica::serves` |
 //! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
+//! | What if the store has lost leases? | `lost_leases.rs` |
+//! | When does a node that is up lose its leases? | `health.rs` |
 //! | How does Ignite's driver differ? | `rules.rs` |
 //! | What is stored, and under which conditions? | `record/mod.rs` |
 //!
@@ -52,6 +54,7 @@ mod health;
 pub mod leadership;
 mod leases;
 pub mod load_meter;
+pub mod lost_leases;
 pub mod messages;
 pub mod negotiation;
 pub mod record;

@@ -104,7 +104,7 @@ pub(crate) struct Proposal {
 /// the node that leads the group, if known.
 ///
 /// The order of preference is:
-/// 1. reachable nodes;
+/// 1. nodes that are reachable and not stalled;
 /// 2. nodes with the fewest recent absences. One absence is not counted for the leader and for the
 ///    proposed node, unless the node was unreachable. None is counted for a named successor;
 /// 3. the named successor, the leader, the proposed node;
@@ -132,7 +132,12 @@ pub(crate) fn choose_holder(
             None if !rules.knows_leaders => (health.absences(name, false), 3),
             None => (health.absences(name, false), hash(name, group).max(3)),
         };
-        (health.is_unreachable(*id), absences, order, *name)
+        (
+            health.is_unreachable(*id) || health.is_stalled(*id),
+            absences,
+            order,
+            *name,
+        )
     })?;
     Some(Incarnation {
         name: name.clone(),

@@ -16,6 +16,7 @@ use crate::model::lease::{GrantDecision, Lease, LeaseGranted, StopProlongation};
 use crate::model::timings::Timings;
 use crate::model::topology::Assignment;
 use crate::placement::leases::LeaseTable;
+use crate::placement::lost_leases::LostLeases;
 use crate::placement::messages::Cause;
 use crate::placement::negotiation::{ClusterView, Negotiation, Proposal, choose_holder};
 use crate::placement::rules::Rules;
@@ -30,6 +31,7 @@ pub(crate) struct RenewalPlanner<'a> {
     pub stops: &'a BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease, if known.
     pub leaders: &'a BTreeMap<GroupId, NodeId>,
+    pub lost_leases: &'a LostLeases,
     pub timings: &'a Timings,
     pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
@@ -59,6 +61,8 @@ pub(crate) struct RenewalPlan {
     pub without_candidate: usize,
     /// Whether a group has to wait for a grant, because `max_grants` is reached.
     pub is_full: bool,
+    /// Whether an accepted lease is not published yet, because the store may have lost leases.
+    pub is_held_back: bool,
 }
 
 impl RenewalPlanner<'_> {
@@ -129,7 +133,7 @@ impl RenewalPlanner<'_> {
         (row.is_accepted() || bug_enabled(Bug::ProlongUnaccepted))
             && (row.is_prolongable() || bug_enabled(Bug::ProlongDenied))
             && (!self.is_too_late_to_prolong(row) || bug_enabled(Bug::ProlongExpired))
-            && (self.leases).is_holder_candidate(row, assignment, &self.view.topology)
+            && (self.leases).is_holder_candidate(row, assignment, self.view)
     }
 
     /// Sets the common expiration, and the expiration of each dirty lease.
@@ -210,8 +214,13 @@ impl RenewalPlanner<'_> {
             && !self.is_too_late_to_prolong(row)
             && !health.has_wrong_clock(lease.holder_id)
             && !has_reachable_successor
-            && (self.leases).is_holder_candidate(row, assignment, &self.view.topology);
+            && !self.lost_leases.is_too_early(lease.start)
+            && (self.leases).is_holder_candidate(row, assignment, self.view);
         let leader = match answer {
+            Some(GrantDecision::Accepted) if is_valid && self.lost_leases.is_waiting() => {
+                plan.is_held_back = true;
+                return;
+            }
             Some(GrantDecision::Accepted) if is_valid => {
                 plan.cause.published += 1;
                 let published = Lease {
@@ -230,6 +239,7 @@ impl RenewalPlanner<'_> {
         let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
             // Most first offers are redirected then. That must not add a wait for a lease that never existed.
             Some(None) if !self.rules.knows_leaders => None,
+            Some(None) if self.lost_leases.is_too_early(lease.start) => None,
             known => known.flatten().or(Some(lease.start)),
         };
         let proposed = leader.or(lease.proposed_candidate);

@@ -13,7 +13,8 @@ use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
-    GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport, StopProlongation,
+    AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport,
+    StopProlongation,
 };
 
 /// Input of a replica.
@@ -55,6 +56,12 @@ pub struct Replica {
     clock: HybridClock,
     revision: u64,
     batch: LeaseBatch,
+    /// Time of that batch.
+    batch_time: Option<HybridTimestamp>,
+    /// Whether an update was ignored since that batch.
+    has_ignored_update: bool,
+    /// See [`AppliedLeases::held_until`].
+    held_until: Option<HybridTimestamp>,
     /// The latest time on a driver's clock that the node has seen.
     last_driver_time: Option<HybridTimestamp>,
     /// When the last offer that has arrived was sent.
@@ -88,10 +95,18 @@ impl Replica {
             clock: HybridClock::new(max_skew),
             revision: 0,
             batch: LeaseBatch::default(),
+            batch_time: None,
+            has_ignored_update: false,
+            held_until: None,
             last_driver_time: None,
             last_offer_time: None,
             offers: BTreeMap::new(),
         }
+    }
+
+    /// Records that an earlier incarnation may have served until this time.
+    pub fn set_start_time(&mut self, time: HybridTimestamp) {
+        self.held_until = self.held_until.max(Some(time));
     }
 
     /// The node's name and id.
@@ -121,6 +136,12 @@ impl Replica {
             sent: self.clock.peek(physical),
             last_driver_time: self.last_driver_time,
             last_offer_time: self.last_offer_time,
+            leases: AppliedLeases {
+                batch_time: self.batch_time,
+                expiration: self.batch_time.map(|_| self.batch.common_expiration()),
+                held_until: self.held_until,
+                is_ordered: true,
+            },
         }
     }
 
@@ -132,11 +153,13 @@ impl Replica {
             || (bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, time))
     }
 
-    /// Number of groups that the node may serve now.
-    pub fn served_group_count(&self, physical: u64) -> usize {
+    /// The leases under which the node may serve now.
+    pub fn served_rows(&self, physical: u64) -> impl Iterator<Item = &Row> {
         let time = self.clock.peek(physical);
-        let rows = self.batch.rows().iter();
-        rows.filter(|row| self.may_serve(row, time)).count()
+        self.batch
+            .rows()
+            .iter()
+            .filter(move |row| self.may_serve(row, time))
     }
 
     fn may_serve(&self, row: &Row, time: HybridTimestamp) -> bool {
@@ -272,18 +295,33 @@ impl Replica {
         }));
     }
 
-    /// Takes over a newer revision of the leases. Returns the changes since the last revision that
-    /// the node has applied: none if the revision is not newer.
+    /// Whether an update is newer than the applied one. Its time decides: a restored store uses revisions again.
+    pub fn is_newer(&self, update: &LeaseUpdate) -> bool {
+        (Some(update.time), update.revision) > (self.batch_time, self.revision)
+    }
+
+    /// Takes over newer leases. Returns the changes since those that the node has applied last: none if the update is
+    /// not newer.
     pub fn apply(&mut self, update: &LeaseUpdate) -> Arc<[LeaseChange]> {
-        if update.revision <= self.revision {
+        if !self.is_newer(update) {
+            self.has_ignored_update = true;
             return Arc::default();
         }
-        let is_next = update.previous_revision == self.revision
+        let is_next = (update.previous_revision == self.revision && !self.has_ignored_update)
             || bug_enabled(Bug::MissedRevisionsNotCompared);
         let changes = match is_next {
             true => Arc::clone(&update.changes),
             false => diff(&self.batch, &update.batch).into(),
         };
+        let held_until =
+            match is_next && update.batch.common_expiration() >= self.batch.common_expiration() {
+                true => self.latest_lost(
+                    changes.iter().filter_map(|change| change.old.clone()),
+                    update,
+                ),
+                false => self.latest_lost(self.batch.leases(), update),
+            };
+        self.held_until = self.held_until.max(held_until);
         for change in changes.iter() {
             let Some(lease) = change.new.as_ref().or(change.old.as_ref()) else {
                 continue;
@@ -302,6 +340,26 @@ impl Replica {
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
         self.revision = update.revision;
         self.batch = update.batch.clone();
+        (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
         changes
+    }
+
+    /// The latest expiration of those of the node's leases that an update ends early. Only a store that has lost writes
+    /// does that.
+    fn latest_lost(
+        &self,
+        leases: impl Iterator<Item = Lease>,
+        update: &LeaseUpdate,
+    ) -> Option<HybridTimestamp> {
+        let is_kept = |lease: &Lease| {
+            update.batch.get(lease.group).is_some_and(|row| {
+                row.is_accepted()
+                    && row.start() == lease.start
+                    && row.expiration(update.batch.common_expiration()) >= lease.expiration
+            })
+        };
+        let held = leases.filter(|lease| lease.accepted && lease.holder_id == self.incarnation.id);
+        let lost = held.filter(|lease| lease.expiration > update.time && !is_kept(lease));
+        lost.map(|lease| lease.expiration).max()
     }
 }

@@ -20,6 +20,7 @@ pub(crate) struct PendingRequests {
 struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
+    is_repeated: bool,
 }
 
 impl PendingRequests {
@@ -33,11 +34,25 @@ impl PendingRequests {
     pub fn send(&mut self, request: StoreRequest, timer: ResendTimer, out: &mut Vec<Output>) {
         let id = self.next_id();
         out.push(Output::Store(id, request.clone()));
-        self.pending.insert(id, PendingRequest { request, timer });
+        self.pending.insert(
+            id,
+            PendingRequest {
+                request,
+                timer,
+                is_repeated: false,
+            },
+        );
     }
 
     pub fn get(&self, id: RequestId) -> Option<&StoreRequest> {
         self.pending.get(&id).map(|pending| &pending.request)
+    }
+
+    /// Whether a request was sent more than once. A reply is then about one copy only.
+    pub fn is_repeated(&self, id: RequestId) -> bool {
+        self.pending
+            .get(&id)
+            .is_some_and(|pending| pending.is_repeated)
     }
 
     /// Number of pending requests for which `filter` is true.
@@ -80,6 +95,7 @@ impl PendingRequests {
             let is_due = pending.timer.restart_if_due(now, max_pause);
             let is_heartbeat = matches!(pending.request, StoreRequest::Heartbeat { .. });
             if is_due && !is_heartbeat {
+                pending.is_repeated = true;
                 out.push(Output::Store(*id, pending.request.clone()));
             }
             !(is_due && is_heartbeat)

@@ -47,6 +47,8 @@ pub struct Rules {
     /// The driver avoids nodes that were absent, are unreachable or have a wrong clock. Otherwise only the topology
     /// counts.
     pub tracks_node_health: bool,
+    /// The driver waits for leases that the store may have lost. Otherwise a store that loses writes is not simulated.
+    pub waits_for_lost_leases: bool,
     /// A node that is stopped serves until its leases expire, and a holder that resigns may name its successor.
     /// Otherwise the node stops serving and leaves the topology at once.
     pub hands_over_leases: bool,
@@ -76,6 +78,7 @@ impl Rules {
         elects_any_replica: false,
         repeats_offers: true,
         tracks_node_health: true,
+        waits_for_lost_leases: true,
         hands_over_leases: true,
         store_elects_driver: false,
         store_runs_on_nodes: false,
@@ -93,6 +96,7 @@ impl Rules {
         elects_any_replica: true,
         repeats_offers: false,
         tracks_node_health: false,
+        waits_for_lost_leases: false,
         hands_over_leases: false,
         store_elects_driver: true,
         store_runs_on_nodes: true,

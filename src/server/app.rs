@@ -26,11 +26,8 @@ use crate::server::memory::MemoryBudget;
 /// Blocking requests that run at the same time. Others wait.
 const MAX_BLOCKING_REQUESTS: usize = 4;
 
-/// Connected node processes. Like the two limits below, it is separate from that for other connections.
+/// Connected node processes. Like the limit below, it is separate from that for other connections.
 pub const MAX_NODE_CONNECTIONS: usize = 1_024;
-
-/// Connected driver processes.
-const MAX_DRIVER_CONNECTIONS: usize = 64;
 
 /// Open event streams.
 const MAX_EVENT_STREAMS: usize = 128;
@@ -63,7 +60,7 @@ pub struct App {
     /// A permit of its own, so that `/metrics` answers while other requests block.
     pub metrics_permit: Arc<Semaphore>,
     pub node_permits: Arc<Semaphore>,
-    pub driver_permits: Arc<Semaphore>,
+
     pub stream_permits: Arc<Semaphore>,
 }
 
@@ -81,7 +78,7 @@ impl App {
             blocking_permits: permits(MAX_BLOCKING_REQUESTS),
             metrics_permit: permits(1),
             node_permits: permits(MAX_NODE_CONNECTIONS),
-            driver_permits: permits(MAX_DRIVER_CONNECTIONS),
+
             stream_permits: permits(MAX_EVENT_STREAMS),
         }
     }

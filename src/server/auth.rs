@@ -28,8 +28,7 @@ pub struct Access {
     pub tls: Tls,
     /// Clients may change the cluster.
     pub allow_faults: bool,
-    /// Placement drivers in other processes may connect.
-    pub allow_drivers: bool,
+
     /// Node processes may connect.
     pub allow_nodes: bool,
     /// The server listens on a loopback address only.
@@ -62,14 +61,14 @@ fn authorize(access: &Access, request: &Request) -> Result<(), ApiError> {
                       server's --token-file";
         return Err(ApiError::new(StatusCode::UNAUTHORIZED, detail));
     }
-    // Nodes and drivers connect with a GET request, but change the cluster. The handler checks their permissions.
+    // Nodes connect with a GET request, but change the cluster. The handler checks their permissions.
     let is_connection = path == CONNECT_PATH;
     if request.method().is_safe() && !is_connection {
         return Ok(());
     }
     if !access.allow_faults && !is_connection {
         return forbidden(
-            "the cluster is read-only: start `leasehold run` with --allow-faults to change it",
+            "the cluster is read-only: start this process with --allow-faults to change it",
         );
     }
     if !is_same_origin(headers) {

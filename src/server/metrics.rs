@@ -17,6 +17,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use tracing_appender::non_blocking::ErrorCounter;
 
+use crate::daemon::node::handle::NodeSummary;
 use crate::daemon::recovery::store_path;
 use crate::daemon::view::{Exchange, View};
 use crate::exchange::stats::{Direction, Peer, PeerState};
@@ -44,35 +45,82 @@ pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
     let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
     let encode = move |view: &View| {
-        let mut registry = Registry::default();
-        register_process(&mut registry);
-        let leasehold = registry.sub_registry_with_prefix("leasehold");
-        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        leasehold.register("build", "Version of leasehold", version);
-        view.metrics().register(leasehold);
-        requests.register(leasehold);
-        register_log(leasehold);
-        register_leases(view, &format_sizes.measure_newest(view), leasehold);
-        register_exchange(&view.exchange(), leasehold);
-        register_load(view, leasehold);
-        register_disk(view, leasehold);
-        let mut text = String::new();
-        encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;
-        // Metrics must be readable when the memory for responses is exhausted.
-        let content_type = [(CONTENT_TYPE, OPEN_METRICS)];
-        Ok((Extension(Accounted), content_type, text).into_response())
+        respond(|leasehold| {
+            view.metrics().register(leasehold);
+            requests.register(leasehold);
+            register_leases(view, &format_sizes.measure_newest(view), leasehold);
+            register_exchange(&view.exchange(), leasehold);
+            register_load(view, leasehold);
+            register_disk(view, leasehold);
+        })
     };
     app.run_blocking_with(&app.metrics_permit, Box::new(encode))
         .await
 }
 
-/// Adds the number of dropped log lines to a registry with the prefix `leasehold`.
-pub fn register_log(registry: &mut Registry) {
+/// `GET /metrics` of a node process.
+pub fn node_metrics(node: &NodeSummary) -> Result<Response, ApiError> {
+    respond(|registry| {
+        registry.register(
+            "node_groups_served",
+            "Partitions that this node serves",
+            ConstGauge::new(node.serving),
+        );
+        let connected = node
+            .drivers
+            .iter()
+            .map(|(url, version)| (url, u32::from(version.is_some())));
+        registry.register(
+            "node_connected",
+            "1 if this node is connected to the driver, else 0",
+            gauges("driver", connected),
+        );
+        let help = "1 if this node can't get leases from any driver, else 0";
+        registry.register(
+            "degraded",
+            help,
+            ConstGauge::new(u64::from(node.error.is_some())),
+        );
+        for (name, help, value) in [
+            (
+                "node_leases_accepted",
+                "Leases that this node has accepted",
+                node.totals.accepted,
+            ),
+            (
+                "node_connections",
+                "Connections that a driver has accepted",
+                node.totals.connections,
+            ),
+            ("node_sent_bytes", "Bytes sent to drivers", node.totals.sent),
+            (
+                "node_received_bytes",
+                "Bytes received from drivers",
+                node.totals.received,
+            ),
+        ] {
+            registry.register(name, help, ConstCounter::new(value));
+        }
+    })
+}
+
+/// Responds with the metrics that every process has, and those that `register` adds under the prefix `leasehold`.
+fn respond(register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
+    let mut registry = Registry::default();
+    register_process(&mut registry);
+    let leasehold = registry.sub_registry_with_prefix("leasehold");
+    let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+    leasehold.register("build", "Version of leasehold", version);
     let lines = DROPPED_LOG_LINES
         .get()
         .map_or(0, ErrorCounter::dropped_lines);
     let help = "Log lines that were dropped because standard error was not read";
-    registry.register("log_lines_dropped", help, ConstCounter::new(lines as u64));
+    leasehold.register("log_lines_dropped", help, ConstCounter::new(lines as u64));
+    register(leasehold);
+    let mut text = String::new();
+    encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;
+    // Metrics must be readable when the memory for responses is exhausted.
+    Ok((Extension(Accounted), [(CONTENT_TYPE, OPEN_METRICS)], text).into_response())
 }
 
 /// Gauges with one label. Without values the metric is omitted.
@@ -124,7 +172,7 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     let held = gauges("node", nodes.clone().map(|it| (&it.name, it.leases)));
     registry.register("leases_held", "Accepted leases by holder", held);
     let ahead = gauges("node", nodes.map(|it| (&it.name, it.clock_ahead_ms / 1e3)));
-    let help = "Difference of a simulated node's clock from cluster time";
+    let help = "Difference of the clock of a node's machine from cluster time";
     registry.register_with_unit("node_clock_ahead", help, Unit::Seconds, ahead);
 
     let without_candidate = status.without_candidate;
@@ -135,6 +183,11 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
             "groups_served",
             "Partitions that a node serves",
             status.served,
+        ),
+        (
+            "groups_unknown",
+            "Partitions with a valid lease whose holder does not report",
+            status.unknown,
         ),
         (
             "groups_without_candidate",

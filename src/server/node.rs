@@ -1,7 +1,9 @@
-//! HTTP server of a node process: key statistics of its leases, and simulated client requests.
+//! HTTP server of a node process: its leases, client requests and their key statistics, health and metrics.
 
 use std::future::pending;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
@@ -9,24 +11,32 @@ use axum::http::Uri;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::{get, post};
+use serde::Deserialize;
 use tokio::net::TcpListener;
 
+use crate::daemon::clock::uptime;
 use crate::daemon::node::handle::NodeHandle;
 use crate::daemon::node::statistics::{
-    ClientRequest, KEY_STATISTICS, REQUESTS, ServeResult, Windows,
+    ClientRequest, KEY_STATISTICS, LEASES, REQUESTS, ServeResult, ServedLeases, Windows,
 };
+use crate::daemon::view::MAX_STALL;
+use crate::model::ids::GroupId;
 use crate::model::lease::Request;
-use crate::server::api::Health;
 use crate::server::api::load::{SketchEncoding, WindowParameters};
+use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
 use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory::{self, MemoryBudget};
+use crate::server::metrics;
 use crate::server::routes::with_layers;
 
 /// Largest body of client requests, bytes: about 10,000 requests, which do not delay lease renewals.
 const MAX_BODY_BYTES: usize = 1024 * 1024;
+
+/// Maximum number of leases in a response.
+const MAX_LEASES: usize = 10_000;
 
 /// What the server of a node gives access to.
 #[derive(Clone, Debug)]
@@ -51,6 +61,8 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
         .layer(account_body);
     let routes = Router::new()
         .route("/healthz", get(health))
+        .route("/metrics", get(metrics))
+        .route(LEASES, get(leases))
         .route(KEY_STATISTICS, get(windows))
         .route(&format!("{KEY_STATISTICS}/{{window}}"), get(window))
         .route(REQUESTS, requests)
@@ -64,14 +76,56 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
 async fn not_found(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(200).collect();
     ApiError::not_found(format!(
-        "no route {path}: this is a node, with the routes {KEY_STATISTICS} and {REQUESTS}"
+        "no route {path}: this is a node, with the routes /healthz, /metrics, {LEASES}, {KEY_STATISTICS} and {REQUESTS}"
     ))
 }
 
 async fn health(State(service): State<NodeService>) -> Health {
     let node = service.node.summary();
-    let is_connected = node.version.is_some();
-    Health::new((!is_connected).then(|| format!("no connection to the driver at {}", node.driver)))
+    let silence = Duration::from_micros(uptime().saturating_sub(node.updated_at));
+    let stall = (silence > MAX_STALL)
+        .then(|| format!("the event loop has stood still for {} s", silence.as_secs()));
+    Health {
+        served: stall.is_none().then_some(node.serving),
+        ..Health::new(stall.or(node.error))
+    }
+}
+
+async fn metrics(State(service): State<NodeService>) -> Result<Response, ApiError> {
+    metrics::node_metrics(&service.node.summary())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaseParameters {
+    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    after: Option<GroupId>,
+    limit: Option<NonZeroUsize>,
+}
+
+async fn leases(
+    State(service): State<NodeService>,
+    Query(LeaseParameters { after, limit }): Query<LeaseParameters>,
+) -> Result<Json<ServedLeases>, ApiError> {
+    let limit = limit.map_or(MAX_LEASES, NonZeroUsize::get).min(MAX_LEASES);
+    let page = service.node.call(move |node, now| {
+        let mut served = node.leases(now, after);
+        let leases: Vec<_> = served.by_ref().take(limit).collect();
+        ServedLeases {
+            node: node.incarnation().clone(),
+            time: node.replica(now).map(|(_, time)| time),
+            next: served
+                .next()
+                .and(leases.last())
+                .map(|lease| lease.group.to_string()),
+            leases,
+        }
+    });
+    page.await.map(Json).ok_or_else(stopped)
+}
+
+fn stopped() -> ApiError {
+    ApiError::unavailable("the node has stopped")
 }
 
 async fn windows(
@@ -97,10 +151,17 @@ async fn requests(
     Json(requests): Json<Vec<ClientRequest>>,
 ) -> Result<Json<ServeResult>, ApiError> {
     let requests = requests.into_iter().map(Request::try_from);
-    let requests = requests.collect::<Result<_, _>>();
+    let requests = requests.collect::<Result<Vec<_>, _>>();
     let requests = requests.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let result = service.node.serve(requests).await;
-    result
-        .map(Json)
-        .ok_or_else(|| ApiError::unavailable("the node has stopped"))
+    let result = service.node.call(move |node, now| {
+        let served = requests
+            .iter()
+            .filter(|request| node.serve(now, request))
+            .count() as u64;
+        ServeResult {
+            served,
+            unserved: requests.len() as u64 - served,
+        }
+    });
+    result.await.map(Json).ok_or_else(stopped)
 }

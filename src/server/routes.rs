@@ -216,15 +216,11 @@ fn changing() -> Vec<RouteMethod> {
 fn between_processes() -> Vec<RouteMethod> {
     vec![
         RouteMethod::get(CONNECT_PATH, connect::connect)
-            .summary("connectProcess", "Connect a node, or a placement driver of another process")
-            .details(
-                "For `leasehold node`, which requires `leasehold run --external-nodes`, and for `leasehold run \
-                 --driver-only`, which requires a shared store, such as etcd. Send `Connection: Upgrade` and \
+            .summary("connectProcess", "Connect a node to a driver")
+.details(
+                "For `leasehold node`, which connects to `leasehold driver`. Send `Connection: Upgrade` and \
                  `Upgrade: leasehold-exchange`. The connection becomes a stream of exchange packets in both \
-                 directions.",
-            )
-            .query::<connect::ConnectParameters>()
-            .response(101, json!({"description": "Connected"})),
+                 directions.").response(101, json!({"description": "Connected"})),
     ]
 }
 

@@ -189,6 +189,74 @@ do = 'leave-node'
 for = '400ms'
 ";
 
+/// A store that loses writes while nodes are cut off.
+const LOST_WRITES: &str = "
+heal = '2m10s'
+[cluster]
+tables = 4
+partitions = 5
+nodes = 3
+drivers = 2
+[swarm]
+from = '15s'
+until = '2m'
+max_per_kind = 8
+always = ['restore-store', 'delete-keys', 'partition', 'pause-node']
+";
+
+/// A node that gets the driver's replies 2 s late. Then its own messages are lost.
+const FAR_NODE: &str = "
+duration = '1m'
+[cluster]
+tables = 4
+partitions = 5
+nodes = 3
+drivers = 1
+[exchange]
+nodes = 3
+[[operation]]
+at = '0s'
+do = 'slow-link'
+from = 'drivers'
+to = 'node1'
+delay = '2s'
+for = '1m'
+[[operation]]
+at = '20s'
+do = 'cut'
+from = 'node1'
+for = '20s'
+[[operation]]
+at = '10s'
+do = 'create-tables'
+";
+
+/// A holder that gets no renewals.
+const DEAF_HOLDER: &str = "
+duration = '2m'
+cluster = { tables = 4, partitions = 5, drivers = 2 }
+operation = [{ at = '20s', do = 'cut-watch', target = 'node1', for = '90s' }]
+";
+
+/// An active driver that reaches only the store.
+const ISOLATED_DRIVER: &str = "
+duration = '2m'
+cluster = { tables = 4, partitions = 5, drivers = 2 }
+exchange = { nodes = 3 }
+operation = [{ at = '20s', do = 'partition', from = 'driver1', to = 'nodes', for = '90s' }]
+";
+
+/// Nodes that miss revisions in which leases are replaced.
+const MISSED_REVISIONS: &str = "
+heal = '2m10s'
+cluster = { tables = 4, partitions = 5, drivers = 2 }
+operation = [
+    { at = '20s', do = 'cut-watch', target = 'node1', for = '20s' },
+    { at = '21s', do = 'restart-node', node = 'node2' },
+    { at = '39s', do = 'compact' },
+]
+";
+
 /// The scenario that finds a bug, and the invariants that the bug may violate.
 fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
     use Invariant::*;
@@ -203,9 +271,18 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
         Bug::ProlongExpired | Bug::ProlongUnaccepted => (SWARM, &[LegalProlongation]),
         Bug::ProlongForRestartedNode => (SWARM, &[LegalProlongation]),
         Bug::ProlongDenied => (SWARM, &[MonotonicLeases]),
-        Bug::ElectedBeforeExpired | Bug::MissedRevisionsNotCompared => (SWARM, &[ElectionsInOrder]),
+        Bug::ElectedBeforeExpired => (MISSED_REVISIONS, &[ElectionsInOrder]),
+        Bug::MissedRevisionsNotCompared => (SWARM, &[ElectionsInOrder]),
         Bug::StartReused => (SWARM, &[StartsIncrease, MonotonicLeases]),
-        Bug::UpdateDropped => (SWARM, &[NoLostUpdate, MonotonicLeases, EncodingRoundTrip]),
+        Bug::UpdateDropped => (
+            SWARM,
+            &[
+                NoLostUpdate,
+                MonotonicLeases,
+                EncodingRoundTrip,
+                NodeViewMatchesStore,
+            ],
+        ),
         Bug::TooManyIdsPacked => (RESTARTS, &[EncodingRoundTrip]),
         Bug::DeltaOnWrongSnapshot => (SWARM, &[EncodingRoundTrip]),
         Bug::AckBeforeFlush => (SWARM, &[NothingLost]),
@@ -218,6 +295,14 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
         Bug::WrongClockIgnored => (FAST_CLOCK, &[ReliableHolder]),
         Bug::UnreachableIgnored => (UNREACHABLE, &[ReachableHolder]),
         Bug::FlappingNodeIgnored => (FLAPPING, &[ReliableHolder]),
+        Bug::NoWaitAfterRestore | Bug::NoWaitAfterDeletion => {
+            (LOST_WRITES, &[OneServer, TokensGrow])
+        }
+        Bug::DeltaWithoutPredecessor => (SWARM, &[NoLostUpdate]),
+        Bug::DeletedKeysHalt => (SWARM, &[ServedInTime, RenewedInTime, Liveness]),
+        Bug::StalledHolderKept => (DEAF_HOLDER, &[ServedInTime]),
+        Bug::IsolatedDriverKept => (ISOLATED_DRIVER, &[ServedInTime]),
+        Bug::ClockLowerBound => (FAR_NODE, &[OneServer]),
         Bug::ExpirationNotSent => (SWARM, &[NodeViewMatchesStore]),
         Bug::DamagedPacketAccepted => (SWARM, &[NodeViewMatchesStore, NoFailure]),
     }
@@ -329,6 +414,11 @@ fn no_violation_without_an_injected_bug() {
         UNREACHABLE,
         SINGLE_REPLICAS,
         SHORT_ABSENCES,
+        LOST_WRITES,
+        FAR_NODE,
+        DEAF_HOLDER,
+        ISOLATED_DRIVER,
+        MISSED_REVISIONS,
     ];
     for text in scenarios {
         let swarm = parse(text);

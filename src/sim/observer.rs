@@ -28,6 +28,9 @@ pub trait Observer {
     /// The store has crashed and has lost all revisions after `kept`.
     fn on_store_crash(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, _kept: Revision) {}
 
+    /// The store has lost acknowledged writes: it was restored from a backup, or keys were deleted.
+    fn on_writes_lost(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
+
     /// An event of the watch could not be decoded, and the stored batch was read instead.
     fn on_decode_error(&mut self, _cluster: &Cluster, _reason: &RecordError) {}
 

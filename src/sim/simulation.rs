@@ -16,15 +16,17 @@ use crate::codec::delta::DeltaLog;
 use crate::codec::naive_size;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use crate::metastorage::store::{
-    CrashableStore, Metastorage, Revision, StoreError, Watch, WatchEvent,
+    CrashableStore, Metastorage, Op, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
 };
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::topology::ReaderVersion;
-use crate::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
+use crate::placement::messages::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::placement::record::watch::WatchDecoder;
-use crate::placement::record::{self, EPOCH_KEY, LEASE_PREFIX, ReadError, has_checksum};
+use crate::placement::record::{
+    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, has_checksum,
+};
 use crate::sim::observer::Observer;
 
 /// Start of simulated time: 2026-03-20 09:46:40 UTC, in microseconds since the Unix epoch.
@@ -42,6 +44,8 @@ pub struct Simulation {
     decoder: WatchDecoder,
     /// Generator for the latency of the store, so that it changes no other draws.
     latency_rng: ChaCha8Rng,
+    /// Time of the last stored batch.
+    last_batch_time: Option<HybridTimestamp>,
 }
 
 impl Simulation {
@@ -55,6 +59,7 @@ impl Simulation {
             store,
             watch,
             decoder: WatchDecoder::default(),
+            last_batch_time: None,
         };
         if let Some(state) = initial_state {
             simulation.store_initial_leases(&state)?;
@@ -74,7 +79,8 @@ impl Simulation {
         let batch = state.leases_at(time, last_renewal.plus_millis(timings.lease_interval_ms));
         let storage = scenario.store.storage_format().for_reader(reader);
         let request = StoreRequest::Write(Box::new(BatchWrite {
-            epoch: 0,
+            epoch: Epoch::default(),
+            previous_revision: 0,
             naive_bytes: naive_size(&batch) as u64,
             delta_log: DeltaLog::default(),
             batch,
@@ -147,11 +153,18 @@ impl Simulation {
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
         match output {
-            // A simulation has no nodes or drivers in other processes.
-            ClusterOutput::Send(..)
-            | ClusterOutput::Transmit(..)
-            | ClusterOutput::Close(_)
-            | ClusterOutput::ClientRequests(..) => {}
+            ClusterOutput::RestoreStore(revision) => {
+                // A compaction may have been executed whose reply is not sent yet.
+                self.truncate_store(revision.max(self.store.compacted_revision()?))?;
+                // Watchers read the leases again.
+                let event = WatchDecoder::default().catch_up(&*self.store)?;
+                self.cluster
+                    .schedule_watch_event(self.cluster.now(), &event);
+                for observer in observers.iter_mut() {
+                    observer.on_writes_lost(&self.cluster, &*self.store);
+                }
+            }
+            ClusterOutput::DeleteKeys(prefix) => self.delete_keys(&prefix, observers)?,
             ClusterOutput::Load(snapshot) => {
                 for observer in observers.iter_mut() {
                     observer.on_key_snapshot(&self.cluster, &snapshot);
@@ -226,6 +239,7 @@ impl Simulation {
             }
             self.cluster.schedule_watch_event(at, &decoded);
             if let Some(update) = &decoded.update {
+                self.last_batch_time = Some(update.time);
                 for observer in observers.iter_mut() {
                     observer.on_stored(&self.cluster, update);
                 }
@@ -234,23 +248,65 @@ impl Simulation {
         Ok(())
     }
 
-    /// Discards all revisions after `kept`, which the store had not synced, and restarts the watch.
+    /// Discards all revisions after `kept`, which the store had not synced.
     fn crash_store(
         &mut self,
         kept: Revision,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        self.store.truncate_to(kept)?;
-        self.watch = self.store.watch(LEASE_PREFIX, kept + 1)?;
-        let state = record::read(&*self.store, None)?;
-        self.decoder = state
-            .as_ref()
-            .map(WatchDecoder::from_state)
-            .unwrap_or_default();
+        self.truncate_store(kept)?;
         for observer in observers.iter_mut() {
             observer.on_store_crash(&self.cluster, &*self.store, kept);
         }
         Ok(())
+    }
+
+    /// Discards all revisions after `kept`, and restarts the watch.
+    fn truncate_store(&mut self, kept: Revision) -> Result<(), SimulationError> {
+        self.store.truncate_to(kept)?;
+        self.watch = self.store.watch(LEASE_PREFIX, kept + 1)?;
+        self.decoder = self
+            .read_leases()?
+            .as_ref()
+            .map(WatchDecoder::from_state)
+            .unwrap_or_default();
+        Ok(())
+    }
+
+    /// The stored leases; `None` also if some of their keys are missing.
+    fn read_leases(&self) -> Result<Option<StoredState>, ReadError> {
+        match record::read(&*self.store, None) {
+            Err(ReadError::Record(error)) if error.is_missing_key() => Ok(None),
+            state => state,
+        }
+    }
+
+    fn delete_keys(
+        &mut self,
+        prefix: &str,
+        observers: &mut [&mut dyn Observer],
+    ) -> Result<(), SimulationError> {
+        let keys = self
+            .store
+            .range(&Range::prefix(prefix.as_bytes()))?
+            .into_iter();
+        let success: Vec<_> = keys.map(|entry| Op::Delete(entry.key)).collect();
+        if success.is_empty() {
+            return Ok(());
+        }
+        let revision = self
+            .store
+            .invoke(Transaction {
+                success,
+                ..Transaction::default()
+            })?
+            .revision;
+        for observer in observers.iter_mut() {
+            observer.on_writes_lost(&self.cluster, &*self.store);
+        }
+        let latency = self.cluster.scenario().network.store_us;
+        let completed_at = self.cluster.complete_concurrent_write(latency, revision);
+        self.deliver_watch_events(completed_at, None, observers)
     }
 
     /// Stores the leases again, as a writer that is not a driver. The bits of `random` decide
@@ -261,7 +317,7 @@ impl Simulation {
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
         let epoch = self.store.get(EPOCH_KEY, None)?;
-        let state = record::read(&*self.store, None)?;
+        let state = self.read_leases()?;
         let time = HybridTimestamp::new(self.cluster.now() / MICROS_PER_MILLI, 0);
         let (Some(epoch), Some(state), Ok(time)) = (epoch, state, time) else {
             return Ok(());
@@ -279,7 +335,11 @@ impl Simulation {
             _ => RecordKind::Snapshot,
         };
         let write = BatchWrite {
-            epoch: epoch.mod_revision,
+            epoch: Epoch {
+                revision: epoch.mod_revision,
+                time: decode_time(&epoch).ok(),
+            },
+            previous_revision: state.revision,
             naive_bytes: naive_size(&batch) as u64,
             delta_log: state.delta_log,
             batch,
@@ -287,7 +347,9 @@ impl Simulation {
             record_kind,
             format: storage.format,
             substitute: storage.substitute(state.required_version),
-            time,
+            time: self
+                .last_batch_time
+                .map_or(time, |last| time.max(last.tick())),
             cause: Cause::default(),
         };
         let latency = scenario.network.store_us;
@@ -308,7 +370,11 @@ impl Simulation {
 /// existing cluster is active already, so the three requests that make it active must not cost a lease.
 pub(crate) fn first_renewal_ms(scenario: &Scenario) -> u64 {
     let timings = &scenario.timings;
-    let active_after = 3 * scenario.network.max_request_us() / MICROS_PER_MILLI + 1;
+    // A node with connections is up after the handshake, a request for the time, its reply and a heartbeat.
+    let messages = if scenario.exchange.nodes > 0 { 5 } else { 0 };
+    let active_after = (3 * scenario.network.max_request_us() + messages * scenario.network.max_us)
+        / MICROS_PER_MILLI
+        + 1;
     active_after
         .next_multiple_of(timings.tick_ms)
         .max(timings.renewal_interval_ms())

@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::scenario::{Process, ProcessSelector};
+use crate::driver::clock::ClockState;
 use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
@@ -265,6 +266,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
                 _ => Entry::at(driver, text),
             }
         }
+        Input::KeysDeleted => Entry::at(driver, "received the deletion of keys"),
         Input::Observed { epoch, .. } => match epoch {
             Some(epoch) if *epoch > 0 => Entry::at(driver, format!("received new epoch {epoch}")),
             _ => Entry::routine(driver, "received a heartbeat"),
@@ -288,7 +290,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
         }
         Input::NodeReport(report) => {
             let node = describe_node(cluster, report.node);
-            Entry::routine(driver, format!("received clock report from {node}"))
+            Entry::routine(driver, format!("received report from {node}"))
         }
         Input::Leaders(report) => {
             let node = describe_node(cluster, report.node);
@@ -337,6 +339,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         }
         StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
+        StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
         StoreRequest::PruneSizes { .. } => "delete old size rows".to_owned(),
     };
@@ -471,9 +474,44 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             let answer = if *is_granted { "granted" } else { "declined" };
             Entry::cluster(format!("request not to prolong a lease {answer}")).with_groups(&[])
         }
+        ClusterEvent::Topology(index, topology) if cluster.scenario().exchange.nodes > 0 => {
+            let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
+            Entry::at(
+                Process::Driver(*index),
+                format!("nodes that are up: [{}]", names.join(", ")),
+            )
+        }
+        ClusterEvent::DriverClock(index, ClockState::Wrong(ahead_ms)) => Entry::at(
+            Process::Driver(*index),
+            format!("own clock is off by {ahead_ms} ms"),
+        ),
+        ClusterEvent::DriverClock(index, _) => {
+            Entry::at(Process::Driver(*index), "own clock is right again")
+        }
+        ClusterEvent::DriverClockMoved(index, added_ms) => Entry::at(
+            Process::Driver(*index),
+            format!("adds {added_ms} ms to its machine's clock"),
+        ),
+        ClusterEvent::LeasesApplied(index, _, update)
+            if cluster.nodes().get(*index)?.uses_push() =>
+        {
+            Entry::routine(
+                Process::Node(*index),
+                format!("received revision {} from a driver", update.revision),
+            )
+        }
+        ClusterEvent::OfferReceived(index, offer) => {
+            let text = format!(
+                "received offer: lease of {} from {}",
+                offer.group,
+                format_time(offer.start)
+            );
+            Entry::at(Process::Node(*index), text).with_groups(&[offer.group])
+        }
         ClusterEvent::OperationExecuted(_)
         | ClusterEvent::OutageEnded(_)
-        | ClusterEvent::RemoteActive(_)
+        | ClusterEvent::Topology(..)
+        | ClusterEvent::LeasesApplied(..)
         | ClusterEvent::TrackerEvents(..) => return None,
     })
 }
@@ -494,6 +532,21 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("new leases for {node} possible again: its clock is correct")
         }
         DriverEvent::Unreachable(node) => format!("{node} is unreachable"),
+        DriverEvent::Stalled(node) => {
+            format!("{node} is stalled: it gets no renewals, or sends no reports")
+        }
+        DriverEvent::Resumed(node) => format!("{node} is no longer stalled"),
+        DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
+        DriverEvent::WaitingForNodes {
+            nodes,
+            remaining_ms,
+        } => format!(
+            "new leases wait up to {remaining_ms} ms for [{}]",
+            nodes.join(", ")
+        ),
+        DriverEvent::ReachesMoreNodes { own, active } => {
+            format!("takes over: it reaches {own} nodes, the active driver {active}")
+        }
         DriverEvent::TooNew(version) => {
             format!("waiting for an upgrade: stored leases require a release that reads {version}")
         }

@@ -15,7 +15,7 @@ use crate::support::send_signal;
 
 /// A small swarm: faults for 35 seconds, two tables.
 const SMALL: &str = "heal = '50s'\n[cluster]\ntables = 2\npartitions = 2\ndrivers = 2\n\
-                     [swarm]\nfrom = '10s'\nuntil = '45s'\nwithout = ['crash-store']\n";
+                     [swarm]\nfrom = '10s'\nuntil = '45s'\nwithout = ['crash-store', 'restore-store']\n";
 
 /// A folder with the scenario `small.toml`.
 pub fn folder() -> TempDir {
@@ -118,6 +118,8 @@ fn sled_and_memory_stores_have_the_same_trace() {
         json(folder.path(), 0, &arguments)["trace_hash"].clone()
     };
     assert_eq!(hash("sled"), hash("memory"));
+    // sled can't lose writes, so a swarm leaves these faults out.
+    stdout_of(folder.path(), 0, "check --seeds 6 --for 2m --store sled");
 }
 
 #[test]

@@ -71,9 +71,9 @@ fn errors_name_the_line_of_the_config_file() {
             "layout: unknown variant `mid`, expected `full` or `delta`",
         ),
         (
-            "driver-only = \"yes\"",
+            "allow-faults = \"yes\"",
             1,
-            "driver-only: expected true or false, got string",
+            "allow-faults: expected true or false, got string",
         ),
         (
             "speed = true",

@@ -5,15 +5,15 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold::cluster::message::PackedAssignments;
 use leasehold::codec::{Format, encode, record::decode_record};
 use leasehold::daemon::imported::ImportedCluster;
-use leasehold::daemon::recovery::ClusterMetadata;
+use leasehold::daemon::metadata::ClusterMetadata;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::model::batch::LeaseBatch;
 use leasehold::model::hlc::HybridTimestamp;
 use leasehold::model::ids::{Incarnation, NodeId};
 use leasehold::model::lease::Lease;
+use leasehold::model::packed_assignments::PackedAssignments;
 use leasehold::model::topology::{Assignment, Replica};
 use leasehold::placement::record::BATCH_KEY;
 use serde_json::{Value, json};

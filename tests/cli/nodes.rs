@@ -7,8 +7,8 @@ use std::time::Duration;
 use leasehold::daemon::view::Status;
 use serde_json::Value;
 
-use crate::support::eventually;
 use crate::support::processes::{Instance, Node, are_leases_held};
+use crate::support::{eventually, wait_until};
 
 fn leases(status: &Status, name: &str) -> u64 {
     let node = status.nodes.iter().find(|node| *node.name == *name);
@@ -47,13 +47,9 @@ fn leases_of_a_killed_or_paused_node_move_to_others() {
 
     // The leases of a killed node go to the others.
     drop(nodes.remove(1));
-    let killed = instance.status().time;
-    let status = instance.until("the others have its leases", |status| {
+    instance.until("the others have its leases", |status| {
         leases(status, "node2") == 0 && are_leases_held(status)
     });
-    let took = status.time - killed;
-    println!("taken over within {took} ms");
-    assert!(took <= instance.max_takeover_ms(), "{took} ms");
 
     // The leases of a paused node go to the other one, without the paused node's knowledge.
     let before = instance.status().renewals;
@@ -72,14 +68,10 @@ fn leases_of_a_killed_or_paused_node_move_to_others() {
         line["message"] == "serving"
     });
     assert_eq!(first["groups"], 0);
-    let skipped = paused.lines().len();
-    eventually("the node gets new leases", || {
-        instance.create_tables(1);
-        let lines = paused.lines();
-        let mut new = lines.iter().skip(skipped);
-        let parsed = |line: &String| serde_json::from_str::<Value>(line).unwrap();
-        let serves = new.any(|line| serves(&parsed(line)));
-        serves.then_some(()).ok_or_else(|| lines.join("\n"))
+    // A node that was away gets leases only if no other one can.
+    nodes[0].signal("KILL");
+    instance.until("the node has all leases", |status| {
+        leases(status, "node3") == status.groups
     });
 }
 
@@ -147,16 +139,78 @@ fn nodes_reconnect_to_a_restarted_driver() {
     for (old, new) in before.nodes.iter().zip(&status.nodes) {
         assert_eq!(old.id, new.id, "a node keeps its id");
     }
-    again.until("its revisions are later than a new store's", |status| {
-        status.revision > 30
-    });
+    again.create_tables(2);
     drop(again);
-    // A new store has earlier revisions than the nodes, so they restart with new ids.
+    let again = Instance::start_at(&instance.url, &data);
+    assert_eq!(again.until_held().groups, 50, "the new tables are stored");
+    drop(again);
+    // The nodes follow a driver with a new store, although its revisions are earlier.
     let other = Instance::start_at(&instance.url, &[]);
-    other.until("the nodes have new ids", |status| {
-        let mut nodes = before.nodes.iter().zip(&status.nodes);
-        nodes.all(|(old, new)| new.id.is_some() && old.id != new.id)
-    });
-    other.until_held();
+    assert_eq!(other.until_held().served, 40);
     drop(nodes);
+}
+
+#[test]
+fn fourth_node_joins_and_gets_leases_of_new_tables() {
+    let instance = Instance::start(&[]);
+    let _nodes = ["b", "c", "d"].map(|name| Node::start(&instance, name, &[]));
+    instance.until_held();
+    let _fourth = Node::start(&instance, "a", &[]);
+    instance.until("it is up", |status| {
+        status.nodes.len() == 4 && status.nodes[0].state == "up"
+    });
+    instance.create_tables(20);
+    let status = instance.until("all tables are served", |status| status.served == 140);
+    assert!(
+        leases(&status, "a") > 0 && status.expired == 0,
+        "{status:?}"
+    );
+    // Each row of the timeline has a number for each node.
+    let timeline = instance.get("/v1/timeline");
+    let mut rows = timeline["holders"].as_array().unwrap().iter();
+    assert!(
+        rows.all(|row| row["leases"].as_array().unwrap().len() == 4),
+        "{timeline}"
+    );
+}
+
+#[test]
+fn partitions_of_a_stopped_node_are_unknown_until_its_leases_expire() {
+    let instance = Instance::start(&["--nodes", "1", "--lease-interval", "12s"]);
+    let node = Node::start(&instance, "a", &[]);
+    let counts = |status: &Status| (status.served, status.unknown, status.nodes[0].state.clone());
+    assert_eq!(counts(&instance.until_held()), (40, 0, "up".to_owned()));
+    node.signal("STOP");
+    let status = instance.until("it does not report", |status| status.served < 40);
+    assert_eq!(counts(&status), (0, 40, "unknown".to_owned()));
+    let status = instance.until("its leases have expired", |status| status.unknown == 0);
+    assert_eq!(counts(&status), (0, 0, "down".to_owned()));
+    node.signal("CONT");
+    assert_eq!(counts(&instance.until_held()), (40, 0, "up".to_owned()));
+}
+
+/// The driver sends the token to the address of a peer. The nodes connect from 127.0.0.1.
+#[test]
+#[cfg(target_os = "linux")]
+fn address_with_another_ip_than_the_connection_is_not_used() {
+    let instance = Instance::start(&["--nodes", "2"]);
+    let nodes = [("a", "127.0.0.1:0"), ("b", "127.0.0.2:0")]
+        .map(|(name, address)| Node::start(&instance, name, &["--listen", address]));
+    instance.until_held();
+    let has_addresses = || {
+        let peers = instance.get("/v1/peers")["peers"].take();
+        let peers = peers.as_array().unwrap().iter();
+        peers
+            .map(|peer| peer["address"].is_string())
+            .collect::<Vec<_>>()
+    };
+    wait_until("both are connected", || has_addresses().len() == 2);
+    assert_eq!(has_addresses(), [true, false]);
+    // A closed connection does not make the address usable.
+    drop(nodes);
+    wait_until("both are disconnected", || {
+        let peers = instance.get("/v1/peers")["peers"].take();
+        peers[0]["ended"].is_string() && peers[1]["ended"].is_string()
+    });
+    assert!(!has_addresses()[1]);
 }

@@ -41,22 +41,23 @@ fn margin_is_the_sum_and_slow_requests_can_use_it_up() {
 fn cliffs_hold_in_the_whole_cluster() {
     let cluster = "--tables 30 --nodes 7 --lease-interval 7300ms";
     let cliffs = &plan(&format!("{cluster} --clock-skew 0s"))["cliffs"];
+    let fault =
+        |text| format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20499ms'\n{text}");
     let faults = [
-        "do = 'slow-store'\nfor = '1m'\ndelay = 'VALUEms'",
-        "do = 'pause-driver'\nevery = '20013ms'\nfor = 'VALUEms'",
-        "do = 'slow-link'\nfor = '1m'\ndelay = 'VALUEms'",
-        "do = 'step-clock'\ntarget = 'node5'\nstep = 'VALUEms'",
+        fault("do = 'slow-store'\nfor = '1m'\ndelay = 'VALUEms'"),
+        fault("do = 'pause-driver'\nevery = '20013ms'\nfor = 'VALUEms'"),
+        // Node processes lapse first.
+        "duration = '2m'\nnetwork-delay = 'VALUEms'\n[exchange]\nnodes = 7".to_owned(),
+        fault("do = 'step-clock'\ntarget = 'node5'\nstep = 'VALUEms'"),
     ];
     for (index, fault) in faults.iter().enumerate() {
         let cliff = number(&cliffs[index]["lapses_at"]);
         for (value, lapses) in [(cliff - 10, false), (cliff + 30, true)] {
-            let fault = fault.replace("VALUE", &value.to_string());
-            let scenario =
-                format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20499ms'\n{fault}");
+            let scenario = fault.replace("VALUE", &value.to_string());
             assert_eq!(
                 unserved(&scenario, cluster)["count"] != 0,
                 lapses,
-                "{fault}"
+                "{scenario}"
             );
         }
     }
@@ -104,7 +105,7 @@ fn both_models_have_the_same_failures_and_terms_that_add_up() {
     );
     assert_eq!(
         tenths(1),
-        [[10, 50, 5, 0], [0; 4], [95, 0, 0, 5], [0, 0, 5, 0]]
+        [[10, 50, 5, 0], [0; 4], [95, 0, 0, 0], [0, 0, 5, 0]]
     );
 }
 

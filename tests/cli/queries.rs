@@ -388,7 +388,7 @@ fn peers_prints_the_traffic_of_an_instance() {
     };
     let printed = text(&ask(&[]));
     assert!(
-        printed.starts_with("No external node has connected to "),
+        printed.starts_with("No node process has connected to "),
         "{printed}"
     );
     exchange::show(&server.view, 10);

@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold::daemon::recovery::{ClusterMetadata, store_path};
+use leasehold::daemon::metadata::ClusterMetadata;
+use leasehold::daemon::recovery::store_path;
 use leasehold::metastorage::sled::SledStore;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::placement::record::size_range;

@@ -64,7 +64,7 @@ mod enabled {
             ("ca", "", ""),
             ("other-ca", "", ""),
             ("server", "ca", "IP:127.0.0.1"),
-            ("remote", "ca", "DNS:remote.example"),
+            ("named", "ca", "DNS:named.example"),
             ("node1", "ca", "DNS:a.example,IP:127.0.0.1,DNS:b.example"),
             ("stranger", "other-ca", "IP:127.0.0.1"),
         ] {
@@ -143,31 +143,40 @@ mod enabled {
     #[ignore = "needs openssl"]
     fn instance_file_works_if_the_certificate_names_no_loopback_address() {
         let directory = certificates();
-        let _instance = start_run(&mut run(directory.path(), "remote", "--client-cert-auth"));
+        let _instance = start_run(&mut run(directory.path(), "named", "--client-cert-auth"));
         let data = directory.path().join("leasehold-data");
         assert_output(&data, "sizes --json --data .", 0, "rows");
     }
 
     #[test]
     #[ignore = "needs openssl"]
-    fn node_serves_and_reports_its_load() {
+    fn node_needs_a_certificate_with_its_name() {
         let directory = certificates();
         let path = directory.path();
-        let more = "--client-cert-auth --external-nodes --nodes 1 --replicas 1 --requests 100";
-        let (_driver, url, _) = start_run(&mut run(path, "server", more));
-        let node = format!(
-            "node --name node1 --driver {url} --client-cert-auth {}",
-            flags("node1")
+        let driver = format!(
+            "driver --tables 1 --nodes 1 --listen 127.0.0.1:0 --client-cert-auth {}",
+            flags("server")
         );
-        let _node = start_run(&mut leasehold(path, &node));
+        let (_driver, url, _) = start_run(&mut leasehold(path, &driver));
+        let node = |name| {
+            format!(
+                "node --name {name} --driver {url} --client-cert-auth {}",
+                flags("node1")
+            )
+        };
+        assert_output(path, &node("node2"), 1, "node1, not for `node2`");
+        let _node = start_run(&mut leasehold(path, &node("node1")));
         let client = BlockingHttpClient::new(None, &load(path, "node1"), TIMEOUT).unwrap();
-        // These requests go from the driver to the node's server.
-        wait_until("the node serves requests", || {
-            let metrics = client.get(&url.parse().unwrap(), "/metrics").unwrap();
-            let metrics = std::io::read_to_string(metrics).unwrap();
-            let served = metrics.split_once("leasehold_client_requests_total{result=\"served\"} ");
-            served.is_some_and(|(_, value)| !value.starts_with('0'))
-        });
+        // The driver fetches the second from the node's server.
+        for (path, part) in [
+            ("/healthz", "\"served\":25"),
+            ("/v1/nodes/node1/key-statistics", "\"window\":"),
+        ] {
+            wait_until(path, || {
+                let response = client.get(&url.parse().unwrap(), path);
+                response.is_ok_and(|body| std::io::read_to_string(body).unwrap().contains(part))
+            });
+        }
     }
 
     fn load(directory: &Path, name: &str) -> Tls {

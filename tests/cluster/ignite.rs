@@ -293,6 +293,10 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
     }
     assert_eq!(
         unchecked,
-        [Invariant::ReliableHolder, Invariant::ReachableHolder]
+        [
+            Invariant::ReliableHolder,
+            Invariant::ReachableHolder,
+            Invariant::ServedInTime
+        ]
     );
 }

@@ -14,6 +14,8 @@ mod faults {
     mod admin_operations;
     mod clocks;
     mod drivers;
+    mod impaired;
+    mod lost_writes;
     mod network;
     mod node_connections;
     mod nodes;

@@ -109,10 +109,30 @@ pub fn run_with_operation(operation: &str) -> RecordedRun {
 
 /// Runs [`CLUSTER`] with several operations. Each has its own `at`.
 pub fn run_with_operations(operations: &[&str]) -> RecordedRun {
+    run_cluster("", operations)
+}
+
+/// The same with nodes that get their leases in packets, as node processes do.
+pub fn run_with_packets(operations: &[&str]) -> RecordedRun {
+    run_cluster("[exchange]\nnodes = 3\n", operations)
+}
+
+/// The runs with nodes that watch the store, and with nodes that get packets.
+pub fn run_with_both_node_kinds(operations: &[&str]) -> [RecordedRun; 2] {
+    [
+        run_with_operations(operations),
+        run_with_packets(operations),
+    ]
+}
+
+fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
     let operations = operations
         .iter()
         .map(|text| format!("[[operation]]\n{text}\n"));
-    run_scenario(&format!("{CLUSTER}{}", operations.collect::<String>()))
+    run_scenario(&format!(
+        "{CLUSTER}{settings}{}",
+        operations.collect::<String>()
+    ))
 }
 
 impl RecordedRun {
@@ -190,6 +210,15 @@ impl RecordedRun {
         let (elected, expired) = self.elections_after(after);
         assert_eq!((elected, expired), (vec![], vec![]));
         assert_eq!(self.result.measures.unserved_at_end, 0);
+    }
+
+    /// Asserts that all groups are served at the end, and that no outage was longer than `limit` seconds.
+    #[track_caller]
+    pub fn assert_served_within(&self, limit: f64) {
+        let measures = &self.result.measures;
+        assert_eq!(measures.unserved_at_end, 0, "groups are not served");
+        let outage = seconds(measures.unserved.max().unwrap_or(0));
+        assert!(outage <= limit, "not served for {outage} s");
     }
 
     /// Asserts that all groups have a lease at the end, and that none was without a lease for more than

@@ -39,10 +39,10 @@ impl Observer for Comparison {
             .early_stop_ms(&cluster.scenario().timings);
         let is_served = |group: &GroupId| {
             cluster.nodes().iter().any(|node| {
-                let running = node.running.as_ref().filter(|_| !node.is_paused());
-                running.is_some_and(|it| {
-                    let time = it.replica.time(node.physical(now)).physical();
-                    it.replica.serves(*group, time + early_ms)
+                let running = node.replica(now).filter(|_| !node.is_paused());
+                running.is_some_and(|(replica, physical)| {
+                    let time = replica.time(physical).physical();
+                    replica.serves(*group, time + early_ms)
                 })
             })
         };

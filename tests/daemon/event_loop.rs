@@ -6,7 +6,8 @@ use std::time::Duration;
 use leasehold::cluster::scenario::Scenario;
 use leasehold::daemon::clock::Speed;
 use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{OpenStore, Overrides, recover_cluster};
+use leasehold::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::daemon::store_client::OpenStore;
 use leasehold::daemon::view::{Status, View};
 use leasehold::metastorage::store::Metastorage;
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold::daemon::clock::Speed;
-use leasehold::daemon::recovery::{ClusterMetadata, OpenStore};
+use leasehold::daemon::metadata::ClusterMetadata;
+use leasehold::daemon::store_client::OpenStore;
 use leasehold::daemon::view::Status;
 use leasehold::metastorage::sled::{SledOptions, SledStore};
 

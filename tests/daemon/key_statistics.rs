@@ -1,6 +1,5 @@
 //! Key statistics of nodes in processes of their own: the HTTP API of a node, and the driver's polling.
 
-mod client_requests;
 mod invalid_replies;
 mod node_api;
 mod polling;

@@ -11,8 +11,9 @@ mod event_loop;
 mod full_store;
 mod history_pins;
 mod key_statistics;
-mod node_state;
+mod node_and_drivers;
 mod recovery;
+mod registration;
 mod slow_store;
 #[path = "../support/mod.rs"]
 mod support;

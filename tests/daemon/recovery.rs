@@ -1,24 +1,22 @@
 //! A cluster in a store that is started again, with the same or other settings.
 
+use leasehold::cluster::Cluster;
 use leasehold::cluster::operations::AdminCommand;
 use leasehold::cluster::scenario::Scenario;
 use leasehold::cluster::settings::{Origin, Settings, SettingsFile};
 use leasehold::daemon::DaemonError;
-use leasehold::daemon::recovery::{
-    ClusterMetadata, Overrides, RecoveredCluster, check_settings, recover_cluster,
-};
+use leasehold::daemon::metadata::ClusterMetadata;
+use leasehold::daemon::recovery::{Overrides, Recovered, check_settings, recover_cluster};
 use leasehold::daemon::stored_settings::{UNKNOWN_RETENTION, continue_with};
 use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Metastorage, Op, Transaction};
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::placement::record::{HEARTBEAT_KEY, encode_time};
+use leasehold::metastorage::store::Metastorage;
 
 /// Starts with the settings of a scenario file.
 fn start(
     store: &MemoryStore,
     text: &str,
     change_cluster: bool,
-) -> Result<RecoveredCluster, DaemonError> {
+) -> Result<Recovered<Cluster>, DaemonError> {
     let scenario = Scenario::parse_unvalidated(text).unwrap();
     let overrides = Overrides {
         settings: SettingsFile::parse(text, Origin::File, &[])
@@ -28,56 +26,6 @@ fn start(
         ..Overrides::default()
     };
     recover_cluster(store, scenario, overrides)
-}
-
-/// Nodes in other processes may have leases that were granted after the backup.
-#[test]
-fn restored_backup_delays_grants_also_over_another_restart() {
-    let store = MemoryStore::new();
-    let grant_delay = || {
-        let mut scenario = Scenario::default();
-        scenario.exchange.external_nodes = true;
-        let recovered = recover_cluster(&store, scenario, Overrides::default());
-        recovered.unwrap().grant_delay.as_secs_f64()
-    };
-    let write_heartbeat = || {
-        let time = HybridTimestamp::new(1_774_000_000_000, 0).unwrap();
-        let heartbeat = time.packed().to_be_bytes().to_vec();
-        store
-            .invoke(Transaction {
-                success: vec![Op::Put(HEARTBEAT_KEY.into(), heartbeat.into())],
-                ..Transaction::default()
-            })
-            .unwrap()
-    };
-    assert_eq!(grant_delay(), 0.0);
-    write_heartbeat();
-    assert_eq!(grant_delay(), 0.0);
-    // A restored store has no history.
-    store.compact(store.revision().unwrap()).unwrap();
-    assert!((4.5..=5.5).contains(&grant_delay()));
-    write_heartbeat();
-    assert!((4.0..5.5).contains(&grant_delay()));
-}
-
-#[test]
-fn lower_skew_delays_grants_until_the_earlier_leases_have_expired() {
-    let store = MemoryStore::new();
-    let grant_delay = |text| {
-        let mut scenario = Scenario::parse(text).unwrap();
-        scenario.exchange.external_nodes = true;
-        let recovered = recover_cluster(&store, scenario, Overrides::default());
-        recovered.unwrap().grant_delay.as_secs_f64()
-    };
-    grant_delay("");
-    store
-        .invoke(Transaction::put(
-            HEARTBEAT_KEY,
-            encode_time(HybridTimestamp::MIN).to_vec(),
-        ))
-        .unwrap();
-    assert_eq!(grant_delay("lease-interval = '20s'\nmax-skew = '3s'"), 0.0);
-    assert!((21.0..=23.0).contains(&grant_delay("")));
 }
 
 #[test]
@@ -114,8 +62,8 @@ fn only_a_flag_or_a_settings_file_shortens_a_retention() {
 }
 
 /// Ids and partitions of the tables.
-fn tables(recovered: &RecoveredCluster) -> Vec<(i32, u32)> {
-    let objects = recovered.cluster.catalog().objects().iter();
+fn tables(recovered: &Recovered<Cluster>) -> Vec<(i32, u32)> {
+    let objects = recovered.machine.catalog().objects().iter();
     objects
         .map(|((_, id), partitions)| (*id, *partitions))
         .collect()
@@ -137,11 +85,11 @@ fn store_with_changed_tables() -> MemoryStore {
         AdminCommand::DropTable(5),
     ] {
         first
-            .cluster
+            .machine
             .execute_admin_command(0, command, &mut effects)
             .unwrap();
     }
-    first.metadata.update_from(&first.cluster);
+    first.metadata.update_from(&first.machine);
     first.metadata.write(&store).unwrap();
     store
 }
@@ -161,11 +109,11 @@ fn stored_cluster_continues_with_the_settings_of_its_first_start_or_none() {
         let again = start(&store, text, false).unwrap();
         assert_eq!(tables(&again), PRESENT, "{text}");
         assert_eq!(
-            again.cluster.catalog().last_table(),
+            again.machine.catalog().last_table(),
             5,
             "ids are not reused"
         );
-        let scenario = again.cluster.scenario();
+        let scenario = again.machine.scenario();
         let cluster = scenario.cluster;
         assert_eq!((cluster.nodes, cluster.replicas, scenario.seed), (4, 2, 7));
     }

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::daemon::clock::Speed;
-use leasehold::daemon::recovery::{OpenStore, StoreKind, open};
+use leasehold::daemon::recovery::{StoreKind, open};
+use leasehold::daemon::store_client::OpenStore;
 use leasehold::metastorage::faulty::FaultyStore;
 
 use crate::support::live::Live;
+use crate::support::wait_until;
 
 const SCENARIO: &str = "[cluster]\ntables = 10\npartitions = 20";
 const LEASES: u64 = 200;
@@ -101,5 +103,27 @@ fn expired_leases_are_served_again_after_each_slow_write() {
         let status = view.status();
         assert_eq!((status.accepted, status.expired), (LEASES, expired));
         status.renewals >= renewals + 5
+    });
+}
+
+#[test]
+fn health_fails_while_the_event_loop_stands_still() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let live = Live::start_with(store, SCENARIO, Speed::Times(2.0), |store| {
+        store.with_faults("latency=6s".parse().unwrap(), 1)
+    });
+    let request = || ureq::get(format!("{}/healthz", live.server.url)).config();
+    wait_until("the health check fails", || {
+        let response = request()
+            .http_status_as_error(false)
+            .build()
+            .call()
+            .unwrap();
+        response.status() == 503
+            && response
+                .into_body()
+                .read_to_string()
+                .unwrap()
+                .contains("stood still")
     });
 }

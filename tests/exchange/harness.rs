@@ -126,7 +126,7 @@ impl Harness {
         node_versions: VersionRange,
     ) -> Self {
         let mut driver = Endpoint::new(ConnectionConfig {
-            nodes: ["node1".into(), "node2".into()].into(),
+            node_count: 0,
             host: "here".into(),
             versions: driver_versions,
             batching: BatchingConfig {
@@ -134,6 +134,7 @@ impl Harness {
                 ..BatchingConfig::default()
             },
             max_skew_ms: 500,
+            lease_interval_ms: 0,
             catch_up_ms: 20,
             heartbeat_ms: 250,
         });

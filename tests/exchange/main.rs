@@ -6,6 +6,7 @@
     reason = "processes, servers and stores take real time"
 )]
 
+mod appended_fields;
 mod blocks;
 mod golden;
 #[path = "../support/golden.rs"]

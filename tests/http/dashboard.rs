@@ -1,4 +1,4 @@
-//! The dashboard of `leasehold run` in a real browser.
+//! The dashboard in a real browser.
 
 use std::process::{Command, Stdio};
 
@@ -222,6 +222,42 @@ fn page_shows_the_load_and_the_hottest_tables() {
         first.contains("table/7") && first.contains("a split does not help"),
         "{first}"
     );
+    assert_fits_on_a_phone(&browser);
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[cfg(unix)]
+#[ignore = "needs chromedriver"]
+fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
+    use crate::support::processes::{Instance, Node};
+
+    let browser = Browser::open();
+    let driver = Instance::start(&["--lease-interval", "30s"]);
+    browser.visit(&driver.url);
+    browser.wait(&format!("{} === 'Waiting for nodes'", text("headline")));
+    let names = ["storage-7.eu-west-1.internal.example.org", "b", "a"];
+    let nodes = names.map(|name| Node::start(&driver, name, &[]));
+    browser.wait(&format!(
+        "{} === 'All 40 partitions served'",
+        text("headline")
+    ));
+    assert_eq!(browser.value(&text("role")), "active");
+    assert_eq!(browser.value(&format!("{KILL}.checkVisibility()")), false);
+    assert_eq!(browser.value(&is_visible("create")), true);
+    let status = driver.status();
+    let holder = status.nodes.iter().max_by_key(|node| node.leases).unwrap();
+    nodes[names
+        .iter()
+        .position(|name| **name == *holder.name)
+        .unwrap()]
+    .signal("STOP");
+    browser.wait(&format!(
+        "{} === '{} partitions unknown'",
+        text("headline"),
+        holder.leases
+    ));
+    browser.wait("document.querySelector('.node[data-state=unknown]')");
     assert_fits_on_a_phone(&browser);
     assert_eq!(browser.errors(), [""; 0]);
 }

@@ -9,7 +9,8 @@
 mod backup;
 mod client;
 mod dashboard;
-mod drivers;
+#[cfg(unix)]
+mod driver;
 mod events;
 mod load;
 mod metrics;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold::daemon::recovery::ClusterMetadata;
-use leasehold::daemon::recovery::OpenStore;
+use leasehold::daemon::clock::Speed;
+use leasehold::daemon::metadata::ClusterMetadata;
+use leasehold::daemon::store_client::OpenStore;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::mvcc::Limits;
 use serde_json::{Value, json};
@@ -301,7 +302,7 @@ fn format_that_exceeds_the_value_limit_is_not_used() {
         sled: None,
         is_shared: false,
     };
-    let live = Live::with_store(store, SMALL);
+    let live = Live::start_with(store, SMALL, Speed::Times(20.0), |store| store);
     live.until_held();
     let naive = json!({"format": "naive", "layout": "full"});
     send(&live, "PATCH", "/v1/store", &naive, 202);

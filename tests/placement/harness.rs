@@ -15,8 +15,8 @@ use leasehold::model::topology::{Assignment, Assignments, ReaderVersion, Topolog
 use leasehold::placement::balance::{BalanceConfig, BalancePolicy};
 use leasehold::placement::driver::PlacementDriver;
 use leasehold::placement::messages::{
-    BatchWrite, ClockReadings, DriverEvent, Input, Output, RequestId, StoreContents, StoreReply,
-    StoreRequest,
+    BatchWrite, ClockReadings, DriverEvent, Epoch, Input, Output, RequestId, StoreContents,
+    StoreReply, StoreRequest,
 };
 use leasehold::placement::record::encode;
 use leasehold::placement::storage_policy::{RetentionConfig, StorageFormat};
@@ -188,6 +188,7 @@ impl Harness {
                 sent: at(self.time),
                 last_driver_time: None,
                 last_offer_time: Some(sent),
+                leases: Default::default(),
             }));
         }
     }
@@ -231,7 +232,9 @@ impl FakeStore {
     pub fn execute(&mut self, request: StoreRequest) -> StoreReply {
         let (succeeds, time) = match &request {
             StoreRequest::Read => return StoreReply::Read(self.stored.clone()),
-            StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. } => {
+            StoreRequest::DeleteRemains(_)
+            | StoreRequest::Compact(_)
+            | StoreRequest::PruneSizes { .. } => {
                 return StoreReply::Committed(self.revision);
             }
             StoreRequest::TakeEpoch {
@@ -239,10 +242,11 @@ impl FakeStore {
                 heartbeat,
                 time,
             } => (
-                *expected_epoch == self.stored.epoch && *heartbeat == self.stored.heartbeat,
+                *expected_epoch == self.stored.epoch.revision
+                    && heartbeat.is_none_or(|it| it == self.stored.heartbeat),
                 *time,
             ),
-            StoreRequest::Heartbeat { epoch, time } => (*epoch == self.stored.epoch, *time),
+            StoreRequest::Heartbeat { epoch, time, .. } => (*epoch == self.stored.epoch, *time),
             StoreRequest::Write(write) => (
                 write.epoch == self.stored.epoch
                     && write.delta_log.snapshot_revision()
@@ -257,7 +261,12 @@ impl FakeStore {
         self.revision += 1;
         self.stored.time = Some(time);
         match request {
-            StoreRequest::TakeEpoch { .. } => self.stored.epoch = self.revision,
+            StoreRequest::TakeEpoch { .. } => {
+                self.stored.epoch = Epoch {
+                    revision: self.revision,
+                    time: Some(time),
+                }
+            }
             StoreRequest::Heartbeat { .. } => self.stored.heartbeat = self.revision,
             StoreRequest::Write(write) => {
                 let revision = self.revision;

@@ -1,6 +1,8 @@
 //! Nodes with wrong clocks, flapping nodes and unreachable nodes get no new leases.
 
-use leasehold::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport};
+use leasehold::model::lease::{
+    AppliedLeases, GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport,
+};
 use leasehold::model::topology::{Assignment, Topology};
 use leasehold::placement::messages::{DriverEvent, Input};
 
@@ -14,6 +16,10 @@ fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
         sent: at(shown),
         last_driver_time: Some(at(harness.time)),
         last_offer_time: None,
+        leases: AppliedLeases {
+            expiration: Some(at(shown + 2_500)),
+            ..AppliedLeases::default()
+        },
     }));
 }
 
@@ -207,6 +213,7 @@ fn node_that_confirms_only_its_first_offer_is_unreachable() {
         sent: at(harness.time),
         last_driver_time: None,
         last_offer_time: Some(harness.offers[0].1.sent),
+        leases: Default::default(),
     });
     for _ in 0..12 {
         harness.input(report.clone());

@@ -22,6 +22,7 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
     for _ in 0..10 {
         second.advance(500);
         second.input(Input::Observed {
+            reached_nodes: None,
             epoch: None,
             heartbeat: Some(second.store.revision),
         });
@@ -118,7 +119,8 @@ fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
     assert!(matches!(request, StoreRequest::TakeEpoch { .. }));
     let committed = standby.store.execute(request);
     standby.input(Input::Observed {
-        epoch: Some(standby.store.stored.epoch),
+        reached_nodes: None,
+        epoch: Some(standby.store.stored.epoch.revision),
         heartbeat: None,
     });
     standby.input(Input::Reply(id, committed));
@@ -160,7 +162,8 @@ fn replaced_driver_reports_no_groups_without_candidate() {
     harness.advance(15_000);
     assert_eq!(harness.driver.groups_without_candidate(), 1);
     harness.input(Input::Observed {
-        epoch: Some(harness.store.stored.epoch + 1_000),
+        reached_nodes: None,
+        epoch: Some(harness.store.stored.epoch.revision + 1_000),
         heartbeat: None,
     });
     assert!(!harness.driver.role().is_active());

@@ -41,6 +41,7 @@ suite![
     transactions::entry_has_its_revisions_and_version,
     transactions::absent_condition_requires_a_missing_key,
     transactions::mod_revision_condition_requires_the_last_change,
+    transactions::value_condition_requires_the_present_value,
     transactions::transaction_succeeds_if_all_conditions_hold,
     transactions::failed_condition_selects_the_failure_branch,
     transactions::get_sees_earlier_operations_of_its_transaction,

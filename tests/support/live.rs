@@ -7,7 +7,8 @@ use leasehold::cluster::scenario::Scenario;
 use leasehold::daemon::clock::Speed;
 use leasehold::daemon::commands::{self, CommandQueue};
 use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{OpenStore, Overrides, recover_cluster};
+use leasehold::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::daemon::store_client::OpenStore;
 use leasehold::daemon::view::{Status, View};
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::server::auth::Access;
@@ -30,15 +31,9 @@ impl Live {
             sled: None,
             is_shared: false,
         };
-        let live = Self::with_store(store, scenario);
+        let live = Self::start_with(store, scenario, Speed::Times(20.0), |store| store);
         live.until_held();
         live
-    }
-
-    /// Runs a cluster 20 times as fast as real time. If the store is shared, its drivers have to be
-    /// started separately.
-    pub fn with_store(store: OpenStore, scenario: &str) -> Self {
-        Self::start_with(store, scenario, Speed::Times(20.0), |store| store)
     }
 
     /// Runs a cluster in real time. `impair` wraps the store after the cluster has been recovered from it.
@@ -50,28 +45,24 @@ impl Live {
         Self::start_with(store, scenario, Speed::Times(1.0), impair)
     }
 
-    fn start_with(
+    /// Above real time, store calls block the event loop.
+    pub fn start_with(
         store: OpenStore,
         scenario: &str,
         speed: Speed,
         impair: impl FnOnce(OpenStore) -> OpenStore,
     ) -> Self {
         let scenario = Scenario::parse(scenario).unwrap();
-        let overrides = Overrides {
-            no_driver: store.is_shared,
-            new_ids: false,
-            ..Overrides::default()
-        };
-        let cluster = recover_cluster(&*store.store, scenario, overrides).unwrap();
+        let cluster = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
         let status = Status {
             speed: speed.to_string(),
+            command: "run".to_owned(),
             ..Status::default()
         };
         let view = View::new(store.store.clone(), status);
         let (queue, commands) = commands::queue();
         let access = Access {
             allow_faults: true,
-            allow_drivers: store.is_shared,
             ..Access::default()
         };
         let server = TestServer::start_with(view, Some(queue.clone()), access);

@@ -1,13 +1,11 @@
-//! `leasehold run` and `leasehold node` as processes.
+//! `leasehold driver` and `leasehold node` as processes.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use leasehold::cluster::scenario::Scenario;
 use leasehold::daemon::view::Status;
-use leasehold::sim::check::liveness_bound;
 use serde_json::{Value, json};
 
 use super::{RunningProcess, eventually, send_signal};
@@ -31,7 +29,7 @@ pub fn are_leases_held(status: &Status) -> bool {
     status.groups > 0 && held == status.groups && status.accepted == status.groups
 }
 
-/// Starts a `leasehold run` process. Also returns its URL, and a thread that reads its log to the end.
+/// Starts a process with a server. Also returns its URL, and a thread that reads its log to the end.
 pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<Vec<String>>) {
     command.stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -43,7 +41,7 @@ pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<V
     (RunningProcess(child), url.unwrap(), log)
 }
 
-/// A `leasehold run` process with external nodes.
+/// A `leasehold driver` process.
 pub struct Instance {
     process: RunningProcess,
     pub url: String,
@@ -60,8 +58,9 @@ impl Instance {
         let scenario = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
         std::fs::write(scenario.path(), SCENARIO).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-        command.arg("run").arg(scenario.path());
-        command.args(["--external-nodes", "--allow-faults", "--listen"]);
+        command.env_remove("ETCDCTL_USER");
+        command.args(["driver", "--config"]).arg(scenario.path());
+        command.args(["--allow-faults", "--listen"]);
         command.arg(url.strip_prefix("http://").unwrap());
         if !more.contains(&"--store") {
             command.args(["--store", "memory"]);
@@ -75,8 +74,7 @@ impl Instance {
     }
 
     pub fn status(&self) -> Status {
-        let response = ureq::get(format!("{}/v1/status", self.url)).call();
-        response.unwrap().body_mut().read_json().unwrap()
+        serde_json::from_value(self.get("/v1/status")).unwrap()
     }
 
     pub fn until(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
@@ -92,11 +90,6 @@ impl Instance {
 
     pub fn until_held(&self) -> Status {
         self.until("all leases are held", are_leases_held)
-    }
-
-    /// Longest time until other nodes have the leases of a failed one, milliseconds.
-    pub fn max_takeover_ms(&self) -> u64 {
-        liveness_bound(&Scenario::parse(SCENARIO).unwrap()) / 1_000
     }
 
     pub fn create_tables(&self, count: u32) {
@@ -126,6 +119,12 @@ impl Instance {
             now.ok_or_else(|| format!("{before} still has it"))
         });
         (before, after)
+    }
+
+    /// The JSON of a route.
+    pub fn get(&self, path: &str) -> Value {
+        let response = ureq::get(format!("{}{path}", self.url)).call();
+        response.unwrap().body_mut().read_json().unwrap()
     }
 
     pub fn kill(&mut self) {
@@ -171,6 +170,20 @@ impl Node {
     /// The process id.
     pub fn id(&self) -> u32 {
         self.process.0.id()
+    }
+
+    /// The URL of its server.
+    pub fn url(&self) -> String {
+        let url = |line: &Value| {
+            Some(
+                line["message"]
+                    .as_str()?
+                    .split_once("listening on ")?
+                    .1
+                    .to_owned(),
+            )
+        };
+        url(&self.until("it listens", |line| url(line).is_some())).unwrap()
     }
 
     /// The log lines so far.

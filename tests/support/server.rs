@@ -42,6 +42,7 @@ pub fn serve_simulation(seconds: u64) -> TestServer {
     let (simulation, store) = cluster::run(seconds, &mut last);
     let status = Status {
         version: "0.1.0".to_owned(),
+        command: "run".to_owned(),
         time: simulation.cluster().now() / 1000,
         ..Status::default()
     };

@@ -64,7 +64,7 @@ impl Given {
             for key in file
                 .others
                 .iter()
-                .filter(|key| key.name != "store" || command == "run")
+                .filter(|key| key.name != "store" || ["run", "driver"].contains(&command))
             {
                 set_default(program, command, key).map_err(|why| {
                     CommandError::Usage(format!("{name}:{}: {}: {why}", key.line, key.name))

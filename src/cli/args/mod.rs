@@ -38,19 +38,18 @@ pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
     })
 }
 
-/// Listening address and permissions of `leasehold run`.
+/// Listening address and permissions of `run` and `driver`.
 #[derive(Debug, Args)]
 pub(crate) struct AccessArgs {
-    /// Address to serve HTTP on. Port 0 selects a free port [default: 127.0.0.1:7117, with
-    /// --driver-only a free port]
+    /// Address to serve HTTP on. Port 0 selects a free port [default: 127.0.0.1:7117]
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
     listen: Option<SocketAddr>,
     /// File with the token that requests must send (`Authorization: Bearer TOKEN`). Required if
     /// other machines can reach the address
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Allow HTTP requests that change the cluster: kill or isolate nodes, create or drop tables,
-    /// move leases
+    /// Allow HTTP requests that change the cluster: create or drop tables, move leases, and with
+    /// `run` inject faults
     #[arg(long)]
     allow_faults: bool,
     #[command(flatten)]
@@ -59,11 +58,7 @@ pub(crate) struct AccessArgs {
 
 impl AccessArgs {
     pub(crate) fn access(&self) -> Result<Access, CommandError> {
-        let access = access_for_address(
-            self.address(DEFAULT_PORT),
-            self.token_file.as_deref(),
-            &self.tls,
-        )?;
+        let access = access_for_address(self.address(), self.token_file.as_deref(), &self.tls)?;
         Ok(Access {
             allow_faults: self.allow_faults,
             ..access
@@ -76,25 +71,32 @@ impl AccessArgs {
         Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
     }
 
+    /// The flags that a node needs for this server, each after a space.
+    pub(crate) fn node_flags(&self) -> String {
+        let token = self
+            .token_file()
+            .map(|file| format!(" --token-file {}", file.display()));
+        let tls = self
+            .tls_files()
+            .ok()
+            .flatten()
+            .map(|_| " --trusted-ca-file FILE --cert-file FILE --key-file FILE");
+        token.unwrap_or_default() + tls.unwrap_or_default()
+    }
+
     /// Absolute paths of the TLS files.
     pub(crate) fn tls_files(&self) -> Result<Option<TlsFiles>, CommandError> {
         self.tls.files.files()
     }
 
-    fn address(&self, default_port: u16) -> SocketAddr {
-        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, default_port));
+    fn address(&self) -> SocketAddr {
+        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
         self.listen.unwrap_or(default)
     }
 
-    /// Listens on the address of `--listen`, else on 127.0.0.1 at the default port, or at a free
-    /// port if `use_free_port`. Returns the URL for clients on this machine.
-    pub(crate) async fn listen(
-        &self,
-        use_free_port: bool,
-        tls: &Tls,
-    ) -> Result<(TcpListener, String), CommandError> {
-        let default_port = if use_free_port { 0 } else { DEFAULT_PORT };
-        let (listener, address) = listen(self.address(default_port)).await?;
+    /// Listens on the address of `--listen`. Returns the URL for clients on this machine.
+    pub(crate) async fn listen(&self, tls: &Tls) -> Result<(TcpListener, String), CommandError> {
+        let (listener, address) = listen(self.address()).await?;
         Ok((listener, local_url(address, tls)))
     }
 }
@@ -200,7 +202,7 @@ pub(crate) fn read_token(file: &Path) -> Result<String, CommandError> {
     Ok(token.to_owned())
 }
 
-/// Exchange protocol versions and host name of this process. `run` and `node` have these flags.
+/// Exchange protocol versions and host name of this process. `driver` and `node` have these flags.
 #[derive(Debug, Args)]
 pub(crate) struct ProtocolArgs {
     /// Use exactly this version of the exchange protocol between driver and nodes

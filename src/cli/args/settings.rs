@@ -1,4 +1,4 @@
-//! The flags of `run`, `check`, `plan` and `compare` that are settings of a scenario.
+//! The flags of `run`, `driver`, `check`, `plan` and `compare` that are settings of a scenario.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,12 @@ use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cluster::settings::{Origin, Settings};
 
 /// The commands that take settings.
-pub(crate) const COMMANDS: &[&str] = &["run", "check", "plan", "compare"];
-const WITH_STORE: &[&str] = &["run", "check", "plan"];
+pub(crate) const COMMANDS: &[&str] = &["run", "driver", "check", "plan", "compare"];
+const SIMULATED: &[&str] = &["run", "check", "plan", "compare"];
+const WITH_STORE: &[&str] = &["run", "driver", "check", "plan"];
 const SIMULATIONS: &[&str] = &["check", "plan"];
 const RUN: &[&str] = &["run"];
+const SERVICES: &[&str] = &["run", "driver"];
 
 const HEADING: &str =
     "Settings (a default applies if neither a file nor the stored cluster has a value)";
@@ -20,7 +22,7 @@ const HEADING: &str =
 /// Name of the setting, name of its value, commands, and help.
 #[rustfmt::skip]
 const FLAGS: &[(&str, &str, &[&str], &str)] = &[
-    ("model", "MODEL", COMMANDS,
+    ("model", "MODEL", SIMULATED,
         "Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows \
          ignite-3,leasehold side by side [default: leasehold]"),
     ("tables", "N", COMMANDS, "Number of tables [default: 1000]"),
@@ -29,9 +31,12 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
         "Number of zones. With ignite-3, --tables then counts only tables with leases of their own, by default \
          none [default: 0]"),
     ("zone-partitions", "N", COMMANDS, "Partitions per zone [default: 25]"),
-    ("nodes", "N", COMMANDS, "Number of nodes [default: 3]"),
+    ("nodes", "N", SIMULATED, "Number of nodes [default: 3]"),
+    ("nodes", "N", &["driver"],
+     "Number of nodes that the cluster has at least. More can join. While fewer are connected, a driver that becomes \
+      active waits 6 s before it publishes new leases [default: 3]"),
     ("replicas", "N", COMMANDS, "Replicas per partition, at most the number of nodes [default: 3]"),
-    ("drivers", "N", COMMANDS, "Number of placement drivers. One is active, the others are on standby [default: 1]"),
+    ("drivers", "N", SIMULATED, "Number of placement drivers. One is active, the others are on standby [default: 1]"),
     ("lease-interval", "DURATION", COMMANDS,
         "Duration of a lease. Leases are renewed when half of it has passed [default: 5s]"),
     ("max-skew", "DURATION", COMMANDS, "Maximum difference between two clocks of the cluster [default: 500ms]"),
@@ -52,7 +57,7 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
     ("seed", "SEED", RUN, "Seed of the random numbers [default: 1]"),
     ("requests", "N", RUN,
         "Simulated client requests per second of cluster time. `leasehold hot` shows their cost [default: 0]"),
-    ("balance", "BY", RUN, "Whether to move leases from overloaded nodes to others: off or load [default: off]"),
+    ("balance", "BY", SERVICES, "Whether to move leases from overloaded nodes to others: off or load [default: off]"),
 ];
 
 /// Adds `--config` and the flags for settings to a command that takes them.
@@ -86,7 +91,9 @@ pub(crate) fn add_flags(command: Command) -> Command {
 
 /// The names and values of the given flags. A list has an entry for each value.
 pub(crate) fn given_flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
-    let flags = FLAGS.iter().flat_map(|&(name, ..)| {
+    let mut names: Vec<_> = FLAGS.iter().map(|&(name, ..)| name).collect();
+    names.dedup();
+    let flags = names.into_iter().flat_map(|name| {
         let values = matches.try_get_many::<String>(name).unwrap_or_default();
         values
             .into_iter()

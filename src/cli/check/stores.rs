@@ -31,7 +31,10 @@ impl SimulatedStore {
     /// Removes the faults that this store does not support from the random ones.
     pub fn restrict(self, scenario: &mut Scenario) {
         if let (Self::Sled, Some(swarm)) = (self, &mut scenario.swarm) {
-            swarm.without.push(Action::CrashStore);
+            let actions = Action::ALL.iter().copied();
+            swarm
+                .without
+                .extend(actions.filter(|action| action.needs_store_in_memory()));
         }
     }
 

@@ -11,7 +11,6 @@ use crate::cli::import::metadata;
 use crate::cli::import::summary::{DumpCounts, Summary};
 use crate::cli::input::{Payload, read_limited};
 use crate::cli::output::{self, CommandError, Context, count, counted};
-use crate::cluster::message::PackedAssignments;
 use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
 use crate::daemon::imported::ImportedCluster;
@@ -21,6 +20,7 @@ use crate::metastorage::store::{Revision, StoreError};
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind};
+use crate::model::packed_assignments::PackedAssignments;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
 

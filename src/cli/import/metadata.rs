@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::catalog::Objects;
-use crate::daemon::recovery::{ClusterMetadata, ObjectRange, leased_objects};
+use crate::daemon::metadata::{ClusterMetadata, ObjectRange, leased_objects};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::ids::{GroupKind, Incarnation, NodeId};
 use crate::model::topology::Assignments;

@@ -14,7 +14,7 @@ use crate::cli::output::{
 };
 use crate::cli::query::{Client, Source, SourceArgs, read_error};
 use crate::cluster::scenario::ProcessNames;
-use crate::daemon::recovery::ClusterMetadata;
+use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::view::{LeaseInfo, Status};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, IdError, NodeName, ObjectId};

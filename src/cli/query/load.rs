@@ -117,7 +117,8 @@ impl Hot {
             _ if response.window().is_none() => writeln!(
                 out,
                 "No statistics yet. Nodes report their requests every 10 s of cluster time. To \
-                 simulate clients, use `leasehold run --requests 2000`."
+                 simulate clients, use `leasehold run --requests 2000`, or send requests to \
+                 /v1/requests of a node process."
             ),
             HotResponse::All(hot) => print_all(out, hot, self.wide),
             HotResponse::One(hot) => print_one(out, hot, self.parts),

@@ -11,7 +11,7 @@ use crate::cli::output::{
 use crate::cli::query::InstanceArgs;
 use crate::server::api::{CountEntry, ExchangeStatus, TrafficSummary, TrafficTotals};
 
-/// Show connections and traffic between the placement driver and external nodes
+/// Show connections and traffic between a placement driver and its node processes
 ///
 /// Queries a running instance. Shows for each node the protocol version, the connection and the
 /// queued bytes, and the total traffic since the start of the instance. "revision" is that of the
@@ -67,7 +67,7 @@ impl Peers {
             } else if exchange.peers.is_empty() && exchange.counts.is_empty() {
                 writeln!(
                     out,
-                    "No external node has connected to {}. Simulated nodes run in the same process, \
+                    "No node process has connected to {}. Simulated nodes run in the same process, \
                      without a connection.",
                     client.url()
                 )

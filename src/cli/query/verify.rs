@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::output::{CommandError, count, counted, print_with, write_json};
 use crate::cli::query::{DataArgs, OpenStoreError};
-use crate::daemon::recovery::ClusterMetadata;
+use crate::daemon::metadata::ClusterMetadata;
 use crate::metastorage::store::Metastorage;
 use crate::model::duration::parse_millis;
 use crate::model::timings::Timings;

@@ -7,7 +7,7 @@ use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::topology::ReaderVersion;
 use crate::model::workload::{RENEWAL_INTERVAL_MS, Workload};
-use crate::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
+use crate::placement::messages::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::placement::record;
 
 /// Id of the strategy with the default format and layout.
@@ -23,7 +23,9 @@ pub(crate) struct BatchStrategy {
     deltas: bool,
     batch: LeaseBatch,
     delta_log: DeltaLog,
-    epoch: Revision,
+    epoch: Epoch,
+    /// Revision of the last batch.
+    revision: Revision,
     naive_bytes: u64,
     /// Renewals since the first batch.
     renewals: usize,
@@ -43,7 +45,8 @@ impl BatchStrategy {
             format,
             deltas: false,
             delta_log: DeltaLog::default(),
-            epoch: 0,
+            epoch: Epoch::default(),
+            revision: 0,
             naive_bytes: naive_size(&batch) as u64,
             batch,
             renewals: 0,
@@ -61,6 +64,7 @@ impl BatchStrategy {
     fn next_write(&self) -> BatchWrite {
         BatchWrite {
             epoch: self.epoch,
+            previous_revision: self.revision,
             delta_log: self.delta_log.clone(),
             batch: self.batch.clone(),
             changed: Vec::new(),
@@ -87,7 +91,12 @@ impl BatchStrategy {
         let bytes = encoded.bytes();
         let request = StoreRequest::Write(Box::new(write));
         match record::execute_request(store, ReaderVersion::default(), request, Some(encoded)) {
-            StoreReply::Written { delta_log, .. } => {
+            StoreReply::Written {
+                revision,
+                delta_log,
+                ..
+            } => {
+                self.revision = revision;
                 self.batch = delta_log.batch().clone();
                 self.delta_log = delta_log;
                 Ok(bytes)
@@ -114,13 +123,19 @@ impl BatchStrategy {
 
     /// Takes the epoch of an empty store and writes the leases.
     pub fn write_first(&mut self, store: &dyn Metastorage) -> Result<(), Abort> {
+        let time = self.batch.common_expiration();
         let take_epoch = StoreRequest::TakeEpoch {
             expected_epoch: 0,
-            heartbeat: 0,
-            time: self.batch.common_expiration(),
+            heartbeat: Some(0),
+            time,
         };
         match record::execute_request(store, ReaderVersion::default(), take_epoch, None) {
-            StoreReply::Committed(revision) => self.epoch = revision,
+            StoreReply::Committed(revision) => {
+                self.epoch = Epoch {
+                    revision,
+                    time: Some(time),
+                }
+            }
             reply => return Err(unexpected_reply(reply)),
         }
         self.write_batch(store).map(|_| ())

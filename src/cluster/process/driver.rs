@@ -7,21 +7,18 @@ use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, ProcessClock};
 use crate::cluster::scenario::{CrashPoint, Process};
+use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
-use crate::model::timings::Timings;
 use crate::model::topology::{Assignments, ReaderVersion, Topology};
-use crate::placement::driver::PlacementDriver;
+
 use crate::placement::leadership::Role;
-use crate::placement::messages::{
-    ClockReadings, Input, Output, RequestId, StoreReply, StoreRequest,
-};
-use crate::placement::storage_policy::RetentionConfig;
+use crate::placement::messages::{Input, Output, RequestId, StoreReply, StoreRequest};
 
 #[derive(Debug)]
 pub(crate) struct DriverProcess {
     index: usize,
     /// The driver, if it is up.
-    pub running: Option<PlacementDriver>,
+    pub running: Option<Driver>,
     /// Number of starts and stops so far. Events for an earlier generation are dropped.
     pub generation: u64,
     pub clock: ProcessClock,
@@ -47,7 +44,7 @@ pub(crate) struct CrashTrigger {
 /// Result of [`DriverProcess::step`].
 #[derive(Debug, Default)]
 pub(crate) struct DriverStep {
-    pub outputs: Vec<Output>,
+    pub outputs: Vec<DriverOutput>,
     /// Downtime, if the driver crashes after these outputs.
     pub crash: Option<Micros>,
 }
@@ -76,7 +73,9 @@ impl DriverProcess {
 
     /// Role of the driver, if it is up.
     pub fn role(&self) -> Option<&Role> {
-        self.running.as_ref().map(PlacementDriver::role)
+        self.running
+            .as_ref()
+            .map(|driver| driver.placement().role())
     }
 
     /// Whether the driver considers itself the active one.
@@ -101,23 +100,22 @@ impl DriverProcess {
             && !network.has_faults_between(Process::Driver(self.index), Process::Store)
     }
 
+    /// The clocks of the driver's machine.
+    pub fn clocks(&self, now: Micros) -> DriverClocks {
+        DriverClocks {
+            physical: self.clock.micros(now),
+            monotonic: now,
+        }
+    }
+
     /// Starts a new generation.
     pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>) {
-        let scenario = &ctx.scenario;
-        let retention = RetentionConfig {
-            batches_ms: scenario.store.retain.as_millis() as u64,
-            sizes_ms: scenario.store.retain_sizes.as_millis() as u64,
-        };
-        let format = scenario.store.storage_format();
-        let timings = Timings {
-            takeover_ms: scenario.takeover_ms(),
-            ..scenario.timings
-        };
-        let mut driver = PlacementDriver::new(timings, retention, format, self.reader_version);
-        driver.set_rules(scenario.rules());
-        driver.set_assignments(assignments);
-        driver.set_balance_config(scenario.balance);
-        self.running = Some(driver);
+        let mut placement = ctx.scenario.placement_driver(self.reader_version);
+        placement.set_assignments(assignments);
+        self.running = Some(Driver::new(
+            placement,
+            ctx.scenario.driver_config(self.index, self.reader_version),
+        ));
         self.generation += 1;
     }
 
@@ -162,14 +160,11 @@ impl DriverProcess {
     }
 
     /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
-    pub fn step(&mut self, ctx: &Context, input: Input) -> DriverStep {
+    pub fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
         let mut step = DriverStep::default();
+        let clocks = self.clocks(ctx.now);
         let Some(driver) = &mut self.running else {
             return step;
-        };
-        let clocks = ClockReadings {
-            physical: self.clock.physical(ctx.now),
-            monotonic: (ctx.now - ctx.started_at) / MICROS_PER_MILLI,
         };
         let Some(CrashTrigger { point, downtime }) = self.crash_trigger else {
             driver.step(clocks, input, &mut step.outputs);
@@ -179,8 +174,11 @@ impl DriverProcess {
         let mut outputs = Vec::new();
         driver.step(clocks, input, &mut outputs);
         for output in outputs {
-            let is_write = matches!(output, Output::Store(_, StoreRequest::Write(_)));
-            let is_event = matches!(output, Output::Event(_));
+            let is_write = matches!(
+                output,
+                DriverOutput::Placement(Output::Store(_, StoreRequest::Write(_)))
+            );
+            let is_event = matches!(output, DriverOutput::Placement(Output::Event(_)));
             if (is_triggered && !is_event) || (is_write && point == CrashPoint::BeforeWrite) {
                 step.crash = Some(downtime);
                 return step;
@@ -234,8 +232,8 @@ impl DriverProcess {
 }
 
 /// Whether the driver crashes when it gets this input, before it sends anything.
-fn is_triggered_by(point: CrashPoint, input: &Input) -> bool {
-    let Input::Reply(_, reply) = input else {
+fn is_triggered_by(point: CrashPoint, input: &DriverInput<'_>) -> bool {
+    let DriverInput::Placement(Input::Reply(_, reply)) = input else {
         return false;
     };
     match point {

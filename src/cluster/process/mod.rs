@@ -10,8 +10,8 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::Event;
 
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, DriverProcess};
-pub(crate) use crate::cluster::process::node::node_index;
-pub use crate::cluster::process::node::{NodeProcess, RunningNode};
+pub use crate::cluster::process::node::NodeProcess;
+pub(crate) use crate::cluster::process::node::{local_time, node_index};
 pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 
 /// Holds back the events for a paused process until it resumes.
@@ -99,7 +99,12 @@ impl ProcessClock {
 
     /// Time that the clock shows, milliseconds since the Unix epoch.
     pub fn physical(&self, now: Micros) -> u64 {
-        now.saturating_add_signed(self.ahead(now)) / MICROS_PER_MILLI
+        self.micros(now) / MICROS_PER_MILLI
+    }
+
+    /// The same in microseconds.
+    pub fn micros(&self, now: Micros) -> Micros {
+        now.saturating_add_signed(self.ahead(now))
     }
 
     /// Steps the clock, backwards if `by_ms` is negative.

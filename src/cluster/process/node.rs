@@ -1,36 +1,41 @@
 //! A node of the cluster: its replica, its clock, and its state as a member.
 
+use std::sync::Arc;
+
 use crate::cluster::catalog::Catalog;
-use crate::cluster::connections::Connections;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, WatchedBatch};
 use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, ProcessClock};
 use crate::cluster::scenario::{Process, Scenario};
 use crate::cluster::serving::NodeLeases;
-use crate::exchange::endpoint::ConnectionId;
-use crate::model::diff::LeaseUpdate;
+use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
 use crate::model::topology::ReaderVersion;
+use crate::node::Node;
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::replica::{self, Replica};
 use crate::placement::tracker::tracker_events;
 use crate::sketch::statistics::KeySnapshot;
 
-/// A node, up or down. It runs in the simulation or in another process.
+/// The monotonic clock of a [`Node`]. It differs from cluster time, so that a node that confuses them fails.
+pub(crate) const fn local_time(now: Micros) -> u64 {
+    now + (1 << 40)
+}
+
+/// A node, up or down.
 #[derive(Debug)]
 pub struct NodeProcess {
     pub(crate) index: usize,
     /// Name of the node. It stays the same over restarts.
     pub name: NodeName,
-    /// The node's clock.
+    /// The clock of the node's machine.
     pub clock: ProcessClock,
-    /// State of a simulated node that is up.
-    pub running: Option<RunningNode>,
-    /// Id and connection of a node that is up in another process.
-    pub(crate) external: Option<(NodeId, ConnectionId)>,
+    running: Option<RunningNode>,
+    /// Time at which the timer of a node with connections is due.
+    pub(crate) timer_at: Micros,
     pub(crate) mailbox: Mailbox,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
@@ -49,14 +54,20 @@ pub struct NodeProcess {
     is_joining: bool,
 }
 
-/// State of a simulated node that is up.
+/// State of a node that is up.
 #[derive(Debug)]
-pub struct RunningNode {
-    /// Answers offers, and decides whether the node may serve a group. Knows all leases, or only
-    /// the node's own if drivers send them.
-    pub replica: Replica,
+enum RunningNode {
+    /// It gets its leases from the drivers. This is the code of `leasehold node`.
+    Connected(Box<Node>),
+    /// It watches the store, as a node of Ignite does, and so knows all leases.
+    Watching(Box<Watcher>),
+}
+
+#[derive(Debug)]
+struct Watcher {
+    replica: Replica,
     /// Counts the cost of client requests.
-    pub(crate) meter: LoadMeter,
+    meter: LoadMeter,
 }
 
 impl NodeProcess {
@@ -73,9 +84,9 @@ impl NodeProcess {
             name,
             clock,
             running: None,
-            external: None,
+            timer_at: 0,
             mailbox: Mailbox::default(),
-            uses_push: exchange.external_nodes || index < exchange.nodes as usize,
+            uses_push: index < exchange.nodes as usize,
             early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
             reader_version: scenario.cluster.reader_version,
             down_since: Some(0),
@@ -88,12 +99,37 @@ impl NodeProcess {
 
     /// Id of the current incarnation, if the node is up.
     pub fn id(&self) -> Option<NodeId> {
-        let running = self.running.as_ref();
-        let simulated = running.map(|running| running.replica.incarnation().id);
-        simulated.or(self.external.map(|(id, _)| id))
+        Some(match self.running.as_ref()? {
+            RunningNode::Connected(node) => node.incarnation().id,
+            RunningNode::Watching(watcher) => watcher.replica.incarnation().id,
+        })
     }
 
-    /// Time that the node's clock shows, milliseconds since the Unix epoch.
+    /// The replica, which decides what the node serves, and the time by which it decides, milliseconds since the Unix
+    /// epoch. `None` if the node is down, or has not got leases from a driver yet.
+    pub fn replica(&self, now: Micros) -> Option<(&Replica, u64)> {
+        match self.running.as_ref()? {
+            RunningNode::Connected(node) => node.replica(local_time(now)),
+            RunningNode::Watching(watcher) => Some((&watcher.replica, self.physical(now))),
+        }
+    }
+
+    /// The node, if it is up and has connections to the drivers.
+    pub(crate) fn connected(&mut self) -> Option<&mut Node> {
+        match self.running.as_mut()? {
+            RunningNode::Connected(node) => Some(node),
+            RunningNode::Watching(_) => None,
+        }
+    }
+
+    fn watcher(&mut self) -> Option<&mut Watcher> {
+        match self.running.as_mut()? {
+            RunningNode::Connected(_) => None,
+            RunningNode::Watching(watcher) => Some(watcher),
+        }
+    }
+
+    /// Time that the clock of the node's machine shows, milliseconds since the Unix epoch.
     pub fn physical(&self, now: Micros) -> u64 {
         self.clock.physical(now)
     }
@@ -129,30 +165,10 @@ impl NodeProcess {
             && catalog.assignment(group).has_replica_on(&self.name)
     }
 
-    /// The leases from which the node decides what it serves, or since when it can't serve, because it is down or
-    /// paused. A node in another process is assumed to have the latest ones while it sends something.
-    pub(crate) fn leases<'a>(
-        &'a self,
-        now: Micros,
-        connections: &Connections,
-        latest: Option<&'a LeaseUpdate>,
-    ) -> Result<NodeLeases<'a>, Micros> {
-        let physical = self.physical(now);
-        if let Some((id, connection)) = self.external {
-            if let Some(since) = connections.silent_since(now, connection) {
-                return Err(since);
-            }
-            let latest = latest.ok_or(now)?;
-            return Ok(NodeLeases {
-                physical,
-                id,
-                revision: latest.revision,
-                batch: &latest.batch,
-            });
-        }
-        let running = self.running.as_ref().filter(|_| !self.is_paused());
-        let replica = &running.ok_or(now)?.replica;
-        Ok(NodeLeases {
+    /// The leases from which the node decides what it serves. `None` if it can't serve.
+    pub(crate) fn leases(&self, now: Micros) -> Option<NodeLeases<'_>> {
+        let (replica, physical) = self.replica(now).filter(|_| !self.is_paused())?;
+        Some(NodeLeases {
             physical: replica.time(physical).physical() + self.early_stop_ms,
             id: replica.incarnation().id,
             revision: replica.revision(),
@@ -160,47 +176,38 @@ impl NodeProcess {
         })
     }
 
-    /// State of the simulated node if this incarnation is up.
-    pub(crate) fn incarnation(&mut self, id: NodeId) -> Option<&mut RunningNode> {
-        let running = self.running.as_mut();
-        running.filter(|running| running.replica.incarnation().id == id)
-    }
-
-    /// Starts a simulated node under an id.
+    /// Starts the node under an id.
     pub(crate) fn start(&mut self, ctx: &Context, id: NodeId) -> Incarnation {
-        let scenario = &ctx.scenario;
-        let max_skew_ms = scenario.timings.max_skew_ms;
+        let (scenario, now) = (&ctx.scenario, ctx.now);
         let incarnation = Incarnation {
             name: self.name.clone(),
             id,
         };
-        self.running = Some(RunningNode {
-            replica: Replica::new(incarnation.clone(), max_skew_ms),
-            meter: LoadMeter::new(incarnation.clone(), scenario.load.sample_every),
+        self.running = Some(if self.uses_push {
+            let config = scenario.node_config(self.index, self.reader_version);
+            RunningNode::Connected(Box::new(Node::new(
+                local_time(now),
+                incarnation.clone(),
+                config,
+                id.halves().1,
+            )))
+        } else {
+            let mut replica = Replica::new(incarnation.clone(), scenario.timings.max_skew_ms);
+            // A node that starts with the cluster has no earlier incarnation.
+            if now > ctx.started_at {
+                replica.set_start_time(HybridTimestamp::MIN.plus_millis(self.physical(now)));
+            }
+            let meter = LoadMeter::new(incarnation.clone(), scenario.load.sample_every);
+            RunningNode::Watching(Box::new(Watcher { replica, meter }))
         });
-        self.set_up(ctx.now);
+        (self.down_since, self.leaving_since, self.last_seen_at) = (None, None, now);
         incarnation
-    }
-
-    /// Takes note that a process connected as this node. Returns the connection that it replaces.
-    pub(crate) fn connected(
-        &mut self,
-        ctx: &mut Context,
-        id: NodeId,
-        connection: ConnectionId,
-    ) -> Option<ConnectionId> {
-        let previous = self.external.replace((id, connection));
-        self.set_up(ctx.now);
-        if previous.is_none_or(|(previous, _)| previous != id) {
-            self.join(ctx, id);
-        }
-        previous.map(|(_, connection)| connection)
     }
 
     /// Stops the node. Events that it has not handled are lost.
     pub(crate) fn stop(&mut self, ctx: &mut Context, id: NodeId) {
         self.running = None;
-        self.external = None;
+        self.timer_at = 0;
         self.mailbox = Mailbox::default();
         self.down_since = Some(ctx.now);
         self.is_joining = false;
@@ -211,12 +218,6 @@ impl NodeProcess {
             id,
         };
         ctx.schedule(ctx.now + detection, left);
-    }
-
-    fn set_up(&mut self, now: Micros) {
-        self.down_since = None;
-        self.leaving_since = None;
-        self.last_seen_at = now;
     }
 
     /// Schedules when the node joins the topology.
@@ -231,14 +232,9 @@ impl NodeProcess {
     }
 
     /// The scheduled time to join the topology has come. Returns whether the node is reachable.
-    pub(crate) fn on_joined(
-        &mut self,
-        now: Micros,
-        network: &Network,
-        connections: &Connections,
-    ) -> bool {
+    pub(crate) fn on_joined(&mut self, now: Micros, network: &Network) -> bool {
         self.is_joining = false;
-        self.is_reachable(now, network, connections)
+        self.is_reachable(now, network)
     }
 
     /// Checks whether a node that is up can be reached, and lets it join the topology if it is no member.
@@ -247,11 +243,11 @@ impl NodeProcess {
         &mut self,
         ctx: &mut Context,
         network: &Network,
-        connections: &Connections,
+
         id: NodeId,
         is_member: bool,
     ) -> bool {
-        if self.is_reachable(ctx.now, network, connections) {
+        if self.is_reachable(ctx.now, network) {
             self.last_seen_at = ctx.now;
             if !is_member && !self.is_joining {
                 self.join(ctx, id);
@@ -263,93 +259,96 @@ impl NodeProcess {
     }
 
     /// Whether the membership service, which runs with the store, gets heartbeats of the node.
-    fn is_reachable(&self, now: Micros, network: &Network, connections: &Connections) -> bool {
-        if self.leaving_since.is_some() {
-            return false;
-        }
-        if let Some((_, connection)) = self.external {
-            return connections.silent_since(now, connection).is_none();
-        }
+    fn is_reachable(&self, now: Micros, network: &Network) -> bool {
         self.running.is_some()
+            && self.leaving_since.is_none()
             && !self.is_paused()
             && now >= self.silent_until
             && !network.is_cut(Process::Node(self.index), Process::Store)
     }
 
-    /// The periodic report to the active drivers, unless the node is down or paused.
-    pub(crate) fn report(
-        &self,
-        now: Micros,
-        network: &Network,
-        connections: &Connections,
-    ) -> Option<NodeReport> {
-        if let Some((node, _)) = self.external {
-            if !self.is_reachable(now, network, connections) {
-                return None;
-            }
-            // A live connection delivers all offers, and the process takes its time from the driver.
-            let time = HybridTimestamp::new(now / MICROS_PER_MILLI, 0).ok()?;
-            return Some(NodeReport {
-                node,
-                sent: time,
-                last_driver_time: None,
-                last_offer_time: Some(time),
-            });
-        }
-        let running = self.running.as_ref().filter(|_| !self.is_paused())?;
-        Some(running.replica.report(self.physical(now)))
+    /// The report of a node that watches the store, unless it is down or paused.
+    pub(crate) fn report(&self, now: Micros) -> Option<NodeReport> {
+        let (replica, physical) = self
+            .replica(now)
+            .filter(|_| !self.uses_push && !self.is_paused())?;
+        Some(replica.report(physical))
     }
 
-    /// Gives an input to the replica of an incarnation; returns its outputs.
-    pub(crate) fn step(
-        &mut self,
-        now: Micros,
-        id: NodeId,
-        input: replica::Input,
-    ) -> Vec<replica::Output> {
+    /// Gives an input to the replica of a node that watches the store; returns its outputs.
+    pub(crate) fn step(&mut self, now: Micros, input: replica::Input) -> Vec<replica::Output> {
         let physical = self.physical(now);
         let mut outputs = Vec::new();
-        if let Some(running) = self.incarnation(id) {
-            running.replica.step(physical, input, &mut outputs);
+        if let Some(watcher) = self.watcher() {
+            watcher.replica.step(physical, input, &mut outputs);
         }
         outputs
     }
 
-    /// Gives an incarnation a batch. The node ignores it if its release can't read it.
-    pub(crate) fn on_batch(&mut self, ctx: &mut Context, id: NodeId, batch: &WatchedBatch) {
-        let (index, reader_version) = (self.index, self.reader_version);
-        let Some(running) = self.incarnation(id) else {
-            return;
-        };
-        let revision = batch.update.revision;
-        if batch.required_version > reader_version {
-            ctx.emit(ClusterEvent::UnreadableBatch(index, revision));
-            return;
+    /// Gives a node a batch from the watch. The node ignores it if its release can't read it. Returns whether the batch
+    /// has new offers.
+    pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) -> bool {
+        if batch.required_version > self.reader_version {
+            ctx.emit(ClusterEvent::UnreadableBatch(
+                self.index,
+                batch.update.revision,
+            ));
+            return false;
         }
-        let events = tracker_events(revision, &running.replica.apply(&batch.update));
+        let Some(watcher) = self.watcher() else {
+            return false;
+        };
+        let is_newer = watcher.replica.is_newer(&batch.update);
+        let changes = watcher.replica.apply(&batch.update);
+        if is_newer {
+            self.report_applied(ctx, batch.update.clone(), &changes);
+        }
+        changes
+            .iter()
+            .any(|change| change.new.as_ref().is_some_and(|lease| !lease.accepted))
+    }
+
+    /// Tells observers that the node has applied leases.
+    pub(crate) fn report_applied(
+        &self,
+        ctx: &mut Context,
+        update: Arc<LeaseUpdate>,
+        changes: &[LeaseChange],
+    ) {
+        let Some(id) = self.id() else { return };
+        let events = tracker_events(update.revision, changes);
         for event in &events {
             ctx.trace.add_word(event.lease().group.packed());
         }
+        ctx.emit(ClusterEvent::LeasesApplied(self.index, id, update));
         if !events.is_empty() {
-            ctx.emit(ClusterEvent::TrackerEvents(index, id, events));
+            ctx.emit(ClusterEvent::TrackerEvents(self.index, id, events));
         }
     }
 
     /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.
     pub(crate) fn serve_request(&mut self, now: Micros, request: &Request) -> bool {
         let physical = self.physical(now) + self.early_stop_ms;
-        let running = self.running.as_mut().filter(|_| !self.mailbox.is_paused());
-        let Some(running) = running.filter(|it| it.replica.serves(request.group, physical)) else {
-            return false;
-        };
-        (running.meter).record(request.group, request.cost, || &request.key);
-        true
+        match self.running.as_mut().filter(|_| !self.mailbox.is_paused()) {
+            Some(RunningNode::Connected(node)) => node.serve(local_time(now), request),
+            Some(RunningNode::Watching(watcher))
+                if watcher.replica.serves(request.group, physical) =>
+            {
+                watcher
+                    .meter
+                    .record(request.group, request.cost, || &request.key);
+                true
+            }
+            _ => false,
+        }
     }
 
-    /// Key statistics of a load window that has ended. `None` if the node is down or paused.
+    /// Key statistics of a load window that has ended, if the node watches the store and runs.
     pub(crate) fn close_window(&mut self, window: u64) -> Option<KeySnapshot> {
-        let running = self.running.as_mut().filter(|_| !self.mailbox.is_paused());
-        running.map(|running| running.meter.close_window(window))
+        let is_paused = self.is_paused();
+        self.watcher()
+            .filter(|_| !is_paused)
+            .map(|watcher| watcher.meter.close_window(window))
     }
 }
 

@@ -2,13 +2,15 @@
 //!
 //! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes the requests.
 
+use std::collections::VecDeque;
+
 use rand::RngExt;
 
 use crate::cluster::context::{Context, Micros};
 use crate::cluster::event::{CallId, ClusterOutput, Event, StoreCall, WatchedBatch};
 use crate::cluster::network::Network;
 use crate::cluster::process::Mailbox;
-use crate::cluster::scenario::Process;
+use crate::cluster::scenario::{Action, Process};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
 use crate::placement::messages::{Input, StoreReply, StoreRequest};
@@ -23,6 +25,8 @@ pub(crate) struct StoreProcess {
     busy_until: Micros,
     durable_revision: Revision,
     compacted_revision: Revision,
+    /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
+    synced: VecDeque<(Micros, Revision)>,
     /// Revision of the last change of the epoch.
     epoch: Revision,
     /// The last batch that watchers were sent.
@@ -189,8 +193,23 @@ impl StoreProcess {
     }
 
     /// All revisions up to this one are durable.
-    pub fn on_sync(&mut self, revision: Revision) {
+    pub fn on_sync(&mut self, ctx: &Context, revision: Revision) {
         self.durable_revision = self.durable_revision.max(revision);
+        if ctx
+            .scenario
+            .operations
+            .iter()
+            .any(|operation| operation.action == Action::RestoreStore)
+        {
+            self.synced.push_back((ctx.now, self.durable_revision));
+            while self
+                .synced
+                .front()
+                .is_some_and(|(_, revision)| *revision < self.compacted_revision)
+            {
+                self.synced.pop_front();
+            }
+        }
     }
 
     /// Sends a reply to its driver.
@@ -237,6 +256,22 @@ impl StoreProcess {
             ctx.outputs.push(crashed);
             ctx.schedule(ctx.now + downtime, Event::StoreUp);
         }
+    }
+
+    /// Stops, and comes back with the state of an earlier time, but not with one that is compacted.
+    pub fn restore(&mut self, ctx: &mut Context, age: Micros, downtime: Micros) {
+        if self.is_down {
+            return;
+        }
+        self.crash(ctx, downtime);
+        self.synced.retain(|(at, _)| at + age <= ctx.now);
+        let revision = self.synced.back().map_or(0, |(_, revision)| *revision);
+        self.durable_revision = revision
+            .max(self.compacted_revision)
+            .min(self.durable_revision);
+        self.epoch = self.epoch.min(self.durable_revision);
+        ctx.outputs
+            .push(ClusterOutput::RestoreStore(self.durable_revision));
     }
 
     /// Restarts after a crash. Returns whether it was down.

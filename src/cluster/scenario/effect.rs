@@ -27,10 +27,16 @@ impl Scenario {
                 )
         };
         let is_nodes = |selector: ProcessSelector| selector.kind() == ProcessSelector::Nodes;
-        let targets_node = action.targets_node() || [target, from, to].into_iter().any(is_nodes);
+        let node = operation
+            .node
+            .as_deref()
+            .and_then(|name| names.node(name).ok());
         let needed = match action {
-            _ if targets_node && exchange.external_nodes => {
-                "simulated nodes, but the nodes run in processes of their own: stop or start those instead"
+            Action::RestoreStore | Action::DeleteKeys if !self.rules().waits_for_lost_leases => {
+                "--model leasehold: what Ignite does if its metastorage loses writes is not simulated"
+            }
+            Action::LeaveNode if node.unwrap_or(0) < first_watcher => {
+                "a node that watches the store: for the nodes of [exchange], use `partition`"
             }
             Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
                 "tables with leases of their own, but in this cluster only zones have leases"

@@ -1,8 +1,9 @@
 //! Scenarios: the cluster to simulate, and what happens to it.
 //!
-//! Their serialized form is that of JSON reports and of messages between processes. For files see
+//! Their serialized form is that of JSON reports. For files see
 //! [`settings`](crate::cluster::settings).
 
+mod config;
 mod effect;
 mod expectation;
 mod initial_state;
@@ -34,6 +35,9 @@ pub use crate::cluster::scenario::settings::{
     Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_DELAY_US, MAX_GROUPS,
     NetworkSettings, ScenarioError, StoreSettings, nearest_name,
 };
+
+/// Shortest detection time of a driver process, milliseconds.
+const MIN_PROCESS_DETECTION_MS: u64 = 100;
 
 /// Maximum offset of a clock, milliseconds: one hour.
 const MAX_CLOCK_BOUND_MS: u64 = 3_600_000;
@@ -215,9 +219,7 @@ impl Scenario {
         self.cluster.validate()?;
         self.store.validate(&self.cluster)?;
         self.validate_timings()?;
-        if self.exchange.external_nodes {
-            self.validate_for_several_processes()?;
-        }
+
         self.network.validate()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
@@ -275,7 +277,15 @@ impl Scenario {
     }
 
     /// Checks that nodes or drivers can run in processes of their own.
-    pub(crate) fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
+    ///
+    /// # Errors
+    /// If the model needs one process, or the detection time is too short.
+    pub fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
+        if self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
+            return Err(ScenarioError(format!(
+                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
+            )));
+        }
         match self.rules() == Rules::default() {
             true => Ok(()),
             false => Err(ScenarioError(format!(
@@ -302,14 +312,14 @@ impl Scenario {
     /// Checks that no operation needs a store that can lose writes.
     ///
     /// # Errors
-    /// If the store is to crash.
+    /// If the store is to crash, or to be restored.
     pub fn validate_for_durable_store(&self) -> Result<(), ScenarioError> {
-        let crash = Action::CrashStore;
-        match (self.operations.iter()).any(|operation| operation.action == crash) {
-            true => Err(ScenarioError(format!(
-                "`{crash}` needs a store in memory, which can lose what it has not synced"
+        let mut actions = self.operations.iter().map(|operation| operation.action);
+        match actions.find(|action| action.needs_store_in_memory()) {
+            Some(action) => Err(ScenarioError(format!(
+                "`{action}` needs a store in memory, which can lose writes"
             ))),
-            false => Ok(()),
+            None => Ok(()),
         }
     }
 }

@@ -100,6 +100,16 @@ pub struct Operation {
     /// What the new release can read.
     #[serde(skip_serializing_if = "Option::is_none", alias = "reader-version")]
     pub reader_version: Option<ReaderVersion>,
+    /// Age of a backup.
+    #[serde(
+        default,
+        with = "settings::optional_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub age: Option<Duration>,
+    /// Prefix of keys of the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
 }
 
 impl Operation {
@@ -122,6 +132,8 @@ impl Operation {
             ppm: None,
             point: None,
             reader_version: None,
+            age: None,
+            prefix: None,
         }
     }
 
@@ -135,6 +147,16 @@ impl Operation {
         let has_several = matches!(self.action, Action::RestartStorm | Action::Upgrade);
         let default = if has_several { 1 } else { 10 };
         self.down.unwrap_or(Duration::from_secs(default))
+    }
+
+    /// Age of a backup. The default is 1 minute.
+    pub fn age(&self) -> Duration {
+        self.age.unwrap_or(Duration::from_secs(60))
+    }
+
+    /// Prefix of the keys to delete. By default that of all keys of the leases.
+    pub fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or("lease/")
     }
 
     /// Added delay. The default is 200 ms.
@@ -181,6 +203,9 @@ impl Operation {
             let max = humantime::format_duration(MAX_DELAY);
             return invalid(format!("`delay` is at most {max}"));
         }
+        if !self.prefix().starts_with("lease/") {
+            return invalid("`prefix` must begin with lease/".to_owned());
+        }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
         check_range("operation.percent", self.percent(), 1..=100)?;
         let step_ms = self.step_ms.unwrap_or(0).unsigned_abs();
@@ -220,7 +245,7 @@ impl Operation {
     }
 
     /// Names and values of all settings except `at` and `every`, as in a scenario file.
-    fn given_settings(&self) -> [(&'static str, Option<String>); 13] {
+    fn given_settings(&self) -> [(&'static str, Option<String>); 15] {
         fn text<T: ToString>(value: &Option<T>) -> Option<String> {
             value.as_ref().map(T::to_string)
         }
@@ -241,6 +266,8 @@ impl Operation {
             ("ppm", text(&self.ppm)),
             ("point", self.point.map(|point| point.name().to_owned())),
             ("reader_version", text(&self.reader_version)),
+            ("age", time(self.age)),
+            ("prefix", self.prefix.clone()),
         ]
     }
 }
@@ -452,6 +479,10 @@ actions! {
     Hotspot "hotspot" ["node", "count", "percent", "for"],
     /// The batch writes of a driver don't reach the store; its heartbeats do.
     BlockBatches "block-batches" ["target", "for"],
+    /// The store stops, and comes back with a backup that is `age` old.
+    RestoreStore "restore-store" ["age", "down"],
+    /// The keys with a prefix are deleted from the store.
+    DeleteKeys "delete-keys" ["prefix"],
 }
 
 impl Action {
@@ -459,14 +490,18 @@ impl Action {
     pub const fn needs_simulated_store(self) -> bool {
         matches!(
             self,
-            Self::CrashStore | Self::ConcurrentWrite | Self::Compact | Self::CorruptReads
+            Self::CrashStore
+                | Self::ConcurrentWrite
+                | Self::Compact
+                | Self::CorruptReads
+                | Self::RestoreStore
+                | Self::DeleteKeys
         )
     }
 
-    /// Whether the action affects node processes. A hotspot affects only clients.
-    pub fn targets_node(self) -> bool {
-        let names_node = self.settings().contains(&"node") && self != Self::Hotspot;
-        names_node || self == Self::RollingRestart
+    /// Whether the action needs a store that can go back to an earlier revision.
+    pub const fn needs_store_in_memory(self) -> bool {
+        matches!(self, Self::CrashStore | Self::RestoreStore)
     }
 
     /// Whether the action affects one driver.

@@ -367,7 +367,7 @@ impl NetworkSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Exchange {
-    /// The first nodes, up to this number, get their leases from drivers. The others watch the store.
+    /// The first nodes, up to this number, run the code of `leasehold node`. The others watch the store.
     pub nodes: u32,
     /// Compression of packets to other hosts.
     pub compression: CompressionLevel,
@@ -383,12 +383,6 @@ pub struct Exchange {
     pub min_version: Version,
     /// Newest packet version that drivers support.
     pub max_version: Version,
-    /// Host name of the driver. Packets to nodes on the same host are not compressed.
-    #[serde(skip)]
-    pub host: Option<String>,
-    /// Whether the nodes run in processes of their own.
-    #[serde(skip)]
-    pub external_nodes: bool,
 }
 
 impl Default for Exchange {
@@ -403,8 +397,6 @@ impl Default for Exchange {
             queue_bytes: batching.queue_bytes,
             min_version: SUPPORTED_VERSIONS.min,
             max_version: SUPPORTED_VERSIONS.max,
-            host: None,
-            external_nodes: false,
         }
     }
 }

@@ -20,6 +20,17 @@ use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
 use crate::model::topology::ReaderVersion;
 
+/// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
+const DELETED_PREFIXES: [&str; 7] = [
+    "lease/",
+    "lease/",
+    "lease/batch",
+    "lease/delta/",
+    "lease/delta/00000002",
+    "lease/epoch",
+    "lease/beat",
+];
+
 macro_rules! drawn_settings {
     ($($name:literal: $($section:ident.$field:ident),+;)*) => {
         impl Swarm {
@@ -66,6 +77,9 @@ impl Swarm {
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
         match (self.draws("detection"), self.draws("network-delay")) {
+            (true, true) if scenario.exchange.nodes > 0 => {
+                *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms)
+            }
             (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
             (false, true) => {
                 network.max_us = (network.max_us.min(*detection_ms * 1_000)).max(network.min_us);
@@ -216,7 +230,13 @@ impl Generator {
                     let (from, to) = self.link_ends(scenario);
                     (operation.from, operation.to) = (from.map(name), to.map(name));
                 }
+                // Some faults outlast the time in which the cluster has to work around them.
+                "for" if self.rng.random_range(0..8) == 0 => {
+                    operation.duration = Some(self.millis(20_000..=90_000))
+                }
                 "for" => operation.duration = Some(self.millis(100..=20_000)),
+                "age" => operation.age = Some(self.millis(500..=120_000)),
+                "prefix" => operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned),
                 "down" => {
                     let max = match action {
                         Action::RestartStorm | Action::Upgrade => 500,

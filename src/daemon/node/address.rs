@@ -2,18 +2,18 @@
 
 use std::net::SocketAddr;
 
-/// The address at which the driver reaches a server of this node that listens at `listen`. `local` and `remote` are the
+/// The address at which the driver reaches a server of this node that listens at `listen`. `local` and `driver` are the
 /// addresses of the connection to the driver. `None` if the driver is on another machine and `listen` is a loopback
 /// address.
 pub fn reachable_address(
     local: SocketAddr,
-    remote: SocketAddr,
+    driver: SocketAddr,
     listen: SocketAddr,
 ) -> Option<SocketAddr> {
     if listen.ip().is_unspecified() {
         return Some(SocketAddr::new(local.ip(), listen.port()));
     }
-    let is_same_machine = local.ip() == remote.ip();
+    let is_same_machine = local.ip() == driver.ip();
     (is_same_machine || !listen.ip().is_loopback()).then_some(listen)
 }
 
@@ -23,7 +23,7 @@ mod tests {
 
     #[test]
     fn advertised_address_is_reachable_from_the_driver() {
-        for (local, remote, listen, expected) in [
+        for (local, driver, listen, expected) in [
             (
                 "127.0.0.1:5",
                 "127.0.0.1:7117",
@@ -56,10 +56,10 @@ mod tests {
                 Some("[fd00::2]:9"),
             ),
         ] {
-            let [local, remote, listen] = [local, remote, listen].map(|it| it.parse().unwrap());
+            let [local, driver, listen] = [local, driver, listen].map(|it| it.parse().unwrap());
             let expected = expected.map(|it| it.parse().unwrap());
-            let address = reachable_address(local, remote, listen);
-            assert_eq!(address, expected, "{local} {remote} {listen}");
+            let address = reachable_address(local, driver, listen);
+            assert_eq!(address, expected, "{local} {driver} {listen}");
         }
     }
 }

@@ -4,23 +4,25 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::daemon::node::statistics::ServeResult;
 use crate::exchange::packet::Version;
 use crate::model::ids::{NodeId, NodeName};
-use crate::model::lease::Request;
+use crate::node::Node;
 use crate::sketch::statistics::KeySnapshot;
 
 /// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the last one again.
 const MAX_WINDOWS: usize = 3;
 
-/// Maximum number of queued batches of client requests. Senders wait while the queue is full.
-const MAX_QUEUED_BATCHES: usize = 4;
+/// Maximum number of queued calls. Senders wait while the queue is full.
+const MAX_QUEUED_CALLS: usize = 4;
+
+/// A function that runs on the node's thread, with its local time.
+pub type Call = Box<dyn FnOnce(&mut Node, u64) + Send>;
 
 /// Access to a running node. Clones share it.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
     summary: watch::Receiver<NodeSummary>,
-    requests: mpsc::Sender<RequestBatch>,
+    calls: mpsc::Sender<Call>,
     windows: watch::Receiver<Vec<Arc<KeySnapshot>>>,
 }
 
@@ -29,7 +31,8 @@ pub struct NodeHandle {
 pub struct NodeServer {
     /// The present status of the node.
     pub summary: watch::Sender<NodeSummary>,
-    requests: mpsc::Receiver<RequestBatch>,
+    /// The calls of its handles.
+    pub calls: mpsc::Receiver<Call>,
     /// The statistics of the latest windows, oldest first.
     windows: watch::Sender<Vec<Arc<KeySnapshot>>>,
 }
@@ -41,16 +44,18 @@ pub struct NodeSummary {
     pub name: NodeName,
     /// Its present id.
     pub id: NodeId,
-    /// URL of the driver.
-    pub driver: String,
-    /// The protocol version in use; `None` without a connection.
-    pub version: Option<Version>,
+    /// The URL of each driver, and the protocol version in use; `None` without a connection.
+    pub drivers: Vec<(String, Option<Version>)>,
+    /// Why the node can't get leases, if it can't.
+    pub error: Option<String>,
     /// Number of groups that it may serve.
-    pub serving: usize,
+    pub serving: u64,
     /// Whether it is going to end when its leases have expired.
     pub is_leaving: bool,
     /// Totals since the process started.
     pub totals: Totals,
+    /// When the summary was made, as [`uptime`](crate::daemon::clock::uptime).
+    pub updated_at: u64,
 }
 
 /// Totals since the process started.
@@ -58,7 +63,7 @@ pub struct NodeSummary {
 pub struct Totals {
     /// Accepted leases.
     pub accepted: u64,
-    /// Connections that the driver accepted.
+    /// Connections that a driver accepted.
     pub connections: u64,
     /// Bytes sent.
     pub sent: u64,
@@ -66,31 +71,24 @@ pub struct Totals {
     pub received: u64,
 }
 
-/// Client requests to a node.
-#[derive(Debug)]
-pub struct RequestBatch {
-    /// The requests.
-    pub requests: Vec<Request>,
-    /// Receives the result.
-    pub reply: oneshot::Sender<ServeResult>,
-}
-
 /// Both sides for a new node.
 pub fn pair(summary: NodeSummary) -> (NodeServer, NodeHandle) {
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CALLS);
     let (summary, watched_summary) = watch::channel(summary);
     let (windows, watched_windows) = watch::channel(Vec::new());
     let server = NodeServer {
         summary,
-        requests: receiver,
+        calls: receiver,
         windows,
     };
-    let handle = NodeHandle {
-        summary: watched_summary,
-        requests: sender,
-        windows: watched_windows,
-    };
-    (server, handle)
+    (
+        server,
+        NodeHandle {
+            summary: watched_summary,
+            calls: sender,
+            windows: watched_windows,
+        },
+    )
 }
 
 impl NodeHandle {
@@ -104,21 +102,20 @@ impl NodeHandle {
         self.windows.borrow().clone()
     }
 
-    /// Sends client requests to the node; `None` if it has ended.
-    pub async fn serve(&self, requests: Vec<Request>) -> Option<ServeResult> {
+    /// Runs a function with the node and its local time. `None` if the node has ended.
+    pub async fn call<T: Send + 'static>(
+        &self,
+        function: impl FnOnce(&mut Node, u64) -> T + Send + 'static,
+    ) -> Option<T> {
         let (reply, result) = oneshot::channel();
-        let batch = RequestBatch { requests, reply };
-        self.requests.send(batch).await.ok()?;
+        // The receiver may be gone.
+        let call: Call = Box::new(move |node, now| drop(reply.send(function(node, now))));
+        self.calls.send(call).await.ok()?;
         result.await.ok()
     }
 }
 
 impl NodeServer {
-    /// The next client requests; `None` if all handles are dropped.
-    pub async fn next(&mut self) -> Option<RequestBatch> {
-        self.requests.recv().await
-    }
-
     /// Adds the statistics of a window. Those of an earlier incarnation of the node are removed.
     pub fn add_window(&self, snapshot: KeySnapshot) {
         self.windows.send_modify(|windows| {

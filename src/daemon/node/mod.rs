@@ -1,15 +1,13 @@
-//! A node as a process of its own, connected to the placement driver by a socket.
+//! The process of `leasehold node`: a [`Node`](crate::node::Node) with a socket to each driver.
 //!
-//! * [`state`] is the node without I/O: its leases and its side of the connection;
-//! * `runtime` runs it: socket, timers, log; `address` is that of its server for the driver;
-//! * [`clock`] estimates cluster time from the driver's messages;
+//! * `runtime` runs it: sockets, timers, log; `address` is that of its server for a driver;
 //! * [`handle`] gives the node's server access to it, [`statistics`] has the JSON of the HTTP API.
 
 mod address;
-pub mod clock;
+
 pub mod handle;
 mod runtime;
-pub mod state;
+
 pub mod statistics;
 
 pub(crate) use crate::daemon::node::runtime::random_seed;

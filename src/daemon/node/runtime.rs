@@ -1,355 +1,435 @@
-//! `NodeRuntime`: runs a node with its socket, its timers and its log.
+//! `NodeRuntime`: runs a node with its sockets, its timers and its log.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use thiserror::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::daemon::clock::uptime;
-use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl, UpgradedConnection};
+use crate::daemon::clock::{uptime, wall_clock};
+use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl};
 use crate::daemon::node::address::reachable_address;
-use crate::daemon::node::handle::{
-    self, NodeHandle, NodeServer, NodeSummary, RequestBatch, Totals,
-};
-use crate::daemon::node::state::{NodeConfig, NodeState};
-use crate::daemon::sockets::{CONNECT_PATH, PROTOCOL};
+use crate::daemon::node::handle::{self, NodeHandle, NodeServer, NodeSummary, Totals};
+use crate::daemon::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, SocketEvent};
 use crate::daemon::tls::Tls;
 use crate::exchange::connection::CloseReason;
-use crate::retry::Backoff;
+use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::lease::GrantDecision;
+use crate::node::{Node, NodeConfig, NodeOutput};
 
-/// How often the number of served groups is updated, microseconds.
-const POLL_INTERVAL: u64 = 1_000_000;
+/// Maximum time between two turns of the loop, microseconds.
+const POLL_INTERVAL: u64 = 100_000;
 
-/// The same while the node waits for its last lease to expire.
-const LEAVING_POLL_INTERVAL: u64 = 50_000;
+/// Minimum time between two log lines about the number of served groups, microseconds.
+const LOG_INTERVAL: u64 = 1_000_000;
 
-/// Time-out for the connection to the driver.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time-out for a connection to a driver. A connection with a longer round trip would be of no use.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time-out for the last packets, microseconds.
-const CLOSE_TIMEOUT: u64 = 1_000_000;
-
-/// Maximum number of bytes that are read at once.
-const READ_BUFFER_SIZE: usize = 64 * 1024;
+/// Time after which a connection without the driver's time is reported, microseconds.
+const TIME_TIMEOUT: u64 = 5_000_000;
 
 /// Why a node has ended.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum NodeError {
-    /// The driver refuses the node.
+    /// A driver refuses the node.
     #[error("the driver at {0} refuses this node: {1}")]
     Refused(String, String),
 }
 
-/// A node that is connected to the driver, or tries to connect.
+/// A node that is connected to its drivers, or tries to connect.
 pub struct NodeRuntime {
+    node: Node,
     config: NodeConfig,
-    driver: ServerUrl,
+    links: Vec<Link>,
     client: HttpClient,
     /// Address of the node's server.
     listen_address: SocketAddr,
-    state: NodeState,
     /// Resolves when the node must end.
     leave_signal: oneshot::Receiver<()>,
     server: NodeServer,
-    /// Errors since the latest connection. Each is logged once.
+    tasks: JoinSet<()>,
+    /// The events of the links, each with the index of the driver and the number of the attempt.
+    sender: UnboundedSender<(usize, u64, LinkEvent)>,
+    events: UnboundedReceiver<(usize, u64, LinkEvent)>,
+    totals: Totals,
+    /// When the number of served groups was logged, and its value.
+    last_logged: (u64, u64),
+    alternation: Alternation,
+}
+
+/// Detects drivers that send new leases in turns. In one cluster, only one driver does.
+#[derive(Default)]
+struct Alternation {
+    driver: usize,
+    /// Number of consecutive updates from that driver.
+    updates: u32,
+    /// Number of changes of the driver that have followed each other closely.
+    changes: u32,
+}
+
+impl Alternation {
+    const MAX_UPDATES_PER_TURN: u32 = 4;
+    const REPORTED_CHANGES: u32 = 6;
+
+    /// Records an update. Returns the other driver, once for each series of turns.
+    fn record(&mut self, driver: usize) -> Option<usize> {
+        let previous = std::mem::replace(&mut self.driver, driver);
+        if previous == driver {
+            self.updates = self.updates.saturating_add(1);
+            return None;
+        }
+        let is_close = std::mem::replace(&mut self.updates, 1) <= Self::MAX_UPDATES_PER_TURN;
+        self.changes = if is_close {
+            self.changes.saturating_add(1)
+        } else {
+            1
+        };
+        (self.changes == Self::REPORTED_CHANGES).then_some(previous)
+    }
+}
+
+/// The connection to one driver.
+struct Link {
+    url: ServerUrl,
+    /// Number of attempts to connect. Events of earlier attempts are dropped.
+    attempt: u64,
+    /// The address of the driver at the last connection.
+    peer: Option<SocketAddr>,
+    socket: Option<Socket>,
+    /// While the driver has accepted the node: when the node last had its time, or when it was accepted.
+    had_time_at: Option<u64>,
+    /// Whether the driver has refused the last attempt.
+    is_refused: bool,
+    /// Errors since the node last had the driver's time. Each is logged once.
     logged_errors: BTreeSet<String>,
-    /// When the number of served groups was updated.
-    polled_at: u64,
-    /// When that number was logged, and its value.
-    last_logged: (u64, usize),
-    /// Leases accepted by earlier incarnations.
-    accepted_before: u64,
+}
+
+enum LinkEvent {
+    /// With the local and the driver's address.
+    Connected(Socket, SocketAddr, SocketAddr),
+    Failed(HttpError),
+    Socket(SocketEvent),
 }
 
 impl NodeRuntime {
     /// A node whose server listens at `listen_address`. After `leave_signal` it ends when its leases have expired.
-    /// `token` is the one that the driver's server may require.
+    /// `token` is the one that the drivers' servers may require.
     pub fn new(
+        name: NodeName,
         config: NodeConfig,
-        driver: ServerUrl,
+        drivers: Vec<ServerUrl>,
         token: Option<&str>,
         tls: &Tls,
         listen_address: SocketAddr,
         leave_signal: oneshot::Receiver<()>,
     ) -> (Self, NodeHandle) {
-        let state = NodeState::new(&config, random_seed());
-        let (server, handle) = handle::pair(NodeSummary {
-            name: config.name.clone(),
-            id: state.incarnation().id,
-            driver: driver.to_string(),
-            version: None,
-            serving: 0,
-            is_leaving: false,
-            totals: Totals::default(),
-        });
+        let link = |url| Link {
+            url,
+            attempt: 0,
+            peer: None,
+            socket: None,
+            had_time_at: None,
+            is_refused: false,
+            logged_errors: BTreeSet::new(),
+        };
+        let (mut node, links): (_, Vec<_>) = (
+            new_incarnation(name, &config),
+            drivers.into_iter().map(link).collect(),
+        );
+        let (server, handle) = handle::pair(summary(&mut node, &links, Totals::default()));
+        let (sender, events) = unbounded_channel();
+        let client = HttpClient::new(token, tls, CONNECT_TIMEOUT);
+        let (tasks, totals) = (JoinSet::new(), Totals::default());
         let runtime = Self {
+            node,
             config,
-            driver,
-            client: HttpClient::new(token, tls, CONNECT_TIMEOUT),
+            links,
+            client,
             listen_address,
-            state,
             leave_signal,
             server,
-            logged_errors: BTreeSet::new(),
-            polled_at: 0,
+            alternation: Alternation::default(),
+            tasks,
+            sender,
+            events,
+            totals,
             last_logged: (0, 0),
-            accepted_before: 0,
         };
         (runtime, handle)
     }
 
-    /// Runs until the node has left the cluster. Connects again whenever the connection is lost.
+    /// Runs until the node has left the cluster.
     ///
     /// # Errors
-    /// If the driver refuses the node at the first connection, or replaces it by another process.
+    /// If all drivers refuse the node before one has accepted it, or if another process replaces it.
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub async fn run(mut self) -> Result<(), NodeError> {
-        let mut backoff = Backoff::to_connect();
         loop {
-            let (client, driver) = (self.client.clone(), self.driver.clone());
-            let connect = async move {
-                let connection = client.upgrade(&driver, CONNECT_PATH, PROTOCOL).await;
-                connection.map_err(HttpError::with_token_hint)
-            };
-            match self.run_until(connect).await {
-                None => return Ok(()),
-                Some(Ok(connection)) => {
-                    let (was_accepted, reason) = self.run_connection(connection).await;
-                    if was_accepted {
-                        backoff.reset();
-                    }
-                    match reason {
-                        CloseReason::Done => return Ok(()),
-                        CloseReason::ByPeer(why) if was_accepted => {
-                            return Err(self.refused_error(why));
-                        }
-                        CloseReason::ByPeer(why) => self.on_refused(why)?,
-                        // The failure of the node is logged below.
-                        CloseReason::Cancelled(_) => {}
-                        reason => self.log_connection_error(&reason.to_string()),
-                    }
-                }
-                Some(Err(error)) if error.is_temporary() => {
-                    self.log_connection_error(&error.to_string());
-                }
-                Some(Err(error)) => self.on_refused(error.to_string())?,
-            }
-            if let Some(why) = self.state.failure() {
-                warn!("{why}: the node restarts without leases");
-                if self.state.is_leaving() {
-                    return Ok(());
-                }
-                self.accepted_before += self.state.accepted();
-                self.state = NodeState::new(&self.config, random_seed());
-            }
-            #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
-            let delay = sleep(backoff.next_delay());
-            if self.run_until(delay).await.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Waits for a future while the node keeps serving; `None` if the node has left the cluster before.
-    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
-    async fn run_until<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
-        let mut future = pin!(future);
-        loop {
-            let wait = self.tick();
-            if self.has_left() {
-                return None;
+            let wait = self.turn()?;
+            if self.node.is_leaving() && self.node.served_count(uptime()) == 0 {
+                break;
             }
             tokio::select! {
-                output = &mut future => return Some(output),
+                Some((driver, attempt, event)) = self.events.recv() => self.on_event(driver, attempt, event)?,
+                Some(call) = self.server.calls.recv() => call(&mut self.node, uptime()),
+                Some(_) = self.tasks.join_next() => {}
+                _ = &mut self.leave_signal, if !self.node.is_leaving() => self.node.leave(),
                 () = sleep(wait) => {}
-                Some(batch) = self.server.next() => self.serve(batch),
-                _ = &mut self.leave_signal, if !self.state.is_leaving() => self.state.leave(),
             }
         }
-    }
-
-    /// Runs a connection until it is closed. Returns whether the driver has accepted the node, and why the connection
-    /// was closed: `Done` if the node has left the cluster.
-    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
-    async fn run_connection(
-        &mut self,
-        (stream, addresses): UpgradedConnection,
-    ) -> (bool, CloseReason) {
-        let address = self.advertised_address(addresses.local_addr(), addresses.remote_addr());
-        let (mut reader, mut writer) = tokio::io::split(stream);
-        let (mut received, mut outgoing) = (BytesMut::new(), Bytes::new());
-        let mut left_at = None;
-        self.state.on_connected(uptime(), address);
-        let reason = loop {
-            let mut wait = self.tick();
-            let now = uptime();
-            if left_at.is_none() && self.has_left() {
-                self.state.close("the node has ended");
-                left_at = Some(now);
-            }
-            if outgoing.is_empty() {
-                outgoing = self.state.transmit(now).unwrap_or_default();
-            }
-            if let Some(why) = self.state.failure() {
-                break CloseReason::Cancelled(why.to_owned());
-            }
-            if let Some(reason) = self.state.close_reason().filter(|_| outgoing.is_empty()) {
-                break reason.clone();
-            }
-            if left_at.is_some_and(|at| now > at + CLOSE_TIMEOUT) {
-                break CloseReason::Done;
-            }
-            if outgoing.is_empty() {
-                wait = wait.min(time_until(self.state.next_send_at(), now));
-            }
-            received.reserve(READ_BUFFER_SIZE);
-            tokio::select! {
-                read = reader.read_buf(&mut received) => match read {
-                    Ok(0) | Err(_) => break CloseReason::Lost,
-                    Ok(bytes) => {
-                        self.update_totals(|totals| totals.received += bytes as u64);
-                        self.state.on_received(uptime(), &received.split());
-                        self.update_version();
-                    }
-                },
-                written = write_or_flush(&mut writer, &mut outgoing) => {
-                    match written {
-                        Ok(0) | Err(_) => break CloseReason::Lost,
-                        Ok(bytes) => self.update_totals(|totals| totals.sent += bytes as u64),
-                    }
-                }
-                () = sleep(wait) => {}
-                Some(batch) = self.server.next() => self.serve(batch),
-                _ = &mut self.leave_signal, if !self.state.is_leaving() => self.state.leave(),
-            }
-        };
-        let was_accepted = self.state.version().is_some();
-        self.state.on_disconnected();
-        self.update_version();
-        // With TLS this writes, so it may block.
-        let _ = tokio::time::timeout(Duration::from_millis(100), writer.shutdown()).await;
-        match left_at {
-            Some(_) => (was_accepted, CloseReason::Done),
-            None => (was_accepted, reason),
-        }
-    }
-
-    /// The address at which the driver reaches the node's server. `local` and `remote` are those of the connection.
-    fn advertised_address(&mut self, local: SocketAddr, remote: SocketAddr) -> Option<String> {
-        let listen = self.listen_address;
-        let address = reachable_address(local, remote, listen);
-        if address.is_none() && self.logged_errors.insert(listen.to_string()) {
-            warn!(
-                "the driver is on another machine and can't reach {listen} to fetch the load of this node: \
-                 choose an address with --listen"
-            );
-        }
-        address.map(|address| address.to_string())
-    }
-
-    fn serve(&mut self, batch: RequestBatch) {
-        let result = self.state.serve(uptime(), &batch.requests);
-        // The receiver may be gone.
-        let _ = batch.reply.send(result);
-    }
-
-    /// Handles timers and updates the summary. Returns how long to wait until the next call.
-    fn tick(&mut self) -> Duration {
-        let now = uptime();
-        self.state.tick(now);
-        while let Some(snapshot) = self.state.next_window(now) {
-            self.server.add_window(snapshot);
-        }
-        let interval = match self.state.is_leaving() {
-            true => LEAVING_POLL_INTERVAL,
-            false => POLL_INTERVAL,
-        };
-        if now >= self.polled_at + interval {
-            self.polled_at = now;
-            self.update_summary(now);
-        }
-        let poll_at = Some(self.polled_at + interval);
-        time_until(self.state.next_at(), now).min(time_until(poll_at, now))
-    }
-
-    fn update_summary(&mut self, now: u64) {
-        let serving = self.state.serving(now);
-        let (logged_at, logged) = self.last_logged;
-        let is_last = serving == 0 && self.state.is_leaving();
-        if serving != logged && (is_last || now >= logged_at + POLL_INTERVAL) {
-            self.last_logged = (now, serving);
-            info!(groups = serving, "serving");
-        }
-        let accepted = self.accepted_before + self.state.accepted();
-        let (id, is_leaving) = (self.state.incarnation().id, self.state.is_leaving());
-        self.server.summary.send_modify(|summary| {
-            (summary.id, summary.serving, summary.is_leaving) = (id, serving, is_leaving);
-            summary.totals.accepted = accepted;
-        });
-    }
-
-    /// Whether the node has been asked to leave and all its leases have expired.
-    fn has_left(&mut self) -> bool {
-        let now = uptime();
-        let has_left = self.state.is_leaving() && self.state.serving(now) == 0;
-        if has_left {
-            self.update_summary(now);
-        }
-        has_left
-    }
-
-    fn update_version(&mut self) {
-        let version = self.state.version();
-        if version == self.server.summary.borrow().version {
-            return;
-        }
-        if let Some(version) = version {
-            let (driver, id) = (&self.driver, self.state.incarnation().id);
-            info!(%driver, version, %id, "connected");
-            self.logged_errors.clear();
-            self.update_totals(|totals| totals.connections += 1);
-        }
-        (self.server.summary).send_modify(|summary| summary.version = version);
-    }
-
-    fn update_totals(&self, update: impl FnOnce(&mut Totals)) {
-        (self.server.summary).send_modify(|summary| update(&mut summary.totals));
-    }
-
-    /// Handles a refused connection. A node that was accepted before tries again, because drivers change.
-    fn on_refused(&mut self, why: String) -> Result<(), NodeError> {
-        if self.server.summary.borrow().totals.connections == 0 {
-            return Err(self.refused_error(why));
-        }
-        self.log_connection_error(&format!("it refuses this node: {why}"));
+        self.node.close("the node has ended");
+        self.turn()?;
+        self.links.clear();
+        self.events.close();
+        let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
         Ok(())
     }
 
-    fn refused_error(&self, why: String) -> NodeError {
-        NodeError::Refused(self.driver.to_string(), why)
+    /// Does what is due. Returns how long to wait until the next call.
+    fn turn(&mut self) -> Result<Duration, NodeError> {
+        let now = uptime();
+        self.node.tick(now);
+        if let Some(why) = self.node.failure().filter(|_| !self.node.is_leaving()) {
+            warn!("{why}: the node restarts without leases");
+            (0..self.links.len()).for_each(|driver| self.close(driver));
+            self.node = new_incarnation(self.node.incarnation().name.clone(), &self.config);
+        }
+        let mut next_at = now + POLL_INTERVAL;
+        for driver in 0..self.links.len() {
+            next_at = next_at.min(self.transmit(driver)?);
+            self.log_link(now, driver);
+        }
+        while let Some(driver) = self.node.poll_connect(now) {
+            self.connect(driver);
+        }
+        for output in self.node.take_outputs() {
+            match output {
+                NodeOutput::Answered(answer) => {
+                    self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted)
+                }
+                NodeOutput::Window(snapshot) => self.server.add_window(*snapshot),
+                NodeOutput::Applied(..) => {
+                    if let Some(driver) = self.node.followed_driver()
+                        && let Some(other) = self.alternation.record(driver)
+                    {
+                        warn!(
+                            "the drivers at {} and {} send leases in turns: check that they use the same store",
+                            self.links[other].url, self.links[driver].url
+                        );
+                    }
+                }
+                NodeOutput::Offered(_) => {}
+            }
+        }
+        let summary = summary(&mut self.node, &self.links, self.totals);
+        let (logged_at, logged) = self.last_logged;
+        if summary.serving != logged && (now >= logged_at + LOG_INTERVAL || summary.serving == 0) {
+            self.last_logged = (now, summary.serving);
+            info!(groups = summary.serving, "serving");
+        }
+        self.server.summary.send_replace(summary);
+        let next_at = self
+            .node
+            .next_tick_at()
+            .map_or(next_at, |at| at.min(next_at));
+        Ok(Duration::from_micros(next_at.saturating_sub(uptime())))
     }
 
-    fn log_connection_error(&mut self, why: &str) {
-        if self.logged_errors.insert(why.to_owned()) {
-            let driver = &self.driver;
-            warn!("no connection to the driver at {driver}: {why}");
+    /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
+    fn transmit(&mut self, driver: usize) -> Result<u64, NodeError> {
+        let Some(socket) = &mut self.links[driver].socket else {
+            return Ok(u64::MAX);
+        };
+        let (now, wall_clock) = (uptime(), wall_clock());
+        let has_room = socket.fill(self.config.batching.queue_bytes, || {
+            self.node.poll_transmit(now, wall_clock, driver)
+        });
+        if let Some(reason) = self.node.close_reason(driver).cloned() {
+            self.on_closed(driver, reason)?;
+        }
+        Ok(self
+            .node
+            .next_transmit_at(driver)
+            .filter(|_| has_room)
+            .unwrap_or(u64::MAX))
+    }
+
+    fn connect(&mut self, driver: usize) {
+        let link = &mut self.links[driver];
+        link.attempt += 1;
+        let (client, url, attempt, sender) = (
+            self.client.clone(),
+            link.url.clone(),
+            link.attempt,
+            self.sender.clone(),
+        );
+        // The receiver is gone when the node has ended.
+        let post = move |event| drop(sender.send((driver, attempt, event)));
+        self.tasks.spawn(async move {
+            match client.upgrade(&url, CONNECT_PATH, PROTOCOL).await {
+                Ok((stream, addresses)) => {
+                    let (socket, transfer) = Socket::new();
+                    post(LinkEvent::Connected(
+                        socket,
+                        addresses.local_addr(),
+                        addresses.remote_addr(),
+                    ));
+                    transfer
+                        .run(stream, &|event| post(LinkEvent::Socket(event)))
+                        .await;
+                }
+                Err(error) => post(LinkEvent::Failed(error.with_token_hint())),
+            }
+        });
+    }
+
+    fn on_event(&mut self, driver: usize, attempt: u64, event: LinkEvent) -> Result<(), NodeError> {
+        let link = &mut self.links[driver];
+        match event {
+            _ if attempt != link.attempt => {}
+            LinkEvent::Connected(socket, local, peer) => {
+                let listen = self.listen_address;
+                let address = reachable_address(local, peer, listen);
+                if address.is_none() && link.logged_errors.insert(listen.to_string()) {
+                    warn!(
+                        "the driver is on another machine and can't reach {listen} to fetch the load of this node: \
+                         choose an address with --listen"
+                    );
+                }
+                link.socket = Some(socket);
+                if link.peer.replace(peer) != Some(peer)
+                    && self
+                        .links
+                        .iter()
+                        .filter(|link| link.peer == Some(peer))
+                        .count()
+                        > 1
+                {
+                    warn!("two URLs of --driver lead to {peer}: give each driver only once");
+                }
+                self.node.on_connected(
+                    uptime(),
+                    driver,
+                    address.map(|address| address.to_string()),
+                );
+            }
+            LinkEvent::Failed(error) if error.is_temporary() => {
+                self.on_closed(driver, CloseReason::ProtocolError(error.to_string()))?
+            }
+            LinkEvent::Failed(error) => {
+                self.on_closed(driver, CloseReason::ByPeer(error.to_string()))?
+            }
+            LinkEvent::Socket(SocketEvent::Received(bytes, _permit)) => {
+                self.totals.received += bytes.len() as u64;
+                self.node.on_received(uptime(), driver, &bytes);
+            }
+            LinkEvent::Socket(SocketEvent::Sent(bytes)) => {
+                self.totals.sent += bytes as u64;
+                link.socket
+                    .iter_mut()
+                    .for_each(|socket| socket.on_sent(bytes));
+            }
+            LinkEvent::Socket(SocketEvent::Closed) => self.on_closed(driver, CloseReason::Lost)?,
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, driver: usize) {
+        let link = &mut self.links[driver];
+        link.attempt += 1;
+        (link.socket, link.had_time_at) = (None, None);
+        self.node.on_closed(uptime(), driver);
+    }
+
+    /// Logs why a connection was closed. A node that a driver has accepted before tries again, because drivers change.
+    fn on_closed(&mut self, driver: usize, reason: CloseReason) -> Result<(), NodeError> {
+        let is_replaced = self.links[driver].had_time_at.is_some();
+        self.close(driver);
+        self.links[driver].is_refused = matches!(reason, CloseReason::ByPeer(_));
+        let is_refused_by_all =
+            self.totals.connections == 0 && self.links.iter().all(|link| link.is_refused);
+        let link = &mut self.links[driver];
+        let why = match reason {
+            CloseReason::Done => return Ok(()),
+            CloseReason::ByPeer(why) if is_replaced || is_refused_by_all => {
+                return Err(NodeError::Refused(link.url.to_string(), why));
+            }
+            CloseReason::ByPeer(why) => format!("it refuses this node: {why}"),
+            reason => reason.to_string(),
+        };
+        // The numbers in a reason differ each time.
+        if link.logged_errors.insert(why.replace(char::is_numeric, "")) {
+            warn!("no connection to the driver at {}: {why}", link.url);
+        }
+        Ok(())
+    }
+
+    /// Logs a new connection, and one on which the node does not get the driver's time.
+    fn log_link(&mut self, now: u64, driver: usize) {
+        let (link, Some(version)) = (&mut self.links[driver], self.node.version(driver)) else {
+            return;
+        };
+        let had_time_at = link.had_time_at.get_or_insert_with(|| {
+            info!(driver = %link.url, version, id = %self.node.incarnation().id, "connected");
+            self.totals.connections += 1;
+            now
+        });
+        if self.node.has_time_of(now, driver) {
+            *had_time_at = now;
+            link.logged_errors.clear();
+        } else if now > *had_time_at + TIME_TIMEOUT && link.logged_errors.insert(String::new()) {
+            warn!(
+                "the round trip to the driver at {} takes more than half a lease interval: this node gets no leases from it",
+                link.url
+            );
         }
     }
 }
 
-fn time_until(at: Option<u64>, now: u64) -> Duration {
-    at.map_or(Duration::MAX, |at| {
-        Duration::from_micros(at.saturating_sub(now))
-    })
+fn new_incarnation(name: NodeName, config: &NodeConfig) -> Node {
+    let id = NodeId::from_halves(random_seed(), random_seed());
+    Node::new(
+        uptime(),
+        Incarnation { name, id },
+        config.clone(),
+        random_seed(),
+    )
+}
+
+fn summary(node: &mut Node, links: &[Link], totals: Totals) -> NodeSummary {
+    let now = uptime();
+    let drivers: Vec<_> = links
+        .iter()
+        .enumerate()
+        .map(|(driver, link)| (link.url.to_string(), node.version(driver)))
+        .collect();
+    let error = match &drivers[..] {
+        _ if (0..links.len()).any(|driver| node.has_time_of(now, driver)) => None,
+        _ if drivers.iter().any(|(_, version)| version.is_some()) => {
+            Some("no driver answers in time".to_owned())
+        }
+        [(url, _)] => Some(format!("no connection to the driver at {url}")),
+        _ => Some("no connection to any driver".to_owned()),
+    };
+    let Incarnation { name, id } = node.incarnation().clone();
+    NodeSummary {
+        name,
+        id,
+        drivers,
+        error,
+        serving: node.served_count(now),
+        is_leaving: node.is_leaving(),
+        totals,
+        updated_at: now,
+    }
 }
 
 /// A random number from the system, different in each process.
@@ -357,14 +437,18 @@ pub fn random_seed() -> u64 {
     SysRng.try_next_u64().unwrap_or_else(|_| uptime())
 }
 
-/// Writes a part of `outgoing`. If that is empty, sends the bytes that TLS has buffered, and then stays pending.
-async fn write_or_flush(
-    writer: &mut (impl AsyncWriteExt + Unpin),
-    outgoing: &mut Bytes,
-) -> std::io::Result<usize> {
-    if !outgoing.has_remaining() {
-        writer.flush().await?;
-        return std::future::pending().await;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_are_reported_once_and_takeovers_never() {
+        let reports = |updates_per_turn: usize| {
+            let mut alternation = Alternation::default();
+            (0..200)
+                .filter_map(|update| alternation.record(update / updates_per_turn % 2))
+                .count()
+        };
+        assert_eq!((reports(1), reports(3), reports(5)), (1, 1, 0));
     }
-    writer.write_buf(outgoing).await
 }

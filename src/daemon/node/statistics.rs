@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::model::ids::{IdError, Incarnation, ObjectId};
-use crate::model::lease::Request;
+use crate::model::lease::{Lease, Request};
 use crate::sketch::statistics::KeySnapshot;
 
 /// Path of the list of windows with key statistics. The statistics of a window are at `{KEY_STATISTICS}/{window}`.
@@ -15,6 +15,9 @@ pub const KEY_STATISTICS: &str = "/v1/key-statistics";
 
 /// Path for client requests.
 pub const REQUESTS: &str = "/v1/requests";
+
+/// Path of the leases under which a node serves.
+pub const LEASES: &str = "/v1/leases";
 
 /// Estimated bytes of the cost of a group in a snapshot.
 const COST_BYTES: u64 = 16;
@@ -123,16 +126,6 @@ impl TryFrom<ClientRequest> for Request {
     }
 }
 
-impl From<Request> for ClientRequest {
-    fn from(request: Request) -> Self {
-        Self {
-            group: request.group.to_string(),
-            key: String::from_utf8_lossy(&request.key).into_owned(),
-            cost: request.cost,
-        }
-    }
-}
-
 /// The result of client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ServeResult {
@@ -140,4 +133,17 @@ pub struct ServeResult {
     pub served: u64,
     /// Number of requests to groups that the node may not serve.
     pub unserved: u64,
+}
+
+/// The leases under which a node serves.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ServedLeases {
+    /// The node.
+    pub node: Incarnation,
+    /// Cluster time on the node's clock, milliseconds since the Unix epoch. Null if it has got no leases yet.
+    pub time: Option<u64>,
+    /// The leases, ascending by group. The start of a lease is its fencing token.
+    pub leases: Vec<Lease>,
+    /// The value of `after` for the next page. Null on the last page.
+    pub next: Option<String>,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Response;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -101,19 +101,6 @@ impl NodeDirectory {
         path: &str,
     ) -> Result<Response<Incoming>, NodeClientError> {
         Ok(self.http.get(&self.server(node)?, path).await?)
-    }
-
-    /// Sends a POST request to a node.
-    ///
-    /// # Errors
-    /// Those of [`get`](Self::get).
-    pub async fn post(
-        &self,
-        node: &NodeName,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, NodeClientError> {
-        Ok(self.http.post(&self.server(node)?, path, body).await?)
     }
 
     fn server(&self, node: &NodeName) -> Result<ServerUrl, NodeClientError> {

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::daemon::commands::{Command, CommandQueue};
+use crate::daemon::commands::{Command, CommandQueue, DriverCommand};
 use crate::daemon::http_client::HttpError;
 use crate::daemon::node::statistics::{KEY_STATISTICS, TableSummary, Windows};
 use crate::daemon::node_client::client::{NodeClientError, NodeDirectory, content_type, read_json};
@@ -176,7 +176,8 @@ impl PollerContext {
             received_at: view.status().time,
             error: None,
         });
-        self.commands.send(Command::Load(report));
+        self.commands
+            .send(Command::Driver(DriverCommand::Load(report)));
     }
 
     /// Shows an error in the view, and logs it if it is not the latest error of the node. That a node

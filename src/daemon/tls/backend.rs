@@ -195,7 +195,9 @@ fn client_names(certificate: &CertificateDer) -> ClientNames {
         GeneralName::DnsName(name) => Some(name.to_string()),
         _ => None,
     });
-    ClientNames(dns_names.chain(common).collect())
+    let mut names: Vec<_> = dns_names.collect();
+    names.extend(common.filter(|common| !names.contains(common)));
+    ClientNames(names)
 }
 
 /// A name for which a server with this certificate is valid.

@@ -6,13 +6,19 @@
 use crate::codec::DecodeError;
 use crate::codec::reader::Reader;
 use crate::exchange::message::fields::{
-    put_id, put_text, put_u64, read_id, read_plain_name, read_text,
+    put_id, put_optional_timestamp, put_text, put_u64, read_id, read_optional_timestamp,
+    read_plain_name, read_text,
 };
 use crate::exchange::packet::{Version, VersionRange};
-use crate::model::ids::Incarnation;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{Incarnation, NodeId};
+use crate::model::lease::{AppliedLeases, NodeReport};
 
 /// Maximum length of the reason in a `Close` message; the rest is ignored.
 const MAX_REASON_CHARS: usize = 500;
+
+/// Stands for an offset between clocks that is not known.
+const NO_OFFSET: i64 = i64::MIN;
 
 /// The first message of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,6 +75,8 @@ pub struct Welcome {
     pub catch_up_ms: u64,
     /// Interval between heartbeats of each side, milliseconds.
     pub heartbeat_ms: u64,
+    /// Duration of a lease, milliseconds. 0 from an older release.
+    pub lease_interval_ms: u64,
 }
 
 impl Welcome {
@@ -76,6 +84,9 @@ impl Welcome {
         out.extend_from_slice(&[self.version, self.local.into()]);
         for number in [self.max_skew_ms, self.catch_up_ms, self.heartbeat_ms] {
             put_u64(out, number);
+        }
+        if self.lease_interval_ms > 0 {
+            put_u64(out, self.lease_interval_ms);
         }
     }
 
@@ -87,6 +98,7 @@ impl Welcome {
             max_skew_ms: reader.u64("maximum skew")?,
             catch_up_ms: reader.u64("catch-up time")?,
             heartbeat_ms: reader.u64("heartbeat interval")?,
+            lease_interval_ms: read_appended(reader, "lease interval")?,
         })
     }
 }
@@ -102,12 +114,98 @@ pub struct Heartbeat {
     /// Cluster time, microseconds since the Unix epoch. A node returns the latest time that it has
     /// received, which shows the driver that the node reads its packets.
     pub time: u64,
+    /// Number of the cluster's nodes. A node returns the highest that it has received. 0 from an older release.
+    pub node_count: u64,
+    /// The state of the node. `None` from a driver, and from an older release.
+    pub status: Option<NodeStatus>,
+}
+
+/// What a node sends to each driver with its heartbeats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct NodeStatus {
+    /// Time of sending on the node's clock. `None` if the driver's replies take too long for the node to serve.
+    pub sent: Option<HybridTimestamp>,
+    /// As in [`NodeReport`].
+    pub last_driver_time: Option<HybridTimestamp>,
+    /// As in [`NodeReport`].
+    pub last_offer_time: Option<HybridTimestamp>,
+    /// The leases that the node has applied.
+    pub leases: AppliedLeases,
+    /// Number of groups that the node serves.
+    pub served: u64,
+    /// The driver's clock minus that of the node's machine, milliseconds. Of all possible values, the nearest to 0.
+    pub ahead_of_machine_ms: i64,
+    /// The same for the clock on which the node's leases expire. `None` if it has no valid batch.
+    pub ahead_of_cluster_ms: Option<i64>,
+}
+
+impl NodeStatus {
+    /// The report of a node; `None` if the node has no time.
+    pub fn to_report(&self, node: NodeId) -> Option<NodeReport> {
+        Some(NodeReport {
+            node,
+            sent: self.sent?,
+            last_driver_time: self.last_driver_time,
+            last_offer_time: self.last_offer_time,
+            leases: self.leases,
+        })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        let AppliedLeases {
+            batch_time,
+            expiration,
+            held_until,
+            ..
+        } = self.leases;
+        for time in [
+            self.sent,
+            self.last_driver_time,
+            self.last_offer_time,
+            batch_time,
+            expiration,
+            held_until,
+        ] {
+            put_optional_timestamp(out, time);
+        }
+        put_u64(out, self.served);
+        for offset in [
+            self.ahead_of_machine_ms,
+            self.ahead_of_cluster_ms.unwrap_or(NO_OFFSET),
+        ] {
+            put_u64(out, offset.cast_unsigned());
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            sent: read_optional_timestamp(reader, "sent")?,
+            last_driver_time: read_optional_timestamp(reader, "driver time")?,
+            last_offer_time: read_optional_timestamp(reader, "offer time")?,
+            leases: AppliedLeases {
+                batch_time: read_optional_timestamp(reader, "batch time")?,
+                expiration: read_optional_timestamp(reader, "expiration")?,
+                held_until: read_optional_timestamp(reader, "held until")?,
+                is_ordered: false,
+            },
+            served: reader.u64("served groups")?,
+            ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
+            ahead_of_cluster_ms: Some(reader.u64("offset to the cluster")?.cast_signed())
+                .filter(|offset| *offset != NO_OFFSET),
+        })
+    }
 }
 
 impl Heartbeat {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         put_u64(out, self.requested_at);
         put_u64(out, self.time);
+        if self.node_count > 0 || self.status.is_some() {
+            put_u64(out, self.node_count);
+        }
+        if let Some(status) = &self.status {
+            status.write(out);
+        }
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -115,7 +213,20 @@ impl Heartbeat {
         Ok(Self {
             requested_at: reader.u64("request time")?,
             time: reader.u64("time")?,
+            node_count: read_appended(reader, "number of nodes")?,
+            status: match reader.rest() {
+                [] => None,
+                _ => Some(NodeStatus::read(reader)?),
+            },
         })
+    }
+}
+
+/// Reads a number that older releases do not send. It is 0 then.
+fn read_appended(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, DecodeError> {
+    match reader.rest() {
+        [] => Ok(0),
+        _ => reader.u64(field),
     }
 }
 

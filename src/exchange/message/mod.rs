@@ -22,7 +22,7 @@ use crate::model::lease::{LeaseGrantedResponse, StopProlongation};
 
 pub use crate::exchange::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
 pub(crate) use crate::exchange::message::handshake::write_close;
-pub use crate::exchange::message::handshake::{Heartbeat, Hello, Welcome};
+pub use crate::exchange::message::handshake::{Heartbeat, Hello, NodeStatus, Welcome};
 pub use crate::exchange::message::leases::LeasesMessage;
 pub use crate::exchange::message::negotiation::Offer;
 pub(crate) use crate::exchange::message::negotiation::{

@@ -17,8 +17,7 @@ const FORCE: u8 = 1;
 pub struct Offer {
     /// The lease.
     pub lease: LeaseGranted,
-    /// The group's consensus leader, or `None` during an election. The driver's process simulates consensus;
-    /// in a real cluster the node would know the leader itself.
+    /// The group's consensus leader, or `None` during an election. This release always names the receiver.
     pub leader: Option<NodeName>,
 }
 

@@ -21,6 +21,9 @@ pub fn build_txn(namespace: &Namespace, transaction: &Transaction) -> Txn {
         Condition::Absent(key) => {
             Compare::create_revision(namespace.with_prefix(key), CompareOp::Equal, 0)
         }
+        Condition::Value(key, value) => {
+            Compare::value(namespace.with_prefix(key), CompareOp::Equal, value.to_vec())
+        }
         Condition::ModRevision(key, revision) => {
             let revision = to_signed(*revision);
             Compare::mod_revision(namespace.with_prefix(key), CompareOp::Equal, revision)

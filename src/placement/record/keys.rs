@@ -17,6 +17,8 @@ pub const DELTA_PREFIX: &[u8] = b"lease/delta/";
 pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
 /// Key of the epoch.
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
+/// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
+pub const REACH_KEY: &[u8] = b"lease/reach";
 /// Prefix of the keys of size rows.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
 
@@ -103,6 +105,11 @@ pub enum RecordError {
 }
 
 impl RecordError {
+    /// Whether keys are missing, as after a deletion. The values that exist may all be valid.
+    pub const fn is_missing_key(&self) -> bool {
+        matches!(self, Self::MissingDelta { .. } | Self::MissingSnapshot)
+    }
+
     pub(crate) fn invalid(what: &'static str, revision: Revision, reason: impl ToString) -> Self {
         Self::Invalid {
             what,

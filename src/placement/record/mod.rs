@@ -6,14 +6,15 @@
 //! | `lease/delta/` + index, 8 hexadecimal digits | a **delta**: the difference from the previous batch ([`crate::codec::delta`]) |
 //! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
 //! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
+//! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`] as JSON: the size of the batch written at that time |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
 //! gap. A new snapshot deletes the deltas before it.
 //!
 //! One transaction writes a batch, its size row and a heartbeat. It has the conditions that the
-//! epoch and the snapshot are unchanged and that the next delta does not exist. So no driver can
-//! overwrite a batch that it has not read.
+//! epoch, the snapshot and the last delta are unchanged, and that the next delta does not exist. So no
+//! driver can overwrite a batch that it has not read, or continue one that the store has lost.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`watch`] decodes the events of the store's watch.
@@ -29,8 +30,8 @@ pub mod watch;
 mod write;
 
 pub use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError, SIZE_PREFIX,
-    decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, REACH_KEY, RecordError,
+    SIZE_PREFIX, decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
 };
 pub use crate::placement::record::read::{
     LastRecord, MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record,

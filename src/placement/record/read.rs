@@ -115,7 +115,7 @@ pub fn read(
 }
 
 /// Reads the snapshot and all deltas. The first result is the snapshot, or `None` if there is none.
-fn read_entries(
+pub(super) fn read_entries(
     store: &dyn Metastorage,
     at: Option<Revision>,
 ) -> Result<Vec<Option<Entry>>, StoreError> {

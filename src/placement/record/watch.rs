@@ -10,8 +10,9 @@ use crate::metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
 use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
+use crate::placement::messages::Input;
 use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, decode_time,
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, decode_time,
 };
 use crate::placement::record::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 
@@ -24,6 +25,10 @@ pub struct LeaseEvent {
     pub is_new_epoch: bool,
     /// Time of a new heartbeat, on the active driver's clock.
     pub heartbeat: Option<HybridTimestamp>,
+    /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
+    pub reached_nodes: Option<u32>,
+    /// Whether keys were deleted, other than the deltas that a snapshot replaces.
+    pub has_deletions: bool,
     /// A new batch.
     pub update: Option<Arc<LeaseUpdate>>,
     /// What a reader must support to read the batch.
@@ -32,6 +37,20 @@ pub struct LeaseEvent {
     pub is_snapshot: bool,
     /// Why the leases were read again from the store, if they were.
     pub reread_reason: Option<RecordError>,
+}
+
+impl LeaseEvent {
+    /// What a driver has to know of the revision.
+    pub fn driver_inputs(&self) -> impl Iterator<Item = Input> + use<> {
+        let observed = Input::Observed {
+            epoch: self.is_new_epoch.then_some(self.revision),
+            heartbeat: (self.heartbeat.is_some() && !self.is_new_epoch).then_some(self.revision),
+            reached_nodes: self.reached_nodes,
+        };
+        [observed]
+            .into_iter()
+            .chain(self.has_deletions.then_some(Input::KeysDeleted))
+    }
 }
 
 /// Decodes watch events of the keys `lease/`. It applies deltas to the last batch.
@@ -68,6 +87,10 @@ impl WatchDecoder {
             is_new_epoch: epoch.is_some(),
             heartbeat: heartbeat.map(decode_time).transpose()?,
             is_snapshot: snapshot.is_some(),
+            reached_nodes: changed(REACH_KEY)
+                .and_then(|entry| Some(u32::from_be_bytes((*entry.value).try_into().ok()?))),
+            has_deletions: snapshot.is_none()
+                && event.changes.iter().any(|change| change.entry.is_none()),
             ..LeaseEvent::default()
         };
         // Reading the leases again can be ahead of the watch.
@@ -83,9 +106,7 @@ impl WatchDecoder {
             Ok(Some((state, changes))) => self.advance(&mut decoded, state, changes),
             Err(reason) => {
                 decoded.reread_reason = Some(reason);
-                let state = read_repeatedly(store)?.ok_or(RecordError::MissingSnapshot)?;
-                let (state, changes) = self.compare(state);
-                self.advance(&mut decoded, state, changes);
+                self.read_again(store, &mut decoded)?;
             }
         }
         Ok(decoded)
@@ -102,12 +123,28 @@ impl WatchDecoder {
             heartbeat: heartbeat.as_ref().map(decode_time).transpose()?,
             ..LeaseEvent::default()
         };
-        if let Some(state) = read_repeatedly(store)? {
-            decoded.revision = state.revision;
-            let (state, changes) = self.compare(state);
-            self.advance(&mut decoded, state, changes);
-        }
+        self.read_again(store, &mut decoded)?;
+        decoded.revision = self.state.revision;
         Ok(decoded)
+    }
+
+    /// Puts the stored leases into an event. If keys are missing, the event has no leases: a driver replaces them.
+    fn read_again(
+        &mut self,
+        store: &dyn Metastorage,
+        event: &mut LeaseEvent,
+    ) -> Result<(), ReadError> {
+        match read_repeatedly(store) {
+            Ok(Some(state)) => {
+                let (state, changes) = self.compare(state);
+                self.advance(event, state, changes);
+            }
+            Err(ReadError::Record(error)) if !error.is_missing_key() => return Err(error.into()),
+            Err(ReadError::Store(error)) => return Err(error.into()),
+            // After a restore, the next batch can have a lower revision than the last one.
+            _ => self.state.revision = 0,
+        }
+        Ok(())
     }
 
     fn advance(&mut self, event: &mut LeaseEvent, state: StoredState, changes: Vec<LeaseChange>) {

@@ -10,12 +10,14 @@ use crate::metastorage::store::{
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
-use crate::placement::messages::{BatchWrite, RecordKind, StoreContents, StoreReply, StoreRequest};
-use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_PREFIX, decode_time,
-    delta_key, encode_time, size_key,
+use crate::placement::messages::{
+    BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
-use crate::placement::record::read::StoredState;
+use crate::placement::record::keys::{
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, SIZE_PREFIX,
+    decode_time, delta_key, encode_time, size_key,
+};
+use crate::placement::record::read::{StoredState, read_entries};
 use crate::placement::record::sizes::SizeRow;
 use crate::placement::storage_policy::required_version_for;
 
@@ -46,15 +48,30 @@ pub fn execute_request(
             time,
         } => {
             let mut conditions = vec![unchanged(EPOCH_KEY, expected_epoch)];
-            if !bug_enabled(Bug::HeartbeatIgnored) {
+            if let Some(heartbeat) = heartbeat
+                && !bug_enabled(Bug::HeartbeatIgnored)
+            {
                 conditions.push(unchanged(HEARTBEAT_KEY, heartbeat));
             }
-            put_time(store, reader, EPOCH_KEY, conditions, time)
+            commit(
+                store,
+                reader,
+                conditions,
+                vec![Op::Put(EPOCH_KEY.into(), encode_time(time))],
+            )
         }
-        StoreRequest::Heartbeat { epoch, time } => {
-            let conditions = vec![unchanged(EPOCH_KEY, epoch)];
-            put_time(store, reader, HEARTBEAT_KEY, conditions, time)
+        StoreRequest::Heartbeat {
+            epoch,
+            time,
+            reached_nodes,
+        } => {
+            let mut puts = vec![Op::Put(HEARTBEAT_KEY.into(), encode_time(time))];
+            puts.extend(
+                reached_nodes.map(|nodes| Op::Put(REACH_KEY.into(), nodes.to_be_bytes().into())),
+            );
+            commit(store, reader, epoch_conditions(epoch), puts)
         }
+        StoreRequest::DeleteRemains(epoch) => delete_remains(store, reader, epoch),
         StoreRequest::Write(write) => write_batch(store, reader, &write, encoded),
         StoreRequest::Compact(revision) => {
             (store.compact(revision)).map(|()| StoreReply::Committed(revision))
@@ -89,7 +106,7 @@ fn contents_reply(
     match decode_contents(entries) {
         Ok(contents) => match contents.required_version {
             Some(required_version) if required_version > reader => StoreReply::TooNew {
-                epoch: contents.epoch,
+                epoch: contents.epoch.revision,
                 required_version,
             },
             _ => reply(contents),
@@ -103,9 +120,18 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         return Err(RecordError::MissingReads(entries.len()));
     };
     let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
-    let state = StoredState::from_entries(leases)?;
+    let (state, missing_key) = match StoredState::from_entries(leases) {
+        Err(error) if error.is_missing_key() && !bug_enabled(Bug::DeletedKeysHalt) => {
+            (None, Some(error.to_string()))
+        }
+        state => (state?, None),
+    };
     Ok(StoreContents {
-        epoch: revision(epoch),
+        epoch: Epoch {
+            revision: revision(epoch),
+            time: epoch.as_ref().map(decode_time).transpose()?,
+        },
+        missing_key,
         revision: state.as_ref().map_or(0, |state| state.revision),
         required_version: state.as_ref().map(|state| state.required_version),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
@@ -114,22 +140,57 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
     })
 }
 
-fn put_time(
+/// The conditions that hold until another driver takes over.
+fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
+    let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch.revision)];
+    conditions.extend(
+        epoch
+            .time
+            .map(|time| Condition::Value(EPOCH_KEY.into(), encode_time(time))),
+    );
+    conditions
+}
+
+/// Runs operations if the conditions hold. Otherwise returns the store's contents.
+fn commit(
     store: &dyn Metastorage,
     reader: ReaderVersion,
-    key: &[u8],
     conditions: Vec<Condition>,
-    time: HybridTimestamp,
+    success: Vec<Op>,
 ) -> Result<StoreReply, StoreError> {
     let outcome = store.invoke(Transaction {
         conditions,
-        success: vec![Op::Put(key.into(), encode_time(time))],
+        success,
         failure: read_contents(),
     })?;
     Ok(match outcome.succeeded {
         true => StoreReply::Committed(outcome.revision),
         false => contents_reply(&outcome.reads, reader, StoreReply::Conflict),
     })
+}
+
+/// Deletes the snapshot and the deltas if some of them are missing. A repeated request deletes no new leases.
+fn delete_remains(
+    store: &dyn Metastorage,
+    reader: ReaderVersion,
+    epoch: Epoch,
+) -> Result<StoreReply, StoreError> {
+    let entries = read_entries(store, None)?;
+    let is_incomplete =
+        StoredState::from_entries(&entries).is_err_and(|error| error.is_missing_key());
+    let snapshot = entries.first().and_then(Option::as_ref);
+    let mut conditions = epoch_conditions(epoch);
+    conditions.push(Condition::ModRevision(
+        BATCH_KEY.into(),
+        snapshot.map_or(0, |entry| entry.mod_revision),
+    ));
+    let remains = entries.into_iter().flatten().filter(|_| is_incomplete);
+    commit(
+        store,
+        reader,
+        conditions,
+        remains.map(|entry| Op::Delete(entry.key)).collect(),
+    )
 }
 
 fn write_batch(
@@ -184,11 +245,19 @@ fn write_transaction(
     }
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
-    let mut conditions = vec![
-        Condition::ModRevision(EPOCH_KEY.into(), write.epoch),
-        Condition::ModRevision(BATCH_KEY.into(), write.delta_log.snapshot_revision()),
-        Condition::Absent(next_delta),
-    ];
+    // Exactly the state that the batch continues: its snapshot, its last delta, and no later one.
+    let mut conditions = epoch_conditions(write.epoch);
+    conditions.push(Condition::ModRevision(
+        BATCH_KEY.into(),
+        write.delta_log.snapshot_revision(),
+    ));
+    if last_delta > 0 && !bug_enabled(Bug::DeltaWithoutPredecessor) {
+        conditions.push(Condition::ModRevision(
+            delta_key(last_delta),
+            write.previous_revision,
+        ));
+    }
+    conditions.push(Condition::Absent(next_delta));
     conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
     Ok(Transaction {
         conditions,
@@ -201,6 +270,7 @@ fn write_transaction(
 fn is_skipped_by_bug(condition: &Condition, record_kind: RecordKind) -> bool {
     match condition {
         Condition::ModRevision(key, _) if **key == *EPOCH_KEY => bug_enabled(Bug::NoEpochCondition),
+        Condition::Value(..) => bug_enabled(Bug::NoEpochCondition),
         Condition::ModRevision(..) => bug_enabled(Bug::CasWithoutRevision),
         Condition::Absent(_) => {
             bug_enabled(Bug::CasWithoutRevision)

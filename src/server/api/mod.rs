@@ -276,7 +276,7 @@ impl Lagged {
 }
 
 /// For `#[serde(with)]`: an optional value as the text of its `Display` and `FromStr` implementations.
-mod optional_text {
+pub(super) mod optional_text {
     use std::fmt::Display;
     use std::str::FromStr;
 

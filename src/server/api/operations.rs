@@ -108,7 +108,6 @@ pub async fn drop_table(State(app): State<App>, Path(id): Path<i32>) -> Accepted
 #[serde(deny_unknown_fields)]
 pub struct ReleaseLease {
     /// Node that gets the next lease.
-    #[schemars(extend("pattern" = "^node[1-9][0-9]*$"))]
     candidate: Option<NodeName>,
 }
 

@@ -4,15 +4,15 @@
 import { notify } from './redraw.js';
 
 /**
- * @typedef {{ name: string, id: string | null, state: 'up' | 'wrong-clock' | 'paused' | 'down', leases: number,
+ * @typedef {{ name: string, id: string | null, state: 'up' | 'wrong-clock' | 'paused' | 'unknown' | 'down', leases: number,
  *   starts: number, clock_ahead_ms: number }} NodeStatus
  * @typedef {{ from: number, to: number | null, groups: number, longest_ms: number }} Outage
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
- *   served: number, outage: Outage | null, without_candidate: number, stored_bytes: number, naive_bytes: number,
+ *   served: number, unknown: number, outage: Outage | null, without_candidate: number, stored_bytes: number, naive_bytes: number,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
- *   drivers: string[] }} Status
+ *   drivers: string[], command: 'run' | 'driver' }} Status
  */
 
 export const cluster = {
@@ -70,6 +70,9 @@ export function clusterTime() {
 
 /** Leases under which a node serves. @param {NodeStatus} node */
 export const servedBy = (node) => (node.state === 'up' || node.state === 'wrong-clock' ? node.leases : 0);
+
+/** Whether the server is one driver of real processes. Otherwise it simulates the whole cluster. */
+export const isDriver = () => cluster.status?.command === 'driver';
 
 /** Whether partitions that have been served before are not served now. */
 export const isOutage = () => cluster.status?.outage?.to === null;

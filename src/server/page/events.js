@@ -1,6 +1,7 @@
 // @ts-check
 // The events that the charts and the list show.
 
+import { isDriver } from './cluster.js';
 import { count, plural, seconds } from './format.js';
 
 /**
@@ -46,11 +47,11 @@ function entryOf(event) {
     case 'write-unconfirmed':
       return { time, kind: 'unconfirmed', text: `write unconfirmed: ${event.reason}` };
     case 'driver-active':
-      return { time, kind: 'driver', text: `driver ${event.driver} active` };
+      return { time, kind: 'driver', text: isDriver() ? 'this driver active' : `driver ${event.driver} active` };
     case 'node-up':
       return { time, kind: 'up', text: `${event.name} up` };
     case 'node-down':
-      return { time, kind: 'down', text: `${event.name} down` };
+      return { time, kind: 'down', text: `${event.name} ${isDriver() ? 'not reporting' : 'down'}` };
     case 'outage': {
       const { from, to, groups, longest_ms: longest } = event;
       const label = `${count(groups)} for ${seconds(longest)}`;

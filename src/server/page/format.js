@@ -46,3 +46,6 @@ export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** 1/201,137 @param {number} small @param {number} large */
 export const ratio = (small, large) => (small > 0 ? `1/${count(large / small)}` : '–');
+
+/** A node's name that fits beside a chart. Names often differ at the start or at the end. @param {string} name */
+export const shortName = (name) => (name.length > 12 ? `${name.slice(0, 7)}…${name.slice(-4)}` : name);

@@ -1,7 +1,7 @@
 // @ts-check
 // The headline: the state of the cluster in a sentence, and the most important figures.
 
-import { cluster, clusterTime, isOutage } from './cluster.js';
+import { cluster, clusterTime, isDriver, isOutage } from './cluster.js';
 import { element, setText } from './dom.js';
 import { describeOutage } from './events.js';
 import { bytes, clock, count, date, duration, plural, ratio, seconds, sentence } from './format.js';
@@ -27,7 +27,7 @@ export function startHeadline() {
 /** Shows how long the present outage has lasted. Not in the headline itself, which screen readers repeat. */
 function updateOutageTime() {
   const { status, connection } = cluster;
-  const from = isOutage() && !isPlannedMove() && connection.state === 'live' ? status?.outage?.from : undefined;
+  const from = isOutage() && !isPlannedMove() && !status?.unknown && connection.state === 'live' ? status?.outage?.from : undefined;
   setText(element('outage-time'), from === undefined ? '' : `for ${seconds(Math.max(0, clusterTime() - from))}`);
 }
 
@@ -51,9 +51,18 @@ function summarize() {
     return { level: 'bad', title, details: `${sentence(connection.reason)}; ${next}. The data below is outdated.` };
   }
   if (!status) return { level: 'busy', title: 'Connecting', details: '' };
-  const { groups, served, outage } = status;
+  const { groups, served, unknown, outage } = status;
   const nodes = describeFailedNodes(status.nodes);
   const error = sentence(status.error ?? '');
+  if (isDriver() && status.nodes.length === 0) {
+    return { level: 'busy', title: 'Waiting for nodes', details: 'Start them with “leasehold node --name NAME --driver URL”' };
+  }
+  if (unknown > 0) {
+    const missing = groups - served - unknown;
+    const details = [error, nodes, `${count(served)} served`, missing > 0 && `${count(missing)} not served`];
+    const level = error || missing > 0 ? 'bad' : 'warn';
+    return { level, title: `${plural(unknown, 'partition')} unknown`, details: details.filter(Boolean).join('; ') };
+  }
   if (isPlannedMove()) {
     const title = `${count(served)} of ${plural(groups, 'partition')} served`;
     return { level: 'busy', title, details: 'The others are changing their leaseholder' };
@@ -69,7 +78,8 @@ function summarize() {
     const details = `${count(served)} of ${plural(groups, 'partition')} served${nodes && `; ${nodes}`}`;
     return { level: 'busy', title: 'Granting the first leases', details };
   }
-  if (!status.drivers.includes('active')) {
+  // A driver lists only itself.
+  if (!isDriver() && !status.drivers.includes('active')) {
     return { level: 'bad', title: 'Leases are not renewed', details: 'no placement driver is active' };
   }
   const [left, margin] = [timeLeftNow(), status.margin_ms];
@@ -97,7 +107,7 @@ function isPlannedMove() {
 
 /** @param {import('./cluster.js').NodeStatus[]} nodes */
 function describeFailedNodes(nodes) {
-  const states = /** @type {const} */ ([['down', 'down'], ['paused', 'paused'], ['wrong-clock', 'up with a wrong clock']]);
+  const states = /** @type {const} */ ([['down', 'down'], ['unknown', 'not reporting'], ['paused', 'paused'], ['wrong-clock', 'up with a wrong clock']]);
   const parts = states.flatMap(([state, text]) => {
     const names = nodes.filter((node) => node.state === state).map(({ name }) => name);
     if (names.length === 0) return [];
@@ -114,13 +124,15 @@ function updateFigures() {
   const figures = {
     served: count(status.served),
     'served-of': `of ${count(status.groups)}`,
+    role: status.drivers[0] ?? '–',
+    'role-details': status.drivers[0] === 'active' ? 'renews leases' : 'does not renew',
     revision: count(status.revision),
     'revision-format': `${status.format}, ${status.layout}`,
     stored: bytes(status.stored_bytes),
     'stored-ratio': ratio(status.stored_bytes, status.naive_bytes),
     margin: status.margin_ms === null ? '–' : duration(status.margin_ms),
     time: clock(clusterTime()),
-    speed: `${date(clusterTime())}, ${shownSpeed}`,
+    speed: isDriver() ? date(clusterTime()) : `${date(clusterTime())}, ${shownSpeed}`,
   };
   for (const [id, text] of Object.entries(figures)) setText(element(id), text);
 }

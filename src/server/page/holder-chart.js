@@ -6,7 +6,7 @@ import { chart, drawLabels, ink, range, rem, showValues, uPlot, valueAt } from '
 import { cluster, isOutage, servedBy } from './cluster.js';
 import { holderColour } from './colours.js';
 import { element } from './dom.js';
-import { compact, count } from './format.js';
+import { compact, count, shortName } from './format.js';
 import { map } from './map.js';
 import { addHolders, holders } from './time-series.js';
 
@@ -89,11 +89,12 @@ function stackedLabels() {
   const labels = status.nodes.map((node, i) => {
     const leases = servedBy(node);
     below += leases;
-    return { value: below - leases / 2, text: `${node.name} ${count(leases)}`, ink: holderColour(i) };
+    return { value: below - leases / 2, text: `${shortName(node.name)} ${node.state === 'unknown' ? '?' : count(leases)}`, ink: holderColour(i) };
   });
-  const missing = status.groups - status.served;
+  const missing = status.groups - status.served - status.unknown;
+  if (status.unknown > 0) labels.push({ value: below + status.unknown / 2, text: `unknown ${count(status.unknown)}`, ink: '--unknown' });
   const text = `not served ${missing < 1e6 ? count(missing) : compact(missing)}`;
-  if (isOutage()) labels.push({ value: status.groups - missing / 2, text, ink: '--no-holder' });
+  if (isOutage() && missing > 0) labels.push({ value: status.groups - missing / 2, text, ink: '--no-holder' });
   return labels;
 }
 
@@ -103,7 +104,7 @@ function rangeLabels() {
   const extremes = [nodes[0], nodes[nodes.length - 1]].filter((it) => it && it !== pointed);
   return [...extremes, ...(pointed ? [pointed] : [])].map((node) => ({
     value: node.leases,
-    text: `${node.name} ${count(node.leases)}`,
+    text: `${shortName(node.name)} ${count(node.leases)}`,
     ink: node === pointed ? '--ink' : '--accent',
     strong: node === pointed,
   }));

@@ -5,7 +5,7 @@ import { poll } from './api.js';
 import { chart, drawLabels, ink, rem, showValues, valueAt } from './chart.js';
 import { holderColour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
-import { count } from './format.js';
+import { count, shortName } from './format.js';
 import { notify, onChange } from './redraw.js';
 import { TimeSeries } from './time-series.js';
 
@@ -55,7 +55,7 @@ export function startLoad() {
 /** Title and latest value of each line. */
 function lines() {
   const nodes = hot?.nodes ?? [];
-  if (nodes.length <= MAX_NODE_LINES) return nodes.map((node) => ({ title: node.name, value: node.times_average }));
+  if (nodes.length <= MAX_NODE_LINES) return nodes.map((node) => ({ title: shortName(node.name), value: node.times_average }));
   const values = nodes.flatMap(({ times_average: value }) => (value === null ? [] : [value]));
   return [
     { title: 'highest', value: Math.max(...values) },

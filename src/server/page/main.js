@@ -5,7 +5,7 @@
 import { getJson, poll } from './api.js';
 import { setFormats, startBatchCharts } from './batch-charts.js';
 import { startCharts } from './chart.js';
-import { cluster, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
+import { cluster, isDriver, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
 import { startHeadline } from './headline.js';
@@ -43,7 +43,11 @@ async function refreshStatus() {
   try {
     const status = await getJson('v1/status');
     const changes = Math.abs(status.served - (cluster.status?.served ?? 0));
+    const names = (/** @type {typeof cluster.status} */ it) => it?.nodes.map(({ name }) => name).join();
+    const hasNewNodes = cluster.status !== null && names(status) !== names(cluster.status);
     updateStatus(status);
+    // The map and the charts know a node by its place in the list.
+    if (hasNewNodes) loadHistory();
     addHolders(status.time, [status.groups, ...status.nodes.map(servedBy)]);
     notify('clock');
     if (status.groups !== partitions.holders.length || changes > MAX_STREAMED_CHANGES) reload();
@@ -114,7 +118,9 @@ function onEvent(event) {
       loadHistorySoon();
       break;
     case 'node-down':
-      removeHolder(event.name);
+      // A node process that is down for a driver may still serve.
+      if (isDriver()) reload();
+      else removeHolder(event.name);
       break;
   }
   addEvent({ time: cluster.time, ...event });

@@ -73,13 +73,15 @@ const pixel = ([r, g, b]) => (255 << 24) | (b << 16) | (g << 8) | r;
 
 /** A pixel for each value in `partitions.holders`. */
 function holderPixels() {
-  const nodes = cluster.status?.nodes ?? [];
+  const nodes = new Map(cluster.status?.nodes.map((node) => [node.name, node]));
   const pixels = new Int32Array(0x10000).fill(pixel(rgb('--no-holder')));
   // New partitions have no holder at first.
   if (!isOutage()) pixels[NO_HOLDER] = pixel(rgb('--pending'));
   partitions.nodes.forEach((name, i) => {
+    const node = nodes.get(name);
+    if (node?.state === 'unknown') return void (pixels[i] = pixel(rgb('--unknown')));
     // A node that serves nothing is down or paused, or its leases have expired.
-    if (isOutage() && nodes[i] && servedBy(nodes[i]) === 0) return;
+    if (isOutage() && node && servedBy(node) === 0) return;
     const strength = map.node === null ? undefined : map.node === name ? 1 : 0.12;
     pixels[i] = pixel(holderRgb(i, partitions.nodes.length, strength));
   });

@@ -2,7 +2,7 @@
 // The nodes, with buttons that inject faults. Up to 5 nodes have a row each. More nodes are tiles, and the selected
 // one has a row.
 
-import { cluster } from './cluster.js';
+import { cluster, isDriver } from './cluster.js';
 import { holderColour } from './colours.js';
 import { sendCommand } from './commands.js';
 import { create, element, setText, updateList } from './dom.js';
@@ -37,15 +37,21 @@ function updateNodes() {
   const { nodes, drivers } = status;
   const hasTiles = nodes.length > MAX_ROWS;
   const up = nodes.filter((node) => node.state === 'up').length;
-  setText(element('nodes-now'), `${up} of ${nodes.length} up, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`);
-  element('rows').classList.toggle('read-only', !status.faults_allowed);
+  const roles = isDriver() ? '' : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
+  setText(element('nodes-now'), `${up} of ${nodes.length} up${roles}`);
+  element('rows').classList.toggle('read-only', !status.faults_allowed || isDriver());
+  // Tiles show only the number if the names differ in nothing else.
+  const isNumbered = new Set(nodes.map(({ name }) => name.replace(/\d+$/, '#'))).size === 1;
+  const longest = Math.max(0, ...nodes.map(({ name }) => name.length));
+  element('rows').style.setProperty('--name-width', `clamp(4.7rem, ${longest}ch + 1.5rem, 45%)`);
+  element('tiles').style.setProperty('--tile-width', isNumbered ? '4.5rem' : `min(${longest}ch + 5rem, 16rem)`);
   const shown = hasTiles ? [selected] : nodes.map((_, i) => i);
   updateList(element('rows'), shown.length, createRow, (item, i) => {
     updateRow(item, nodes[shown[i]], shown[i], status.groups);
   });
   const maxLeases = Math.max(1, ...nodes.map((node) => node.leases));
   updateList(element('tiles'), hasTiles ? nodes.length : 0, createTile, (item, i) => {
-    updateTile(item, nodes[i], i, maxLeases);
+    updateTile(item, nodes[i], i, maxLeases, isNumbered);
   });
   updateLargestHolder(status);
 }
@@ -108,14 +114,16 @@ function updateRow(item, node, i, groups) {
   item.dataset.state = node.state;
   part('.swatch').style.background = `var(${holderColour(i)})`;
   setText(part('b'), node.name);
+  part('b').title = node.name;
   setText(part('.state'), node.state.replace('-', ' '));
   part('.bar i').style.width = `${(100 * node.leases) / Math.max(1, groups)}%`;
   part('.bar i').style.background = `var(${holderColour(i)})`;
-  setText(part('.leases'), node.leases < 1e5 ? count(node.leases) : compact(node.leases));
+  setText(part('.leases'), node.state === 'unknown' ? '?' : node.leases < 1e5 ? count(node.leases) : compact(node.leases));
   const ahead = node.clock_ahead_ms;
   const clock = Math.abs(ahead) < 0.05 ? 'clock exact' : `clock ${ahead > 0 ? '+' : '−'}${duration(Math.abs(ahead))}`;
   const id = node.id ? `id ${node.id.slice(0, 8)}` : 'no id';
-  setText(part('.details'), `${id}, ${plural(node.starts, 'start')}, ${clock}`);
+  const details = isDriver() ? (node.state === 'up' ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
+  setText(part('.details'), `${id}, ${details}`);
   part('.details').title = node.id ?? '';
   const isDown = node.state === 'down';
   setText(part('.kill'), isDown ? 'Start' : 'Kill');
@@ -139,8 +147,8 @@ function createTile(i) {
   return item;
 }
 
-/** @param {HTMLElement} item @param {Node} node @param {number} i @param {number} maxLeases */
-function updateTile(item, node, i, maxLeases) {
+/** @param {HTMLElement} item @param {Node} node @param {number} i @param {number} maxLeases @param {boolean} isNumbered */
+function updateTile(item, node, i, maxLeases, isNumbered) {
   const button = /** @type {HTMLElement} */ (item.firstElementChild);
   const [swatch, name, leases] = /** @type {HTMLElement[]} */ ([...button.children]);
   item.dataset.node = node.name;
@@ -149,6 +157,6 @@ function updateTile(item, node, i, maxLeases) {
   button.title = `${node.name}, ${node.state}, ${plural(node.leases, 'lease')}`;
   swatch.style.background = `var(${holderColour(i)})`;
   swatch.style.height = `${(100 * node.leases) / maxLeases}%`;
-  setText(name, node.name.replace(/^.*\D(?=\d+$)/, ''));
+  setText(name, isNumbered ? node.name.replace(/^.*\D(?=\d+$)/, '') : node.name);
   setText(leases, node.state !== 'up' ? node.state : node.leases < 1e4 ? count(node.leases) : compact(node.leases));
 }

@@ -117,7 +117,7 @@ async function showLease() {
     const { state, lease, time } = await getJson(`v1/leases/${kind}/${id}/${number}`);
     const [start, end] = [lease.start.physical, lease.expiration.physical];
     const holder = cluster.status?.nodes.find((node) => node.name === lease.holder_name);
-    const shownState = holder?.state === 'down' ? 'down' : state;
+    const shownState = holder?.state === 'down' || holder?.state === 'unknown' ? holder.state : state;
     text =
       `${lease.holder_name}${shownState === 'accepted' ? '' : ` (${shownState})`}, ` +
       `since ${clock(start)} (${duration(Math.max(0, time - start))}), until ${clock(end)}`;

@@ -28,6 +28,7 @@ function update() {
   if (!status) return;
   const { format, layout } = status;
   document.documentElement.dataset.access = status.faults_allowed ? 'full' : 'read-only';
+  document.documentElement.dataset.command = status.command;
   for (const [id, value] of Object.entries({ format, layout })) {
     // Does not change a list that is in use.
     if (document.activeElement !== element(id)) field(id).value = value;

@@ -12,6 +12,7 @@ const EXPLANATIONS = {
   entropy: 'Estimate of the smallest possible size of the present leases.',
   delta: 'A batch that contains only what has changed since the one before.',
   snapshot: 'A batch that contains all leases.',
+  unknown: 'The lease is valid, but its holder does not report to this driver. The holder may still serve.',
   margin:
     'Time left on the leases when their renewal was stored, minus the maximum clock skew. Below zero, a node with a ' +
     'fast clock may have stopped serving.',

@@ -2,6 +2,7 @@
 // Events on a time axis, and as a list.
 
 import { chart, font, range, rem, uPlot } from './chart.js';
+import { isDriver } from './cluster.js';
 import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
@@ -48,7 +49,7 @@ function drawLines(u) {
     const y = Math.round(bbox.top + (line + 0.5) * height);
     ctx.textAlign = 'right';
     ctx.fillStyle = colour('--soft');
-    ctx.fillText(title, bbox.left - rem(0.4) * scale, y);
+    ctx.fillText(title === 'faults' && isDriver() ? 'changes' : title, bbox.left - rem(0.4) * scale, y);
     ctx.fillStyle = colour('--line');
     ctx.fillRect(bbox.left, y, bbox.width, scale);
     ctx.textAlign = 'left';

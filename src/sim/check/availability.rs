@@ -86,6 +86,8 @@ struct NodeHistory {
     absences: VecDeque<Micros>,
     /// The active driver, and the state of the link between it and the node.
     link: Since<Option<(usize, LinkState)>>,
+    /// Whether nothing keeps the node from serving, if the right driver is active.
+    can_serve: Since<bool>,
 }
 
 impl NodeHistory {
@@ -114,6 +116,8 @@ pub(crate) struct AvailabilityCheck {
     disturbed_at: Micros,
     /// Whether the batches of the active driver are blocked.
     is_blocked: Since<bool>,
+    /// Last time at which a fault began or ended, or a process started or stopped.
+    changed_at: Micros,
     /// Last time at which a driver may have started.
     driver_started_at: Micros,
     /// Last time at which a message between any processes could be lost or delayed.
@@ -124,6 +128,8 @@ pub(crate) struct AvailabilityCheck {
     earliest_expiration: Option<u64>,
     /// Last time at which an epoch, a heartbeat or a batch was stored.
     heartbeat_at: Option<Micros>,
+    /// Last time at which the store has lost acknowledged writes.
+    restored_at: Option<Micros>,
     /// The driver whose request the store is executing, and whether the request replaces another
     /// driver's epoch.
     request: Option<(usize, bool)>,
@@ -150,6 +156,12 @@ impl AvailabilityCheck {
                 | Event::Heal
                 | Event::Upgraded { .. }
         );
+        if matches!(
+            event,
+            Event::Operation(_) | Event::FaultExpired | Event::NodeUp(_) | Event::NodeDown(_)
+        ) {
+            self.changed_at = now;
+        }
         match event {
             Event::WatchSent { event, .. } => {
                 let Some(update) = &event.update else {
@@ -165,7 +177,8 @@ impl AvailabilityCheck {
             }
             Event::SafeTime => {
                 self.check_renewals(cluster, counts)?;
-                self.check_offers(cluster, counts)
+                self.check_offers(cluster, counts)?;
+                self.check_served(cluster, counts)
             }
             // The leaseholder may have no replica any more.
             Event::ReplicasMoved(_) => {
@@ -220,7 +233,16 @@ impl AvailabilityCheck {
             (history.link).update(cluster.link_to_active_driver(index), now);
             let is_wrong = node.physical(now).saturating_sub(now / MICROS_PER_MILLI) > skew;
             let id = topology.id_of(&node.name);
-            let healthy = id.filter(|id| node.id() == Some(*id) && !is_wrong);
+            let is_undisturbed = !is_wrong && cluster.is_node_undisturbed(index);
+            let has_link = matches!(history.link.value, Some((_, LinkState::Up)));
+            history.can_serve.update(
+                is_undisturbed && (has_link || cluster.has_better_driver(index)),
+                now,
+            );
+            // A driver that tracks the health of nodes takes the leases from one that can't serve.
+            let is_kept =
+                !cluster.scenario().rules().tracks_node_health || (is_undisturbed && has_link);
+            let healthy = id.filter(|id| node.id() == Some(*id) && !is_wrong && is_kept);
             let previous = mem::replace(&mut history.id, id);
             if previous.is_some() && previous != id {
                 history.absences.truncate(MAX_ABSENCES - 1);
@@ -323,8 +345,10 @@ impl AvailabilityCheck {
                 && unreachable.contains(&holder)
                 && cluster.catalog().contains(row.group())
         });
-        for row in offered {
+        if !reachable.is_empty() {
             counts.count(Invariant::ReachableHolder);
+        }
+        for row in offered {
             if row.start().physical() > since / MICROS_PER_MILLI {
                 continue;
             }
@@ -339,6 +363,60 @@ impl AvailabilityCheck {
                         "at {} the store still contained {}",
                         format_clock(now / MICROS_PER_MILLI),
                         describe_lease(Some(&batch.lease(row)))
+                    ),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a group is served if one of its replicas has been able to serve for the bound.
+    fn check_served(&self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
+        let (now, scenario) = (cluster.now(), cluster.scenario());
+        let Some(delay) = tolerated_delay(scenario) else {
+            return Ok(());
+        };
+        // The time to find that a holder can't serve, and that for the next lease.
+        let detection = MICROS_PER_MILLI
+            * (scenario.timings.lease_interval_ms + scenario.timings.unreachable_after_ms());
+        let since = now.saturating_sub(detection + recovery_time(scenario, delay));
+        if self
+            .disturbed_at
+            .max(self.changed_at)
+            .max(cluster.started_at())
+            > since
+        {
+            return Ok(());
+        }
+        if cluster.has_link_faults() {
+            counts.count(Invariant::ServedInTime);
+        }
+        let can_serve = |name: &&NodeName| {
+            let mut nodes = cluster.nodes().iter().zip(&self.nodes);
+            nodes.any(|(node, history)| node.name == **name && history.can_serve.was(true, since))
+        };
+        for (group, unserved) in cluster
+            .serving()
+            .unserved()
+            .filter(|(_, it)| it.since <= since)
+        {
+            let replicas = cluster.catalog().assignment(group).stable;
+            let mut voters = replicas
+                .iter()
+                .filter(|replica| replica.is_voter)
+                .map(|replica| &replica.name);
+            if let Some(replica) = voters.find(can_serve) {
+                return check_failed(
+                    Invariant::ServedInTime,
+                    Some(group),
+                    format!(
+                        "a driver, the store and {replica} could work together since {}",
+                        format_clock(since / MICROS_PER_MILLI)
+                    ),
+                    format!(
+                        "no node has served the group from {} to {}",
+                        format_clock(unserved.since / MICROS_PER_MILLI),
+                        format_clock(now / MICROS_PER_MILLI)
                     ),
                 );
             }
@@ -409,11 +487,23 @@ impl AvailabilityCheck {
         Ok(())
     }
 
-    pub fn on_request(&mut self, call: &StoreCall) {
-        self.request = match call.request {
-            StoreRequest::TakeEpoch { expected_epoch, .. } => {
-                Some((call.driver, expected_epoch > 0))
+    pub fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
+        // On a slow store, a takeover costs leases.
+        if matches!(
+            call.request,
+            StoreRequest::TakeEpoch {
+                heartbeat: None,
+                ..
             }
+        ) {
+            self.disturbed_at = cluster.now();
+        }
+        self.request = match call.request {
+            StoreRequest::TakeEpoch {
+                expected_epoch,
+                heartbeat,
+                ..
+            } => Some((call.driver, expected_epoch > 0 && heartbeat.is_some())),
             StoreRequest::Write(_) | StoreRequest::Heartbeat { .. } => Some((call.driver, false)),
             _ => None,
         };
@@ -432,7 +522,11 @@ impl AvailabilityCheck {
         };
         let now = cluster.now();
         let last = self.heartbeat_at.replace(now);
-        let (true, Some(last)) = (is_takeover, last) else {
+        // After a restore, a heartbeat can have the revision of a lost one that a standby has seen.
+        let is_restored = self.restored_at.is_some_and(|at| {
+            at.max(self.impaired_at).max(self.disturbed_at) + MAX_MESSAGE_DELAY > now
+        });
+        let (true, Some(last)) = (is_takeover && !is_restored, last) else {
             return Ok(());
         };
         counts.count(Invariant::HealthyDriverKept);
@@ -460,6 +554,10 @@ impl AvailabilityCheck {
     pub fn on_store_crash(&mut self) {
         self.heartbeat_at = None;
     }
+
+    pub fn on_writes_lost(&mut self, now: Micros) {
+        (self.heartbeat_at, self.restored_at) = (None, Some(now));
+    }
 }
 
 /// Whether an operation may prevent renewals although the cluster reports no fault afterwards.
@@ -469,6 +567,8 @@ fn disturbs(action: Action, rules: Rules) -> bool {
         || matches!(
             action,
             Action::ConcurrentWrite
+                | Action::DeleteKeys
+                | Action::RestoreStore
                 | Action::Compact
                 | Action::MoveAssignments
                 | Action::CrashDriver

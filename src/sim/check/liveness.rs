@@ -37,7 +37,9 @@ pub(crate) fn recovery_time(scenario: &Scenario, store_delay: Micros) -> Micros 
     let round = MICROS_PER_MILLI * (negotiation_ms + 2 * timings.tick_ms)
         + 2 * message_us
         + 2 * (network.max_request_us() + store_delay);
-    let lease_ms = timings.lease_interval_ms + timings.max_skew_ms + timings.takeover_ms;
+    // A driver that takes over waits twice the skew for leases that the store may have lost.
+    let skews = 1 + u64::from(scenario.rules().waits_for_lost_leases);
+    let lease_ms = timings.lease_interval_ms + skews * timings.max_skew_ms + timings.takeover_ms;
     MICROS_PER_MILLI * (topology_ms + lease_ms) + message_us + 2 * round
 }
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::Event;
+use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::scenario::Process;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use crate::model::topology::{ReaderVersion, Topology};
-use crate::placement::messages::Input;
+
 use crate::placement::replica;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
@@ -38,38 +38,45 @@ pub(crate) struct MessageLog {
 
 impl MessageLog {
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        let now = cluster.now();
+        if let Event::Node {
+            index,
+            input: replica::Input::Offered { offer, .. },
+            ..
+        } = event
+        {
+            self.on_offer(cluster.now(), *index, offer);
+        }
+    }
+
+    pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         match event {
-            Event::Driver {
-                index,
-                input: Input::Topology(topology),
-                ..
-            } => {
+            ClusterEvent::Topology(index, topology) => {
                 let received = self.topologies.entry(*index).or_default();
-                received.push_back((now, topology.clone()));
+                received.push_back((cluster.now(), topology.clone()));
                 let oldest = cluster.now().saturating_sub(TOPOLOGY_RETENTION);
                 while received.get(1).is_some_and(|(at, _)| *at < oldest) {
                     received.pop_front();
                 }
             }
-            Event::Node {
-                index,
-                input: replica::Input::Offered { offer, .. },
-                ..
-            } => {
-                let offers = self.offers.entry((*index, offer.group)).or_default();
-                offers.retain(|known| known.expiration.physical() * MICROS_PER_MILLI > now);
-                match offers.iter_mut().find(|known| known.start == offer.start) {
-                    // A driver that has taken over may repeat the offer with a later time than the
-                    // driver that made it. The earlier time is exact.
-                    Some(known) => {
-                        let expiration = &mut known.predecessor_expiration;
-                        *expiration = (*expiration).min(offer.predecessor_expiration);
-                    }
-                    None => offers.push(offer.clone()),
-                }
+            ClusterEvent::OfferReceived(index, offer) => {
+                self.on_offer(cluster.now(), *index, offer)
             }
             _ => {}
+        }
+    }
+
+    fn on_offer(&mut self, now: Micros, node: usize, offer: &LeaseGranted) {
+        let offers = self.offers.entry((node, offer.group)).or_default();
+        offers.retain(|known| known.expiration.physical() * MICROS_PER_MILLI > now);
+        match offers.iter_mut().find(|known| known.start == offer.start) {
+            // A driver that has taken over may repeat the offer with a later time than the
+            // driver that made it. The earlier time is exact.
+            Some(known) => {
+                known.predecessor_expiration = known
+                    .predecessor_expiration
+                    .min(offer.predecessor_expiration)
+            }
+            None => offers.push(offer.clone()),
         }
     }
 

@@ -125,11 +125,6 @@ impl Observer for Checker {
             } => {
                 self.acknowledged = self.acknowledged.max(*revision);
             }
-            Event::Watch { index, id, batch } => {
-                let (model, update) = (&self.store_model, &batch.update);
-                let result = model.check_received(cluster, *index, *id, update, &self.counts);
-                self.record(cluster, result);
-            }
             Event::WatchSent { event, .. } => {
                 self.acknowledged = self.acknowledged.max(event.revision);
                 self.store_model.on_durable(self.acknowledged);
@@ -138,9 +133,9 @@ impl Observer for Checker {
         }
     }
 
-    fn on_request(&mut self, _cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
+    fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
         self.store_model.on_request(store, call);
-        self.availability.on_request(call);
+        self.availability.on_request(cluster, call);
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
@@ -178,8 +173,21 @@ impl Observer for Checker {
         self.record(cluster, result);
     }
 
+    fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        self.acknowledged = self.acknowledged.min(store.revision().unwrap_or(0));
+        self.availability.on_writes_lost(cluster.now());
+        self.store_model.on_writes_lost(cluster, store);
+        self.tracker_log.on_writes_lost(cluster);
+    }
+
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        self.message_log.on_cluster_event(cluster, event);
         let result = match event {
+            ClusterEvent::LeasesApplied(index, id, update) => {
+                self.serving.on_applied(cluster, *index, *id, update);
+                self.store_model
+                    .check_received(cluster, *index, *id, update, &self.counts)
+            }
             ClusterEvent::OfferAnswered(node, answer) => {
                 let previous = self.store_model.last_accepted_lease(answer.group);
 

@@ -6,10 +6,12 @@ use std::mem;
 use std::ops::Bound;
 
 use crate::cluster::Cluster;
-use crate::cluster::event::{Event, WatchedBatch};
+use crate::cluster::context::MICROS_PER_MILLI;
+use crate::cluster::event::Event;
 use crate::cluster::scenario::{Action, Process};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
+use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::placement::replica;
@@ -30,6 +32,8 @@ pub(crate) struct ServingCheck {
     scope: Scope,
     /// Last group of the previous sample.
     last_sampled: Option<GroupId>,
+    /// For each group, the latest start of a lease under which it was served.
+    tokens: BTreeMap<GroupId, HybridTimestamp>,
 }
 
 /// The latest batch that a node has received.
@@ -52,7 +56,6 @@ enum Scope {
 impl ServingCheck {
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         self.scope = match event {
-            Event::Watch { index, id, batch } => self.on_watch(cluster, *index, *id, batch),
             Event::Node { input, .. } => match input {
                 replica::Input::Offered { offer, .. } => Scope::Groups(vec![offer.group]),
                 replica::Input::CaughtUp(group, _) | replica::Input::Resign(group, _) => {
@@ -76,21 +79,14 @@ impl ServingCheck {
         }
     }
 
-    /// Updates the view of a node that is about to receive a batch.
-    fn on_watch(
+    /// Updates the view of a node that has applied a batch.
+    pub fn on_applied(
         &mut self,
         cluster: &Cluster,
         index: usize,
         id: NodeId,
-        watched: &WatchedBatch,
-    ) -> Scope {
-        let update = &watched.update;
-        let Some(node) = cluster.nodes().get(index) else {
-            return Scope::Nothing;
-        };
-        if watched.required_version > node.reader_version() {
-            return Scope::Nothing;
-        }
+        update: &LeaseUpdate,
+    ) {
         let view = self.node_views.entry(index).or_default();
         if view.id != Some(id) {
             *view = NodeView {
@@ -98,33 +94,40 @@ impl ServingCheck {
                 ..NodeView::default()
             };
         }
-        if node.id() != Some(id) || update.revision <= view.revision {
-            return Scope::Nothing;
-        }
+
         let is_next = update.previous_revision == view.revision;
         // If the leases had expired on the node's clock, all of them may become valid again.
-        let physical = node.physical(cluster.now());
+        let physical = cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
         let common = view.batch.common_expiration();
         let had_expired = common.physical() <= physical && !view.batch.is_empty();
         view.revision = update.revision;
         view.batch = update.batch.clone();
         let changed: Vec<_> = update.changed_groups().collect();
         self.groups.extend(&changed);
-        if is_next && !had_expired {
-            return Scope::Groups(changed);
+        self.scope = match mem::take(&mut self.scope) {
+            Scope::Nothing
+                if is_next && !had_expired && self.groups.len() > MAX_EXHAUSTIVE_LEASES =>
+            {
+                Scope::Groups(changed)
+            }
+            _ => Scope::All,
+        };
+        if !is_next || had_expired {
+            self.groups
+                .extend(update.batch.rows().iter().map(|row| row.group()));
         }
-        let rows = update.batch.rows().iter();
-        self.groups.extend(rows.map(|row| row.group()));
-        Scope::All
     }
 
     /// Checks the groups that the last event concerned.
     pub fn check(&mut self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        match mem::take(&mut self.scope) {
+        let mut tokens = mem::take(&mut self.tokens);
+        let result = match mem::take(&mut self.scope) {
             Scope::Nothing => Ok(()),
-            Scope::Groups(groups) => self.check_groups(cluster, groups.iter(), counts),
-            Scope::All => self.check_groups(cluster, self.groups.iter(), counts),
-        }
+            Scope::Groups(groups) => self.check_groups(cluster, groups.iter(), &mut tokens, counts),
+            Scope::All => self.check_groups(cluster, self.groups.iter(), &mut tokens, counts),
+        };
+        self.tokens = tokens;
+        result
     }
 
     /// A few groups that no event concerns, others each time.
@@ -140,14 +143,15 @@ impl ServingCheck {
         &self,
         cluster: &Cluster,
         groups: impl Iterator<Item = &'a GroupId>,
+        tokens: &mut BTreeMap<GroupId, HybridTimestamp>,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
         let nodes = cluster.nodes().iter().enumerate();
         let nodes: Vec<_> = nodes
             .filter_map(|(index, node)| {
-                let running = node.running.as_ref()?;
-                Some((index, node.physical(now), &running.replica))
+                let (replica, physical) = node.replica(now)?;
+                Some((index, physical, replica))
             })
             .collect();
         for group in groups {
@@ -175,6 +179,33 @@ impl ServingCheck {
                     );
                 }
             }
+            let Some((index, _)) = server else { continue };
+            let replica = nodes.iter().find(|(other, ..)| *other == index);
+            let Some(start) =
+                replica.and_then(|(.., replica)| Some(replica.batch().get(*group)?.start()))
+            else {
+                continue;
+            };
+            let latest = tokens.entry(*group).or_insert(start);
+            if start != *latest {
+                counts.count(Invariant::TokensGrow);
+            }
+            if start < *latest {
+                return check_failed(
+                    Invariant::TokensGrow,
+                    Some(*group),
+                    format!(
+                        "the group was served under the lease from {}",
+                        format_time(*latest)
+                    ),
+                    format!(
+                        "{} serves it under the lease from {}",
+                        cluster.name_of(Process::Node(index)),
+                        format_time(start)
+                    ),
+                );
+            }
+            *latest = start;
         }
         Ok(())
     }
@@ -224,6 +255,8 @@ impl ServingCheck {
 #[derive(Debug, Default)]
 pub(crate) struct TrackerLog {
     nodes: BTreeMap<usize, TrackerState>,
+    /// Leases that start until this time may have been lost and come back, as part of a backup. Milliseconds.
+    restored_until: u64,
 }
 
 #[derive(Debug, Default)]
@@ -235,6 +268,11 @@ struct TrackerState {
 }
 
 impl TrackerLog {
+    pub fn on_writes_lost(&mut self, cluster: &Cluster) {
+        self.restored_until =
+            cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
+    }
+
     pub fn on_events(
         &mut self,
         cluster: &Cluster,
@@ -256,7 +294,9 @@ impl TrackerLog {
             | TrackerEvent::Expired { revision, lease }) = event;
             let group = lease.group;
             let last = node.events.get(&group);
-            if *revision < node.revision || !is_in_order(last, event) {
+            let is_restored = lease.start.physical() <= self.restored_until;
+            let has_gone_back = *revision < node.revision && self.restored_until == 0;
+            if has_gone_back || !(is_restored || is_in_order(last, event)) {
                 return check_failed(
                     Invariant::ElectionsInOrder,
                     Some(group),

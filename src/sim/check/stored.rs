@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::{iter, mem};
 
 use crate::cluster::Cluster;
+use crate::cluster::context::MICROS_PER_MILLI;
 use crate::cluster::event::{StoreCall, WatchedBatch};
 use crate::cluster::scenario::Process;
 use crate::codec::delta::DeltaLog;
@@ -56,6 +57,10 @@ pub(crate) struct StoreModel {
     writes: u64,
     /// Version needed to read the latest batch.
     required_version: ReaderVersion,
+    /// Batches with a time up to this one may be lost, milliseconds.
+    lost_until: u64,
+    /// Whether a crash may undo a deletion of keys, or keys are missing.
+    is_incomplete: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +89,35 @@ impl StoreModel {
         }
     }
 
+    /// The store has lost writes. The model continues from what is left, as the drivers do.
+    pub fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        self.lost_until = cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
+        self.reload(store);
+    }
+
+    fn reload(&mut self, store: &dyn Metastorage) {
+        self.earlier.clear();
+        self.history.clear();
+        self.is_incomplete = true;
+        // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
+        if let Ok(state) = record::read(store, None) {
+            let StoredState {
+                revision,
+                delta_log,
+                required_version,
+                ..
+            } = state.unwrap_or_default();
+            self.required_version = required_version;
+            self.latest = StoredBatch {
+                revision,
+                snapshot_revision: delta_log.snapshot_revision(),
+                delta_index: delta_log.delta_index(),
+                batch: delta_log.batch().clone(),
+                previous_history: Vec::new(),
+            };
+        }
+    }
+
     /// The stored leases.
     pub fn batch(&self) -> &LeaseBatch {
         &self.latest.batch
@@ -98,6 +132,10 @@ impl StoreModel {
         self.pending_write = None;
         if let StoreRequest::Write(write) = &call.request {
             self.epoch = epoch_revision(store);
+            // A driver may have deleted the remains, or a crash may have undone a deletion.
+            if self.is_incomplete {
+                self.reload(store);
+            }
             self.pending_write = Some(DriverWrite {
                 driver: call.driver,
                 sent_at: call.sent_at,
@@ -129,16 +167,20 @@ impl StoreModel {
         let name = Process::Driver(*driver);
         self.writes += 1;
         counts.count(Invariant::NoLostUpdate);
-        if write.epoch != self.epoch {
+        if write.epoch.revision != self.epoch {
             return check_failed(
                 Invariant::NoLostUpdate,
                 None,
                 format!("the current epoch was {}", self.epoch),
-                format!("{name} stored revision {revision} in epoch {}", write.epoch),
+                format!(
+                    "{name} stored revision {revision} in epoch {}",
+                    write.epoch.revision
+                ),
             );
         }
-        let (snapshot, deltas) = (self.latest.snapshot_revision, self.latest.delta_index);
         let delta_log = &write.delta_log;
+
+        let (snapshot, deltas) = (self.latest.snapshot_revision, self.latest.delta_index);
         if (delta_log.snapshot_revision(), delta_log.delta_index()) != (snapshot, deltas) {
             return check_failed(
                 Invariant::NoLostUpdate,
@@ -151,6 +193,25 @@ impl StoreModel {
                     delta_log.delta_index()
                 ),
             );
+        }
+        // A delta may follow its predecessor although an earlier one was deleted.
+        self.is_incomplete = self.is_incomplete && write.record_kind == RecordKind::Delta;
+        if self.is_incomplete
+            && deltas > 0
+            && store
+                .get(&delta_key(deltas), None)
+                .is_ok_and(|entry| entry.is_none())
+        {
+            return check_failed(
+                Invariant::NoLostUpdate,
+                None,
+                format!("delta {deltas} was gone"),
+                format!("{name} stored the next one at revision {revision}"),
+            );
+        }
+        self.is_incomplete = self.is_incomplete && record::read(store, None).is_err();
+        if self.is_incomplete {
+            return Ok(());
         }
         self.required_version = read_required_version(store, *revision)?;
         counts.count(Invariant::Readable);
@@ -192,6 +253,9 @@ impl StoreModel {
         message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
+        if self.lost_until > 0 && self.pending_write.is_none() && self.concurrent_write.is_none() {
+            return Ok(());
+        }
         if update.revision <= self.latest.revision {
             return check_failed(
                 Invariant::NoLostUpdate,
@@ -328,6 +392,10 @@ impl StoreModel {
     /// The store has lost all revisions after `kept`.
     pub fn on_store_crash(&mut self, store: &dyn Metastorage, kept: Revision) -> CheckResult {
         self.pending_write = None;
+        if self.lost_until > 0 {
+            self.reload(store);
+            return Ok(());
+        }
         while self.latest.revision > kept {
             let previous = self.earlier.pop_back().unwrap_or_default();
             let undone = mem::replace(&mut self.latest, previous);
@@ -366,6 +434,9 @@ impl StoreModel {
         update: &LeaseUpdate,
         counts: &CheckCounts,
     ) -> CheckResult {
+        if update.time.physical() <= self.lost_until {
+            return Ok(());
+        }
         let node = cluster.nodes().get(index);
         let mut newest_first = iter::once(&self.latest).chain(self.earlier.iter().rev());
         let stored = newest_first.find(|stored| stored.revision <= update.revision);

@@ -50,6 +50,8 @@ invariants! {
     RightToServe "right-to-serve"
         "a node serves a group only by an accepted lease of its own id that it has received from the \
          store and that has not expired on its clock",
+    TokensGrow "tokens-grow"
+        "the start of the lease under which a group is served never goes back",
     StartsIncrease "starts-increase"
         "each new lease of a group starts after the previous one, and the holder of a lease never \
          changes",
@@ -80,12 +82,16 @@ invariants! {
         "an accepted lease of a live holder is prolonged before it expires on any clock, while a \
          driver runs and the store replies within the bound",
     HealthyDriverKept "healthy-driver-kept"
-        "a driver takes over only if no heartbeat was stored for the takeover time",
+        "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
+         reaches more nodes",
     ReliableHolder "reliable-holder"
         "a new lease goes to a node with a correct clock and without recent failures, if a replica is \
          on such a node",
     ReachableHolder "reachable-holder"
         "a lease offered to a node that the driver cannot reach is offered to another replica",
+    ServedInTime "served-in-time"
+        "no group stays without a server beyond the bound, while a driver, the store and a replica \
+         can work together",
     Liveness "liveness"
         "after the end of all faults, each group with a live candidate has an accepted lease within \
          the bound",
@@ -99,6 +105,9 @@ impl Invariant {
         match self {
             Self::ReliableHolder if !rules.tracks_node_health => {
                 Some("any node in the topology can get a lease")
+            }
+            Self::ServedInTime if !rules.tracks_node_health => {
+                Some("a node in the topology keeps its leases, even if it can't serve")
             }
             Self::ReachableHolder if !rules.tracks_node_health => {
                 Some("an unanswered offer stays until the acceptance limit")

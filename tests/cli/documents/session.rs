@@ -72,7 +72,7 @@ impl Session {
     /// Runs a command, and compares its output with the expected one if that has lines.
     pub fn run(&mut self, command: &str, expected: &[String]) -> Result<(), Failure> {
         let command = &*command.replace("cargo run --release --", "leasehold");
-        if subcommand(command) == "run" {
+        if ["run", "driver"].contains(&subcommand(command)) {
             self.interrupt_instances();
         }
         if is_endless(command, expected) {
@@ -172,13 +172,15 @@ impl Session {
 
     /// The command with free ports, and with a fixed number of threads, because `check` prints it.
     fn with_defaults(&self, command: &str) -> String {
-        let has = |flags: [&str; 2]| flags.iter().any(|flag| command.contains(flag));
+        let has = |flags: &[&str]| flags.iter().any(|flag| command.contains(flag));
         let mut command = command.replace(DOCUMENTED_PORTS, &self.ports);
-        if !has(["--listen", "--driver-only"]) {
-            let run = format!("leasehold run --listen 127.0.0.1{}7", self.ports);
-            command = command.replace("leasehold run", &run);
+        if !has(&["--listen"]) {
+            for server in ["leasehold run", "leasehold driver"] {
+                let with_port = format!("{server} --listen 127.0.0.1{}7", self.ports);
+                command = command.replace(server, &with_port);
+            }
         }
-        if !has(["--jobs", "--replay"]) {
+        if !has(&["--jobs", "--replay"]) {
             command = command.replace("leasehold check", "leasehold check --jobs 2");
         }
         command
@@ -220,8 +222,9 @@ fn is_deterministic(command: &str) -> bool {
 /// Whether a command runs until it is interrupted.
 fn is_endless(command: &str, expected: &[String]) -> bool {
     let fails = expected.iter().any(|line| line.starts_with("error: "));
-    let is_instance =
-        ["run", "node"].contains(&subcommand(command)) && !command.contains("--for") && !fails;
+    let is_instance = ["run", "driver", "node"].contains(&subcommand(command))
+        && !command.contains("--for")
+        && !fails;
     is_instance
         || without_comment(command).ends_with('&')
         || expected.iter().any(|line| line == INTERRUPT)

@@ -12,21 +12,13 @@ use crate::support::processes::{Instance, Node};
 #[test]
 fn refused_node_exits_with_the_reason() {
     let instance = Instance::start(&["--max-exchange-version", "0"]);
-    for (name, more, why) in [
-        ("node9", &[][..], "unknown node `node9`"),
-        (
-            "node1",
-            &["--exchange-version", "1"],
-            "the driver speaks exchange versions 0, the node 1: upgrade the driver",
-        ),
-    ] {
-        let (code, printed) = Node::start(&instance, name, more).wait();
-        assert_eq!(code, Some(1), "{printed}");
-        assert!(
-            printed.contains(why) && printed.contains("\"ERROR\""),
-            "{printed}"
-        );
-    }
+    let (code, printed) = Node::start(&instance, "node1", &["--exchange-version", "1"]).wait();
+    assert_eq!(code, Some(1), "{printed}");
+    let why = "the driver speaks exchange versions 0, the node 1: upgrade the driver";
+    assert!(
+        printed.contains(why) && printed.contains("\"ERROR\""),
+        "{printed}"
+    );
 
     // A second process with the same name replaces the first.
     let mut first = Node::start(&instance, "node1", &[]);
@@ -43,25 +35,17 @@ fn refused_node_exits_with_the_reason() {
 
 #[test]
 fn invalid_arguments_exit_with_code_2() {
-    for (program, arguments, hint) in [
+    for (arguments, hint) in [
+        (&["--driver", "127.0.0.1:7117"][..], "http://HOST:PORT"),
+        (&["--driver", "ftp://driver"], "http://HOST:PORT"),
         (
-            "node",
-            &["--driver", "127.0.0.1:7117"][..],
-            "http://HOST:PORT",
-        ),
-        ("node", &["--driver", "ftp://driver"], "http://HOST:PORT"),
-        (
-            "node",
             &["--driver", "http://driver", "--exchange-version", "9"],
             "supports the versions 0 to 1",
         ),
-        ("run", &["--external-nodes", "--speed", "2"], "--speed 1"),
+        (&["--driver", "http://a,http://a"], "twice"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-        command.arg(program).args(arguments);
-        if program == "node" {
-            command.args(["--name", "node1"]);
-        }
+        command.args(["node", "--name", "node1"]).args(arguments);
         let refused = command.output().unwrap();
         let printed = String::from_utf8_lossy(&refused.stderr);
         assert_eq!(refused.status.code(), Some(2), "{arguments:?}: {printed}");

@@ -9,11 +9,11 @@ use crate::recorded_run::{CLUSTER, run_scenario, run_with_operation, run_with_op
 #[test]
 fn created_tables_get_leases_and_dropped_tables_lose_them() {
     let run = run_with_operation("do = 'create-tables'\ncount = 2");
-    let created = run.count(|event| *event == ClusterEvent::TablesCreated(10));
+    let created = run.count(|event| matches!(event, ClusterEvent::TablesCreated(10)));
     assert_eq!((created, run.leases().len()), (1, 30));
     run.assert_recovered(0.0);
     let run = run_with_operation("do = 'drop-tables'\ncount = 2");
-    let dropped = run.count(|event| *event == ClusterEvent::TablesDropped(10));
+    let dropped = run.count(|event| matches!(event, ClusterEvent::TablesDropped(10)));
     assert_eq!((dropped, run.leases().len()), (1, 10));
 }
 
@@ -34,7 +34,7 @@ fn leaseholder_without_a_replica_is_replaced() {
 #[test]
 fn resigned_leases_expire_and_are_granted_again() {
     let run = run_with_operation("do = 'resign'\nnode = 'node1'\ncount = 3");
-    let accepted = run.count(|event| *event == ClusterEvent::StopAnswered(true));
+    let accepted = run.count(|event| matches!(event, ClusterEvent::StopAnswered(true)));
     assert_eq!(accepted, 3);
     let (elected, expired) = run.elections_after(30.0);
     assert_eq!((elected.len(), expired.len()), (3, 3));

@@ -27,12 +27,14 @@ fn isolated_leaseholder_is_replaced() {
 }
 
 #[test]
-fn node_that_cannot_send_is_replaced_and_node_that_cannot_receive_is_not() {
-    let cannot_send = run_with_operation("do = 'cut'\nfrom = 'node1'\nto = 'all'\nfor = '15s'");
-    cannot_send.assert_only_node1_expired();
-    cannot_send.assert_recovered(3.0);
-    let cannot_receive = run_with_operation("do = 'cut'\nfrom = 'all'\nto = 'node1'\nfor = '15s'");
-    cannot_receive.assert_no_elections_after(30.0);
+fn node_that_cannot_send_or_cannot_receive_is_replaced() {
+    for (from, to) in [("node1", "all"), ("all", "node1")] {
+        let run = run_with_operation(&format!(
+            "do = 'cut'\nfrom = '{from}'\nto = '{to}'\nfor = '15s'"
+        ));
+        run.assert_only_node1_expired();
+        run.assert_recovered(3.0);
+    }
 }
 
 #[test]

@@ -3,21 +3,19 @@
 
 use std::time::Duration;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::event::{ClusterEvent, ClusterOutput};
-use leasehold::cluster::operations::AdminCommand;
-use leasehold::cluster::scenario::{Action, Operation, Scenario};
+use leasehold::cluster::event::ClusterEvent;
+use leasehold::cluster::scenario::Scenario;
 use leasehold::exchange::connection::CloseReason;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::sim::Simulation;
 
-use crate::recorded_run::{CLUSTER, RecordedRun, run_scenario, run_with_operation};
+use crate::recorded_run::{
+    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_packets,
+};
 
 /// Runs [`CLUSTER`] with an operation after 30 s. All nodes get their leases in packets.
 fn run_with_connections(operation: &str) -> RecordedRun {
-    run_scenario(&format!(
-        "{CLUSTER}[exchange]\nnodes = 3\n[[operation]]\nat = '30s'\n{operation}"
-    ))
+    run_with_packets(&[&format!("at = '30s'\n{operation}")])
 }
 
 fn protocol_errors(run: &RecordedRun) -> usize {
@@ -63,20 +61,6 @@ fn short_connection_loss_costs_no_lease_and_long_loss_times_out_on_both_sides() 
 }
 
 #[test]
-fn driver_that_stops_closes_its_connections_to_nodes_in_other_processes() {
-    let mut scenario = Scenario::parse(CLUSTER).unwrap();
-    scenario.exchange.external_nodes = true;
-    let mut cluster = Cluster::new(scenario, 1_774_000_000_000_000);
-    let (now, mut outputs) = (cluster.now(), Vec::new());
-    cluster.on_node_connected(now, 7, &mut outputs);
-    let crash = Operation::new(Duration::ZERO, Action::CrashDriver);
-    let command = AdminCommand::RunOperation(Box::new(crash));
-    (cluster.execute_admin_command(now, command, &mut outputs)).unwrap();
-    let mut outputs = outputs.iter();
-    assert!(outputs.any(|output| matches!(output, ClusterOutput::Close(7))));
-}
-
-#[test]
 fn upgraded_drivers_offer_the_packet_versions_of_their_release_at_once() {
     let text = CLUSTER.replace("drivers = 2", "drivers = 2\nreader_version = 'compact-v2'");
     let scenario = Scenario::parse(&format!(
@@ -103,6 +87,18 @@ fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
          [[operation]]\nat = '30s'\ndo = 'upgrade'\nreader_version = 'deltas'\ndown = '300ms'\n\
          [[operation]]\nat = '90s'\ndo = 'upgrade'\nreader_version = 'compact-v2'\ndown = '300ms'\n"
     ));
-    run.assert_recovered(4.0);
+    // A driver that restarts at the same time as a node waits for the leases of its earlier incarnation.
+    run.assert_recovered(6.5);
     assert_eq!(protocol_errors(&run), 0);
+}
+
+#[test]
+fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
+    for seed in 0..20 {
+        let run = run_scenario(&format!(
+            "seed = {seed}\n{CLUSTER}[exchange]\nnodes = 3\n\
+             [[operation]]\nat = '0s'\ndo = 'corrupt-packets'\npercent = 30\nfor = '5s'\n"
+        ));
+        assert_eq!(run.result.measures.unserved_at_end, 0, "seed {seed}");
+    }
 }

@@ -1,6 +1,6 @@
 //! The HTTP API of a node: key statistics and requests of clients.
 
-use leasehold::daemon::node::statistics::{ServeResult, Windows};
+use leasehold::daemon::node::statistics::Windows;
 use leasehold::model::ids::ObjectId;
 use leasehold::sketch::encoding::{Decoder, Encoding};
 use leasehold::sketch::statistics::KeySnapshot;
@@ -139,33 +139,18 @@ async fn invalid_requests_get_an_error_that_names_the_problem() {
     let locked = TestNode::with_token(1, true, Some("0123456789abcdef")).await;
     assert_eq!(send(&locked, "GET", "/v1/key-statistics", "").await.0, 401);
     assert_eq!(send(&locked, "POST", "/v1/requests", "[]").await.0, 401);
+    assert_eq!(send(&locked, "GET", "/v1/leases", "").await.0, 401);
     assert_eq!(send(&locked, "GET", "/healthz", "").await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_receives_the_requests_of_clients() {
-    let mut node = TestNode::start(1, true).await;
-    let body = r#"[{"group":"table/7/3","key":"user42","cost":2},{"group":"zone/1/0","key":"é"}]"#;
-    let reply = async {
-        let batch = node.handle.next().await.unwrap();
-        let served = ServeResult {
-            served: 1,
-            unserved: 1,
-        };
-        batch.reply.send(served).unwrap();
-        batch.requests
-    };
-    let address = node.address;
-    let response = tokio::task::spawn_blocking(move || {
-        let url = format!("http://{address}/v1/requests");
-        let response = ureq::post(url).send(body).unwrap();
-        response.into_body().read_json::<Value>().unwrap()
-    });
-    let requests = reply.await;
-    assert_eq!(response.await.unwrap(), json!({"served": 1, "unserved": 1}));
-    let requests: Vec<_> = (requests.iter())
-        .map(|it| (it.group.to_string(), &*it.key, it.cost))
-        .collect();
-    assert_eq!(requests[0], ("table/7/3".to_owned(), &b"user42"[..], 2));
-    assert_eq!(requests[1], ("zone/1/0".to_owned(), "é".as_bytes(), 1));
+async fn health_fails_when_the_event_loop_stands_still() {
+    let node = TestNode::start(1, true).await;
+    node.handle
+        .summary
+        .send_modify(|summary| summary.updated_at -= 4_000_000);
+    let (status, _, body) = send(&node, "GET", "/healthz", "").await;
+    let health: Value = serde_json::from_slice(&body).unwrap();
+    assert_eq!((status, &health["served"]), (503, &Value::Null), "{health}");
+    assert!(health["error"].as_str().unwrap().contains("stood still"));
 }

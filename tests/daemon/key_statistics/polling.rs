@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use leasehold::daemon::commands::{self, Command};
+use leasehold::daemon::commands::{self, Command, DriverCommand};
 use leasehold::daemon::node_client::NodeDirectory;
 use leasehold::daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold::daemon::tls::Tls;
@@ -108,7 +108,7 @@ impl Driver {
             .commands
             .try_iter()
             .filter_map(|command| match command {
-                Command::Load(report) => Some(report),
+                Command::Driver(DriverCommand::Load(report)) => Some(report),
                 _ => None,
             });
         reports.collect()

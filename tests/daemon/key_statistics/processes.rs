@@ -22,12 +22,13 @@ fn driver_shows_the_key_statistics_of_a_node() {
     let peer = peers.find(|peer| peer["name"] == holder).unwrap();
     let address = peer["address"].as_str().unwrap();
 
-    let requests: Vec<_> = (0..100)
+    let mut requests: Vec<_> = (0..100)
         .map(|key| json!({"group": "table/1/0", "key": format!("user{key}"), "cost": 3}))
         .collect();
+    requests.push(json!({"group": "zone/1/0", "key": "é"}));
     let response = ureq::post(format!("http://{address}/v1/requests")).send_json(requests);
     let served: Value = response.unwrap().body_mut().read_json().unwrap();
-    assert_eq!(served, json!({"served": 100, "unserved": 0}));
+    assert_eq!(served, json!({"served": 100, "unserved": 1}));
 
     let url = format!("{}/v1/nodes/{holder}/key-statistics", instance.url);
     let statistics = eventually("the driver has the statistics", || {

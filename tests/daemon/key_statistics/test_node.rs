@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use leasehold::daemon::clock::uptime;
 use leasehold::daemon::node::handle::{NodeServer, NodeSummary, Totals, pair};
 use leasehold::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold::model::lease::LoadReport;
@@ -32,8 +33,9 @@ impl TestNode {
         let (handle, node) = pair(NodeSummary {
             name: incarnation.name.clone(),
             id: incarnation.id,
-            driver: "http://127.0.0.1:7117".to_owned(),
-            version: Some(supports_binary.into()),
+            drivers: Vec::new(),
+            error: None,
+            updated_at: uptime(),
             serving: 0,
             is_leaving: false,
             totals: Totals::default(),

@@ -9,6 +9,7 @@ use leasehold::model::batch::LeaseBatch;
 use leasehold::model::hlc::HybridTimestamp;
 use leasehold::model::topology::ReaderVersion;
 use leasehold::model::workload::Workload;
+use leasehold::placement::messages::Epoch;
 use leasehold::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
 use leasehold::placement::record::{
     self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, delta_key, execute_request, size_range,
@@ -30,10 +31,18 @@ fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {
     let heartbeat = store.get(HEARTBEAT_KEY, None).unwrap();
     let request = StoreRequest::TakeEpoch {
         expected_epoch: known,
-        heartbeat: heartbeat.map_or(0, |entry| entry.mod_revision),
+        heartbeat: Some(heartbeat.map_or(0, |entry| entry.mod_revision)),
         time: ts(1),
     };
     execute(store, request)
+}
+
+/// The epoch that [`take_epoch`] has written at a revision.
+fn epoch_of(revision: u64) -> Epoch {
+    Epoch {
+        revision,
+        time: Some(ts(1)),
+    }
 }
 
 /// Returns a store with a snapshot and two deltas, and its epoch.
@@ -71,8 +80,10 @@ fn write_batch(
     record_kind: RecordKind,
     format: Format,
 ) -> StoreReply {
+    let stored = record::read(store, None).ok().flatten();
     let write = BatchWrite {
-        epoch,
+        epoch: epoch_of(epoch),
+        previous_revision: stored.map_or(0, |it| it.revision),
         naive_bytes: leasehold::codec::naive_size(&batch) as u64,
         delta_log,
         changed: Vec::new(),
@@ -118,7 +129,7 @@ fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
     let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
         panic!("the store must be readable");
     };
-    assert_eq!((stored.epoch, stored.revision), (epoch, revision));
+    assert_eq!((stored.epoch.revision, stored.revision), (epoch, revision));
     assert_eq!(stored.time.map(HybridTimestamp::physical), Some(row.time));
 }
 
@@ -177,8 +188,9 @@ fn replaced_driver_can_write_neither_batches_nor_heartbeats() {
         StoreReply::Committed(_)
     ));
     let heartbeat = StoreRequest::Heartbeat {
-        epoch: first,
+        epoch: epoch_of(first),
         time: ts(2),
+        reached_nodes: None,
     };
     assert!(is_conflict(&execute(&store, heartbeat)));
     for kind in KINDS {
@@ -233,4 +245,50 @@ fn batch_that_the_format_cannot_encode_is_not_stored() {
     };
     assert!(reason.contains("zone/1/0"), "{reason}");
     assert_eq!(store.revision(), Ok(before));
+}
+
+#[test]
+fn driver_cannot_write_under_an_epoch_whose_revision_was_used_again() {
+    let (store, revision) = store_with_deltas();
+    let epoch = Epoch {
+        revision,
+        time: Some(ts(2)),
+    };
+    let heartbeat = StoreRequest::Heartbeat {
+        epoch,
+        time: ts(3),
+        reached_nodes: None,
+    };
+    assert!(is_conflict(&execute(&store, heartbeat)));
+}
+
+#[test]
+fn nothing_continues_a_delta_that_is_gone() {
+    for kind in KINDS {
+        let (store, epoch) = store_with_deltas();
+        let known = delta_log(&store);
+        write(&store, vec![Op::Delete(delta_key(2))]);
+        assert!(is_conflict(&renew(&store, epoch, known, kind)), "{kind:?}");
+    }
+}
+
+#[test]
+fn remains_are_deleted_only_if_keys_are_missing() {
+    for deleted in [None, Some(BATCH_KEY.into()), Some(delta_key(1))] {
+        let (store, epoch) = store_with_deltas();
+        write(&store, deleted.iter().cloned().map(Op::Delete).collect());
+        let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
+            panic!("the store must be readable")
+        };
+        assert_eq!(stored.missing_key.is_some(), deleted.is_some());
+        assert!(is_conflict(&execute(
+            &store,
+            StoreRequest::DeleteRemains(epoch_of(epoch + 1))
+        )));
+        execute(&store, StoreRequest::DeleteRemains(epoch_of(epoch)));
+        assert_eq!(
+            record::read(&store, None).unwrap().is_none(),
+            deleted.is_some()
+        );
+    }
 }

@@ -132,7 +132,7 @@ fn decoder_continues_from_the_state_that_was_read() {
 }
 
 #[test]
-fn corrupted_store_is_an_error() {
+fn corrupted_store_is_an_error_and_missing_keys_give_no_leases() {
     let (store, _) = run_until_deltas();
     let state = record::read(&store, None).unwrap().unwrap();
     assert!(state.delta_log.delta_index() > 1);
@@ -143,7 +143,11 @@ fn corrupted_store_is_an_error() {
     let corrupted = vec![Op::Put(key.clone(), value.into())];
     let missing_delta = vec![Op::Delete(key)];
     let missing_snapshot = vec![Op::Delete(BATCH_KEY.into())];
-    for fault in [corrupted, missing_delta, missing_snapshot] {
+    for (fault, is_error) in [
+        (corrupted, true),
+        (missing_delta, false),
+        (missing_snapshot, false),
+    ] {
         write(&store, fault);
         assert!(matches!(
             record::read(&store, None),
@@ -158,6 +162,9 @@ fn corrupted_store_is_an_error() {
                 entry: store.get(&delta_key(2), None).unwrap(),
             }],
         };
-        assert!(decoder.decode(&store, &next).is_err());
+        match decoder.decode(&store, &next) {
+            Ok(event) => assert!(!is_error && event.update.is_none()),
+            Err(_) => assert!(is_error),
+        }
     }
 }

@@ -37,6 +37,9 @@ impl Model {
             .iter()
             .all(|condition| match condition {
                 Condition::Absent(key) => !now.contains_key(key),
+                Condition::Value(key, wanted) => {
+                    now.get(key).is_some_and(|entry| entry.value == *wanted)
+                }
                 Condition::ModRevision(key, wanted) => {
                     now.get(key).map_or(0, |entry| entry.mod_revision) == *wanted
                 }
@@ -137,6 +140,7 @@ fn value() -> impl Strategy<Value = Bytes> {
 fn condition() -> impl Strategy<Value = Condition> {
     prop_oneof![
         key().prop_map(Condition::Absent),
+        (key(), value()).prop_map(|(key, value)| Condition::Value(key, value)),
         (key(), 0u64..12).prop_map(|(key, revision)| Condition::ModRevision(key, revision)),
     ]
 }

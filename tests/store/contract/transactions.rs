@@ -52,6 +52,26 @@ pub fn mod_revision_condition_requires_the_last_change(store: &dyn Metastorage) 
     assert!(!holds(store, at("gone", 2)));
 }
 
+pub fn value_condition_requires_the_present_value(store: &dyn Metastorage) {
+    run(
+        store,
+        vec![put("a", "1"), put("empty", ""), put("gone", "1")],
+    );
+    run(store, vec![put("a", "22"), delete("gone")]);
+    let has = |key, value| holds(store, vec![Condition::Value(bytes(key), bytes(value))]);
+    assert!(has("a", "22") && has("empty", ""));
+    for (key, value) in [
+        ("a", "1"),
+        ("a", "2"),
+        ("a", ""),
+        ("b", ""),
+        ("gone", "1"),
+        ("gone", ""),
+    ] {
+        assert!(!has(key, value), "{key} = {value}");
+    }
+}
+
 pub fn transaction_succeeds_if_all_conditions_hold(store: &dyn Metastorage) {
     run(store, vec![put("a", "1")]);
     let good = Condition::ModRevision(bytes("a"), 1);

@@ -102,20 +102,20 @@ fn open_with_proxy(etcd: &Etcd) -> (EtcdStore, EtcdStore, Proxy) {
     let proxy = Proxy::start(&etcd.endpoint(0));
     let direct = etcd.open("proxy");
     let address = format!("etcd://{}/proxy", proxy.address);
-    let remote = EtcdStore::open(&EtcdOptions {
+    let proxied = EtcdStore::open(&EtcdOptions {
         timeout: Duration::from_secs(1),
         ..EtcdOptions::new(address.parse().unwrap())
     });
-    (direct, remote.unwrap(), proxy)
+    (direct, proxied.unwrap(), proxy)
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn watch_continues_after_lost_connections_unless_compacted() {
     let etcd = Etcd::start(&[]);
-    let (direct, remote, proxy) = open_with_proxy(&etcd);
+    let (direct, proxied, proxy) = open_with_proxy(&etcd);
     let first = put(&direct, "a", b"0").unwrap().revision;
-    let mut watch = remote.watch(b"", first).unwrap();
+    let mut watch = proxied.watch(b"", first).unwrap();
     let mut expected = vec![first];
     for _ in 0..3 {
         expected.push(put(&direct, "a", b"before").unwrap().revision);
@@ -149,12 +149,12 @@ fn watch_continues_after_lost_connections_unless_compacted() {
 #[ignore = "needs etcd"]
 fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
     let etcd = Etcd::start(&[]);
-    let (direct, remote, proxy) = open_with_proxy(&etcd);
-    eventually("the proxy connects", || remote.revision());
+    let (direct, proxied, proxy) = open_with_proxy(&etcd);
+    eventually("the proxy connects", || proxied.revision());
     // The connection is lost after the write was sent.
     proxy.drop_replies();
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| put(&remote, "once", b""));
+        let writer = scope.spawn(|| put(&proxied, "once", b""));
         wait_until("the write arrives", || {
             direct.get(b"once", None).unwrap().is_some()
         });
@@ -169,9 +169,9 @@ fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
     assert_eq!(direct.get(b"once", None).unwrap().unwrap().version, 1);
 
     // The connection stays open, but there is no reply until the time-out.
-    eventually("the proxy connects", || remote.revision());
+    eventually("the proxy connects", || proxied.revision());
     proxy.drop_replies();
-    let lost = put(&remote, "a", b"unanswered");
+    let lost = put(&proxied, "a", b"unanswered");
     assert!(
         matches!(lost, Err(StoreError::UnknownOutcome(_))),
         "{lost:?}"
@@ -181,7 +181,10 @@ fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
         entry.is_some_and(|entry| *entry.value == *b"unanswered")
     });
     // A read has no unknown outcome.
-    assert!(matches!(remote.revision(), Err(StoreError::Unavailable(_))));
+    assert!(matches!(
+        proxied.revision(),
+        Err(StoreError::Unavailable(_))
+    ));
 }
 
 #[test]

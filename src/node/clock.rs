@@ -1,4 +1,6 @@
-//! `ClusterClock`: cluster time, as a node estimates it from its own clock and the driver's messages.
+//! `ClusterClock`: a driver's clock, as a node estimates it from its own clock and the driver's heartbeats.
+
+use crate::injected_bugs::{Bug, bug_enabled};
 
 /// Maximum drift between two clocks, in parts per million.
 const MAX_DRIFT_PPM: u64 = 500;
@@ -11,7 +13,7 @@ const MAX_DRIFT_PPM: u64 = 500;
 ///
 /// All times are in microseconds. The local clock must be monotonic, and must advance while the process is stopped or
 /// the machine is suspended.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct ClusterClock {
     /// Replies that took longer are ignored, because their bounds are too wide.
     max_round_trip: u64,
@@ -34,16 +36,15 @@ pub enum Sample {
     Accepted,
     /// The sample is invalid, or its round trip was too long.
     Ignored,
-    /// Cluster time has gone back by at least this: the driver is of another cluster, or its cluster was reset. The
-    /// clock follows the sample.
-    WentBack(u64),
+    /// The driver's clock was set, forwards or backwards, by at least this. The estimate follows the sample.
+    Stepped(u64),
 }
 
 impl ClusterClock {
-    /// A clock for a cluster with this maximum clock skew.
-    pub fn new(max_skew: u64) -> Self {
+    /// A clock that ignores replies which take longer than `max_round_trip`.
+    pub fn new(max_round_trip: u64) -> Self {
         Self {
-            max_round_trip: max_skew / 2,
+            max_round_trip,
             offset: None,
         }
     }
@@ -70,27 +71,60 @@ impl ClusterClock {
         let elapsed = received_at.saturating_sub(old.measured_at);
         let drift = (elapsed * MAX_DRIFT_PPM / 1_000_000) as i64;
         let intersection = OffsetBounds {
-            min: min.max(old.min - drift),
-            max: max.min(old.max + drift),
+            min: min.max(old.min.saturating_sub(drift)),
+            max: max.min(old.max.saturating_add(drift)),
             measured_at,
         };
         if intersection.min <= intersection.max {
             self.offset = Some(intersection);
-        } else if max < old.min {
-            return Sample::WentBack(old.min.abs_diff(max));
+            return Sample::Accepted;
         }
-        Sample::Accepted
+        Sample::Stepped(new.ahead_of(old).unsigned_abs())
     }
 
     /// The latest that cluster time can be at a local time; `None` before the first sample. So an error makes the node
     /// stop serving too early, not too late.
     pub fn cluster_time(&self, local: u64) -> Option<u64> {
-        local.checked_add_signed(self.offset?.max)
+        let offset = self.offset?;
+        local.checked_add_signed(if bug_enabled(Bug::ClockLowerBound) {
+            offset.min
+        } else {
+            offset.max
+        })
     }
 
-    /// The local time at which [`cluster_time`](Self::cluster_time) is `time`.
-    pub fn local_time(&self, time: u64) -> Option<u64> {
-        time.checked_add_signed(self.offset?.max.checked_neg()?)
+    /// Whether a sample has arrived recently, if one is requested at every `interval`.
+    pub fn is_current(&self, local: u64, interval: u64) -> bool {
+        let max_age = self
+            .max_round_trip
+            .saturating_add(interval.saturating_mul(2));
+        self.offset
+            .is_some_and(|offset| local.saturating_sub(offset.measured_at) <= max_age)
+    }
+
+    /// How far this clock is certainly ahead of another one; negative if it is certainly behind.
+    pub fn ahead_of(&self, other: &Self) -> Option<i64> {
+        Some(self.offset?.ahead_of(other.offset?))
+    }
+
+    /// The same for a clock that shows `time` at a local time.
+    pub fn ahead_of_time(&self, time: u64, local: u64) -> Option<i64> {
+        let exact = offset(time, local)?;
+        Some(self.offset?.ahead_of(OffsetBounds {
+            min: exact,
+            max: exact,
+            measured_at: local,
+        }))
+    }
+}
+
+impl OffsetBounds {
+    /// Of all possible differences from other bounds, the nearest to 0.
+    fn ahead_of(self, other: Self) -> i64 {
+        0.clamp(
+            self.min.saturating_sub(other.max),
+            self.max.saturating_sub(other.min),
+        )
     }
 }
 
@@ -108,7 +142,7 @@ mod tests {
     const BEGIN: u64 = 1_800_000_000 * SECOND;
 
     fn clock() -> ClusterClock {
-        ClusterClock::new(SECOND / 2)
+        ClusterClock::new(SECOND / 4)
     }
 
     #[test]
@@ -130,8 +164,12 @@ mod tests {
             Some(BEGIN + requested_at + 80_000)
         );
         assert_eq!(
-            clock.local_time(BEGIN + requested_at + 80_000),
-            Some(requested_at)
+            clock.ahead_of_time(BEGIN + requested_at, requested_at),
+            Some(0)
+        );
+        assert_eq!(
+            clock.ahead_of_time(BEGIN + requested_at - SECOND, requested_at),
+            Some(980_000)
         );
         // 1 ms to the driver, 200 ms back.
         let requested_at = 11 * SECOND;
@@ -178,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn clock_follows_jumps_and_reports_steps_back() {
+    fn clock_follows_jumps_and_reports_them() {
         let mut clock = clock();
         clock.add_sample(SECOND, BEGIN + SECOND, SECOND);
         let ahead = clock.add_sample(2 * SECOND, BEGIN + 30 * SECOND, 2 * SECOND);
-        assert_eq!(ahead, Sample::Accepted);
+        assert_eq!(ahead, Sample::Stepped(28 * SECOND));
         assert_eq!(clock.cluster_time(2 * SECOND), Some(BEGIN + 30 * SECOND));
         let back = clock.add_sample(3 * SECOND, BEGIN + 3 * SECOND, 3 * SECOND);
-        assert_eq!(back, Sample::WentBack(28 * SECOND));
+        assert_eq!(back, Sample::Stepped(28 * SECOND));
         assert_eq!(clock.cluster_time(3 * SECOND), Some(BEGIN + 3 * SECOND));
     }
 }

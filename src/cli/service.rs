@@ -1,0 +1,327 @@
+//! What `run` and `driver` share: flags, the store, the server and the thread of the event loop.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+use tracing::info;
+
+use crate::cli::args::AccessArgs;
+use crate::cli::args::given::Given;
+use crate::cli::args::store::StoreArgs;
+use crate::cli::live::{self, LogArgs};
+use crate::cli::output::{CommandError, Context, print_message, wrapped_list};
+use crate::cli::query::ensure_restored;
+use crate::cli::signals::Signals;
+use crate::cluster::scenario::{Layout, Scenario};
+use crate::cluster::settings::{KEYS, Origin, Persistence, Settings};
+use crate::daemon::DaemonError;
+use crate::daemon::clock::Speed;
+use crate::daemon::commands::{self, Command, CommandQueue};
+use crate::daemon::event_loop::EventLoop;
+use crate::daemon::metadata::ClusterMetadata;
+use crate::daemon::recovery::{self, Instance, Recovered, StoreKind, store_path};
+use crate::daemon::state_machine::StateMachine;
+use crate::daemon::store_client::OpenStore;
+use crate::daemon::stored_settings::{self, UNKNOWN_RETENTION};
+use crate::daemon::view::{Status, View};
+use crate::metastorage::faulty::StoreFaults;
+use crate::server::auth::Access;
+use crate::server::{Service, serve};
+
+/// Flags of `run` and `driver`.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceArgs {
+    /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
+    /// what is created and dropped
+    #[arg(long)]
+    pub change_cluster: bool,
+
+    /// Data directory
+    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    data: PathBuf,
+
+    #[command(flatten)]
+    pub access: AccessArgs,
+
+    #[command(flatten)]
+    store: StoreArgs,
+
+    /// Inject store faults: constant extra latency, random extra delay up to TIME, and percentages
+    /// of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
+    #[arg(long, value_name = "latency=TIME,delay=TIME,fail=N,lose=N,corrupt=N")]
+    store_faults: Option<StoreFaults>,
+
+    #[command(flatten)]
+    pub log: LogArgs,
+}
+
+impl ServiceArgs {
+    /// Validates the settings of a new cluster, catches signals, starts to listen and opens the store.
+    pub fn prepare(
+        &self,
+        given: &Given,
+        speed: Speed,
+        live: bool,
+    ) -> Result<ServiceContext, CommandError> {
+        let access = self.access.access()?;
+        let kind = self.store.kind(&self.data)?;
+        // The settings of a stored cluster are known when the store is open. A new one gets no directory if they are invalid.
+        if kind == StoreKind::Memory
+            || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
+        {
+            let scenario = to_scenario(&given.settings)?;
+            given.settings.check_size_flags(&scenario)?;
+            let valid = scenario
+                .validate()
+                .and_then(|()| scenario.validate_for_real_store());
+            valid.map_err(|error| given.error(error))?;
+        }
+        // First, so that a signal during the start also ends the process cleanly.
+        let (runtime, signals) = live::start_runtime(2)?;
+        let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
+        if let Some(data) = self.store.directory(&self.data) {
+            ensure_restored(data)?;
+        }
+        let store = recovery::open(&kind, speed)?;
+        let (command_queue, commands) = commands::queue();
+        Ok(ServiceContext {
+            runtime,
+            signals,
+            listener,
+            url,
+            access,
+            store,
+            command_queue,
+            commands,
+            live,
+        })
+    }
+
+    /// Creates the event loop and its view. `command` is the name of this command.
+    pub fn event_loop(
+        &self,
+        context: &ServiceContext,
+        recovered: Recovered<impl StateMachine + 'static>,
+        command: &str,
+        speed: Speed,
+        run_for: Option<Duration>,
+    ) -> Result<(EventLoop, Arc<View>), CommandError> {
+        let settings = recovered.machine.scenario();
+        let mut status = Status {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            command: command.to_owned(),
+            pid: std::process::id(),
+            url: context.url.clone(),
+            store: self.store.name().to_owned(),
+            data: self
+                .store
+                .directory(&self.data)
+                .map(|data| data.display().to_string()),
+            speed: speed.to_string(),
+            seed: settings.seed,
+            faults_allowed: context.access.allow_faults,
+            ..Status::default()
+        };
+        status.set_store_settings(&settings.store);
+        info!(seed = settings.seed, speed = %speed, store = status.store, "leasehold {}", status.version);
+        let store = match self.store_faults {
+            Some(faults) => context.store.clone().with_faults(faults, settings.seed),
+            None => context.store.clone(),
+        };
+        let view = Arc::new(View::new(context.store.store.clone(), status));
+        Ok((
+            EventLoop::new(recovered, store, view.clone(), speed, run_for)?,
+            view,
+        ))
+    }
+
+    /// Writes the instance file, by which other commands find this process, into the data directory.
+    pub fn write_instance_file(&self, url: &str) -> Result<Option<InstanceFile>, CommandError> {
+        let Some(data) = self.store.directory(&self.data) else {
+            return Ok(None);
+        };
+        let instance = Instance {
+            pid: std::process::id(),
+            url: url.to_owned(),
+            token_file: self.access.token_file(),
+            tls: self.access.tls_files()?,
+        };
+        instance.write(data).context(data.display())?;
+        Ok(Some(InstanceFile(data.to_owned())))
+    }
+}
+
+/// The scenario of these settings. It is not validated.
+pub(crate) fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
+    let scenario = settings.to_scenario()?;
+    if settings.origin("snapshot-every") == Origin::Flag && scenario.store.layout == Layout::Full {
+        let why = "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
+        return Err(CommandError::Usage(why.to_owned()));
+    }
+    Ok(scenario)
+}
+
+/// Messages about the settings with which a stored cluster continues. `is_inferred` if the store had none.
+fn describe_settings(
+    stored: &Settings,
+    settings: &Settings,
+    is_inferred: bool,
+) -> Result<Vec<String>, CommandError> {
+    let (scenario, mut notes) = (settings.to_scenario()?, Vec::new());
+    if is_inferred {
+        let list = |is_listed: &dyn Fn(&str) -> bool, scenario| {
+            let keys = KEYS
+                .iter()
+                .filter(|key| key.persistence == Persistence::Always && is_listed(key.name));
+            wrapped_list(keys.map(|key| format!("{} {}", key.name, key.text(scenario))))
+        };
+        let inferred = stored.to_scenario()?;
+        let shown = list(&|name| !stored.is_assumed(name), &inferred);
+        notes.push(format!(
+            "the store has no settings yet. Its data shows:\n{shown}"
+        ));
+        let assumed = list(&|name| settings.is_assumed(name), &scenario);
+        if !assumed.is_empty() {
+            notes.push(format!("These are assumed:\n{assumed}"));
+        }
+    }
+    let changes = stored_settings::describe_changes(stored, settings)?;
+    notes.extend(changes.iter().map(|change| format!("changing {change}")));
+    if scenario.store.retain == UNKNOWN_RETENTION {
+        notes.push(
+            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
+        );
+    }
+    Ok(notes)
+}
+
+/// What [`ServiceArgs::prepare`] has opened for the event loop and the server.
+pub(crate) struct ServiceContext {
+    pub runtime: Runtime,
+    signals: Signals,
+    listener: TcpListener,
+    /// URL of `listener`.
+    pub url: String,
+    pub access: Access,
+    pub store: OpenStore,
+    pub command_queue: CommandQueue,
+    commands: Receiver<Command>,
+    /// Whether to show a status line.
+    live: bool,
+}
+
+impl ServiceContext {
+    /// The given settings on top of the stored ones, and messages about that.
+    pub fn settings(&self, given: &Settings) -> Result<(Settings, Vec<String>), CommandError> {
+        let Some(metadata) = ClusterMetadata::read(&*self.store.store)? else {
+            return Ok((given.clone(), Vec::new()));
+        };
+        let stored = metadata.to_settings(&*self.store.store)?;
+        let settings = stored_settings::continue_with(&stored, given)?;
+        let mut notes = describe_settings(&stored, &settings, metadata.settings.is_none())?;
+        for name in ["retain", "retain-sizes"] {
+            if given.is_given(name) && !settings.is_given(name) {
+                notes.push(format!(
+                    "`{name}` of the scenario is not used: it could delete stored history"
+                ));
+            }
+        }
+        Ok((settings, notes))
+    }
+
+    /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
+    /// end of the event loop. Then prints a summary.
+    pub fn run(self, mut event_loop: EventLoop, view: Arc<View>) -> Result<(), CommandError> {
+        let Self {
+            runtime,
+            mut signals,
+            listener,
+            access,
+            command_queue,
+            commands,
+            live,
+            ..
+        } = self;
+        event_loop.start_store_threads(&command_queue)?;
+        let service = Service {
+            view: view.clone(),
+            commands: Some(command_queue.clone()),
+            access,
+        };
+        let (ended, mut end) = oneshot::channel();
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the event loop blocks on the store, so it needs its own thread"
+        )]
+        let thread = std::thread::spawn(move || {
+            let result = event_loop.run(&commands);
+            // The receiver may be gone if the process is ending.
+            let _ = ended.send(());
+            match result {
+                // After a failed write sled may hang when it is dropped.
+                Err(DaemonError::StoreFailed(_)) => std::mem::forget(event_loop),
+                // Closes the connections to nodes.
+                _ => drop(event_loop),
+            }
+            result
+        });
+        runtime.block_on(async {
+            let (stop_server, server_stops) = oneshot::channel::<()>();
+            let shutdown = async {
+                let _ = server_stops.await;
+            };
+            let server = tokio::spawn(serve(listener, service, shutdown));
+            let shown = view.clone();
+            let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
+                let status = shown.status();
+                bar.set_message(live::lease_line(&status));
+                bar.set_prefix(live::size_line(&status));
+            }));
+            tokio::select! {
+                _ = &mut end => {}
+                signal = signals.wait() => {
+                    print_message(&format!("{signal}, ending"));
+                    command_queue.stop();
+                    let _ = end.await;
+                }
+            }
+            status_line.abort();
+            let _ = status_line.await;
+            let _ = stop_server.send(());
+            let _ = server.await;
+        });
+        let result = thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let status = view.status();
+        runtime.shutdown_timeout(Duration::from_secs(1));
+        result?;
+        live::print_summary(&status)
+    }
+}
+
+/// The data directory whose instance file is removed on drop.
+pub(crate) struct InstanceFile(PathBuf);
+
+impl Drop for InstanceFile {
+    fn drop(&mut self) {
+        Instance::remove(&self.0);
+    }
+}
+
+impl From<DaemonError> for CommandError {
+    fn from(error: DaemonError) -> Self {
+        match error {
+            DaemonError::Scenario(_) | DaemonError::ClusterMismatch(_) => {
+                Self::Usage(error.to_string())
+            }
+            other => Self::Failed(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Which nodes are up, as one driver sees them on its own connections.
+//!
+//! A node is up from its first heartbeat that shows that it has the driver's time. It is down when there was no such
+//! heartbeat for the detection time, when it announces its end, or when another process connects under its name.
+
+use std::collections::BTreeMap;
+
+use crate::exchange::message::NodeStatus;
+use crate::model::ids::{Incarnation, NodeId, NodeName};
+
+/// The latest incarnation of a node that has connected.
+#[derive(Clone, Copy, Debug)]
+pub struct Member {
+    /// Its id.
+    pub id: NodeId,
+    /// Whether it may hold leases.
+    pub is_up: bool,
+    /// Whether it has announced its end. It serves until its leases expire.
+    pub is_leaving: bool,
+    /// The previous incarnation, if that has announced its end.
+    predecessor: Option<NodeId>,
+    /// Its last status; `None` if it has been silent for the detection time, or is of an older release.
+    pub status: Option<NodeStatus>,
+    /// Monotonic time of its last heartbeat, microseconds.
+    heard_at: u64,
+}
+
+impl Member {
+    /// Whether this incarnation or the previous one has this id and has announced its end.
+    pub fn has_left(&self, id: NodeId) -> bool {
+        (self.id == id && self.is_leaving) || self.predecessor == Some(id)
+    }
+}
+
+/// The nodes that have connected to a driver.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    members: BTreeMap<NodeName, Member>,
+    /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
+    changes: Vec<(Incarnation, bool)>,
+}
+
+impl Membership {
+    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
+        &self.members
+    }
+
+    pub fn take_changes(&mut self) -> Vec<(Incarnation, bool)> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
+    pub fn record_heartbeat(
+        &mut self,
+        now: u64,
+        node: &Incarnation,
+        status: Option<NodeStatus>,
+    ) -> bool {
+        let has_time = status.is_none_or(|status| status.sent.is_some());
+        self.update(now, node, |member| {
+            if has_time {
+                (member.heard_at, member.status, member.is_up) = (now, status, !member.is_leaving);
+            }
+        });
+        has_time
+    }
+
+    pub fn record_leaving(&mut self, now: u64, node: &Incarnation) {
+        self.update(now, node, |member| {
+            (member.is_leaving, member.is_up) = (true, false)
+        });
+    }
+
+    fn update(&mut self, now: u64, node: &Incarnation, change: impl FnOnce(&mut Member)) {
+        let new = Member {
+            id: node.id,
+            is_up: false,
+            is_leaving: false,
+            predecessor: None,
+            status: None,
+            heard_at: now,
+        };
+        let member = self.members.entry(node.name.clone()).or_insert(new);
+        if member.id != node.id {
+            let Member {
+                id,
+                is_up,
+                is_leaving,
+                ..
+            } = std::mem::replace(member, new);
+            member.predecessor = is_leaving.then_some(id);
+            self.changes.extend(is_up.then(|| {
+                (
+                    Incarnation {
+                        name: node.name.clone(),
+                        id,
+                    },
+                    false,
+                )
+            }));
+        }
+        let was_up = member.is_up;
+        change(member);
+        self.changes
+            .extend((member.is_up != was_up).then(|| (node.clone(), !was_up)));
+    }
+
+    /// Marks the nodes as down that have not been heard since a time.
+    pub fn expire(&mut self, since: u64) {
+        for (name, member) in self
+            .members
+            .iter_mut()
+            .filter(|(_, member)| member.heard_at < since)
+        {
+            member.status = None;
+            if std::mem::take(&mut member.is_up) {
+                self.changes.push((
+                    Incarnation {
+                        name: name.clone(),
+                        id: member.id,
+                    },
+                    false,
+                ));
+            }
+        }
+    }
+
+    /// The driver was paused for this time and could not hear any node.
+    pub fn skip(&mut self, pause: u64) {
+        for member in self.members.values_mut() {
+            member.heard_at += pause;
+        }
+    }
+}

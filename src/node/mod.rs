@@ -1,0 +1,601 @@
+//! [`Node`]: a whole node process, without I/O.
+//!
+//! A node connects to all drivers and **follows** the one that has sent the newest leases: it serves under these
+//! leases, and judges their expiration by that driver's [`clock`]. `leasehold node` connects it by sockets, the
+//! simulator by its network.
+//!
+//! The owner calls the `on_` methods and [`tick`](Node::tick). After each call it opens the connections of
+//! [`poll_connect`](Node::poll_connect), sends the bytes of [`poll_transmit`](Node::poll_transmit), closes the
+//! connections that have a [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
+//!
+//! `now` is always local time in microseconds. It never goes back, and advances while the process is stopped.
+
+pub mod clock;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use crate::exchange::config::BatchingConfig;
+use crate::exchange::connection::CloseReason;
+use crate::exchange::message::{Heartbeat, Hello, NodeStatus, Welcome};
+use crate::exchange::node_connection::{NodeConnection, NodeEvent};
+use crate::exchange::packet::{Version, VersionRange};
+use crate::model::diff::{LeaseChange, LeaseUpdate};
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, Incarnation, NodeName};
+use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Request, window_at};
+use crate::node::clock::{ClusterClock, Sample};
+use crate::placement::load_meter::LoadMeter;
+use crate::placement::replica::{Input, Output, Replica};
+use crate::sketch::statistics::KeySnapshot;
+
+/// Microseconds in a millisecond.
+const MILLI: u64 = 1_000;
+
+/// Time until the node connects to a driver again, microseconds.
+const RECONNECT_DELAY: u64 = 250_000;
+
+/// Settings of a node that all its incarnations share.
+#[derive(Clone, Debug)]
+pub struct NodeConfig {
+    /// Name of its machine, which decides about compression.
+    pub host: String,
+    /// Supported protocol versions.
+    pub versions: VersionRange,
+    /// Batching and compression of its packets.
+    pub batching: BatchingConfig,
+    /// Key statistics sample one of this many cost units.
+    pub sample_every: u64,
+    /// Number of drivers. Methods name a driver by its index.
+    pub drivers: usize,
+}
+
+/// What a node has done. None of these needs an action.
+#[derive(Debug)]
+pub enum NodeOutput {
+    /// It has received newer leases, with these changes.
+    Applied(Arc<LeaseUpdate>, Arc<[LeaseChange]>),
+    /// It has received an offer.
+    Offered(LeaseGranted),
+    /// It has answered an offer.
+    Answered(LeaseGrantedResponse),
+    /// A load window has ended.
+    Window(Box<KeySnapshot>),
+}
+
+/// One incarnation of a node.
+#[derive(Debug)]
+pub struct Node {
+    incarnation: Incarnation,
+    config: NodeConfig,
+    started_at: u64,
+    random: ChaCha8Rng,
+    links: Vec<Link>,
+    /// `None` until a driver has sent leases and its time.
+    held: Option<HeldLeases>,
+    load_meter: LoadMeter,
+    /// The load window that is being measured; `None` until cluster time is known.
+    window: Option<u64>,
+    /// The highest number of nodes that a driver has sent.
+    node_count: u64,
+    is_leaving: bool,
+    failure: Option<String>,
+    outputs: Vec<NodeOutput>,
+}
+
+/// The node's link to one driver.
+#[derive(Debug)]
+enum Link {
+    /// The node connects at this time.
+    Closed(u64),
+    Connecting,
+    Open(Box<OpenLink>),
+}
+
+#[derive(Debug)]
+struct OpenLink {
+    connection: NodeConnection,
+    /// The driver's settings and clock, once it has accepted the node.
+    driver: Option<(Welcome, ClusterClock)>,
+    /// Leases that wait for the driver's time.
+    pending: Option<LeaseUpdate>,
+}
+
+/// The leases of a node, and the clock on which they expire.
+#[derive(Debug)]
+struct HeldLeases {
+    replica: Replica,
+    /// The driver that has sent them, while its connection is open and its clock does not step.
+    driver: Option<usize>,
+    /// The driver that has sent the last offers. It gets the answers, also if it has stored no newer leases.
+    offered_by: Option<usize>,
+    welcome: Welcome,
+    clock: ClusterClock,
+    /// Delayed inputs of the replica, by local time and a sequence number.
+    timers: BTreeMap<(u64, u64), Input>,
+    timer_count: u64,
+    /// Number of served groups, and the cluster time in milliseconds until which that number holds.
+    served: (u64, u64),
+}
+
+impl Node {
+    /// A node that has just started. `seed` draws the times that its replicas need to catch up.
+    pub fn new(now: u64, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
+        Self {
+            load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
+            links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
+            incarnation,
+            config,
+            started_at: now,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            held: None,
+            window: None,
+            node_count: 0,
+            is_leaving: false,
+            failure: None,
+            outputs: Vec::new(),
+        }
+    }
+
+    /// Name and id.
+    pub fn incarnation(&self) -> &Incarnation {
+        &self.incarnation
+    }
+
+    /// What the node has done since the last call.
+    pub fn take_outputs(&mut self) -> Vec<NodeOutput> {
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts another one.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    // Connections
+
+    /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
+    pub fn poll_connect(&mut self, now: u64) -> Option<usize> {
+        let mut links = self.links.iter_mut().enumerate();
+        let (driver, link) =
+            links.find(|(_, link)| matches!(link, Link::Closed(at) if *at <= now))?;
+        *link = Link::Connecting;
+        Some(driver)
+    }
+
+    /// A connection is open. `address` is where the driver reaches the node's server, if it can.
+    pub fn on_connected(&mut self, now: u64, driver: usize, address: Option<String>) {
+        let hello = Hello {
+            node: self.incarnation.clone(),
+            host: self.config.host.clone(),
+            versions: self.config.versions,
+            address,
+        };
+        let mut connection = NodeConnection::new(now, hello, &self.config.batching);
+        if self.is_leaving {
+            connection.leave();
+        }
+        if let Some(link) = self.links.get_mut(driver) {
+            *link = Link::Open(Box::new(OpenLink {
+                connection,
+                driver: None,
+                pending: None,
+            }));
+        }
+    }
+
+    /// A connection is closed, or could not be opened. The leases stay valid until they expire.
+    pub fn on_closed(&mut self, now: u64, driver: usize) {
+        if let Some(link) = self.links.get_mut(driver) {
+            *link = Link::Closed(now + RECONNECT_DELAY);
+        }
+        if let Some(held) = &mut self.held {
+            held.driver.take_if(|followed| *followed == driver);
+        }
+    }
+
+    /// Handles bytes from a driver.
+    pub fn on_received(&mut self, now: u64, driver: usize, bytes: &[u8]) {
+        let mut events = Vec::new();
+        if let Some(link) = open_link(&mut self.links, driver) {
+            link.connection.receive(now, bytes, &mut events);
+        }
+        for event in events {
+            let Some(link) = open_link(&mut self.links, driver).filter(|_| self.failure.is_none())
+            else {
+                return;
+            };
+            match event {
+                NodeEvent::Welcome(welcome) => {
+                    // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
+                    let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
+                    link.driver = Some((
+                        welcome,
+                        ClusterClock::new(max_round_trip_ms.saturating_mul(MILLI)),
+                    ));
+                }
+                NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
+                NodeEvent::Leases(update) => self.on_leases(now, driver, update),
+                NodeEvent::Offers(offers) => {
+                    if let Some(held) = &mut self.held {
+                        held.offered_by = Some(driver);
+                    }
+                    for offer in offers {
+                        self.step_replica(
+                            now,
+                            Input::Offered {
+                                offer: offer.lease,
+                                leader: offer.leader,
+                            },
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
+    /// It has no effect on leases: the node only tells the driver how far their clocks differ.
+    pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Bytes> {
+        if self.link(driver)?.connection.is_heartbeat_due(now) {
+            let status = self.status(now, wall_clock, driver).unwrap_or_default();
+            open_link(&mut self.links, driver)?
+                .connection
+                .set_status(self.node_count, status);
+        }
+        open_link(&mut self.links, driver)?
+            .connection
+            .poll_transmit(now)
+    }
+
+    /// When [`poll_transmit`](Self::poll_transmit) may have bytes again if nothing else happens.
+    pub fn next_transmit_at(&self, driver: usize) -> Option<u64> {
+        Some(self.link(driver)?.connection.next_at())
+    }
+
+    /// Why a connection must be closed.
+    pub fn close_reason(&self, driver: usize) -> Option<&CloseReason> {
+        self.link(driver)?.connection.close_reason()
+    }
+
+    /// The protocol version in use, once a driver has accepted the node.
+    pub fn version(&self, driver: usize) -> Option<Version> {
+        self.link(driver)?.connection.version()
+    }
+
+    /// Whether a driver's replies arrive early enough for the node to serve under its leases.
+    pub fn has_time_of(&self, now: u64, driver: usize) -> bool {
+        let driver = self.link(driver).and_then(|link| link.driver.as_ref());
+        driver.is_some_and(|(welcome, clock)| {
+            clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MILLI))
+        })
+    }
+
+    /// The driver that has sent the node's leases, while it is connected.
+    pub fn followed_driver(&self) -> Option<usize> {
+        self.held.as_ref()?.driver
+    }
+
+    fn link(&self, driver: usize) -> Option<&OpenLink> {
+        match self.links.get(driver)? {
+            Link::Open(link) => Some(link),
+            _ => None,
+        }
+    }
+
+    fn connections(&mut self) -> impl Iterator<Item = &mut NodeConnection> {
+        self.links.iter_mut().filter_map(|link| match link {
+            Link::Open(link) => Some(&mut link.connection),
+            _ => None,
+        })
+    }
+
+    /// What the next heartbeat says about the node; `None` without the driver's time.
+    fn status(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<NodeStatus> {
+        let (_, clock) = self
+            .link(driver)?
+            .driver
+            .filter(|_| self.has_time_of(now, driver))?;
+        let mut status = NodeStatus {
+            sent: HybridTimestamp::new(clock.cluster_time(now)? / MILLI, 0).ok(),
+            served: self.served_count(now),
+            ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MILLI as i64,
+            ..NodeStatus::default()
+        };
+        if let (Some(held), Some((replica, time))) = (&self.held, self.replica(now)) {
+            let report = replica.report(time);
+            status.sent = Some(report.sent);
+            status.last_driver_time = report.last_driver_time;
+            status.last_offer_time = report.last_offer_time;
+            status.leases = report.leases;
+            if report.leases.expiration > status.sent {
+                status.ahead_of_cluster_ms = Some(clock.ahead_of(&held.clock)? / MILLI as i64);
+            }
+        }
+        Some(status)
+    }
+
+    // Time and leases
+
+    fn on_time(&mut self, now: u64, driver: usize, heartbeat: &Heartbeat) {
+        self.node_count = self.node_count.max(heartbeat.node_count);
+        let had_time = self.has_time_of(now, driver);
+        let Some(link) = open_link(&mut self.links, driver) else {
+            return;
+        };
+        let Some((welcome, clock)) = &mut link.driver else {
+            return;
+        };
+        let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now);
+        if sample == Sample::Ignored {
+            return;
+        }
+        if let Some(held) = self
+            .held
+            .as_mut()
+            .filter(|held| held.driver == Some(driver))
+        {
+            match sample {
+                Sample::Stepped(step) if step / MILLI > welcome.max_skew_ms => held.driver = None,
+                _ => held.clock = *clock,
+            }
+        }
+        if !had_time {
+            link.connection.request_heartbeat(now);
+        }
+        if let Some(update) = link.pending.take() {
+            self.on_leases(now, driver, update);
+        }
+    }
+
+    /// Applies leases if they are the newest ones, and follows their driver.
+    fn on_leases(&mut self, now: u64, driver: usize, mut update: LeaseUpdate) {
+        let Some(link) = open_link(&mut self.links, driver) else {
+            return;
+        };
+        let Some((welcome, clock)) = link.driver else {
+            return;
+        };
+        let Some(start_time) = clock.cluster_time(self.started_at) else {
+            link.pending = Some(update);
+            return;
+        };
+        let held = self.held.get_or_insert_with(|| {
+            let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
+            replica.set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MILLI));
+            HeldLeases {
+                replica,
+                driver: None,
+                offered_by: None,
+                welcome,
+                clock,
+                timers: BTreeMap::new(),
+                timer_count: 0,
+                served: (0, 0),
+            }
+        });
+        let behind_ms = held
+            .clock
+            .ahead_of(&clock)
+            .unwrap_or(0)
+            .max(0)
+            .unsigned_abs()
+            / MILLI;
+        let (max_skew, new_max_skew) = (held.welcome.max_skew_ms, welcome.max_skew_ms);
+        if behind_ms > max_skew {
+            // On that clock, the node's leases would last too long.
+            if held.served_count(now) == 0 {
+                self.failure = Some(format!("cluster time went back by {behind_ms} ms"));
+            }
+            return;
+        }
+        if !held.replica.is_newer(&update) {
+            held.driver.take_if(|followed| *followed == driver);
+            return;
+        }
+        if new_max_skew != max_skew {
+            self.failure = Some(format!(
+                "the maximum skew is {new_max_skew} ms now, not {max_skew} ms"
+            ));
+            return;
+        }
+        let is_new_driver = held.driver.replace(driver) != Some(driver);
+        if is_new_driver {
+            // Its changes are those since the last update on its own connection.
+            update.previous_revision = u64::MAX;
+        }
+        (held.welcome, held.clock, held.served) = (welcome, clock, (0, 0));
+        let changes = held.replica.apply(&update);
+        if is_new_driver || !changes.is_empty() {
+            link.connection.request_heartbeat(now);
+        }
+        self.outputs
+            .push(NodeOutput::Applied(Arc::new(update), changes));
+    }
+
+    /// Ignores the input until the node follows a driver. The driver repeats its offers.
+    fn step_replica(&mut self, now: u64, input: Input) {
+        let Some(held) = &mut self.held else {
+            return;
+        };
+        let Some(time) = held.time(now) else { return };
+        if let Input::Offered { offer, .. } = &input {
+            self.outputs.push(NodeOutput::Offered(offer.clone()));
+        }
+        let mut outputs = Vec::new();
+        held.replica.step(time, input, &mut outputs);
+        for output in outputs {
+            let driver = match output {
+                Output::Answer(_) => held.offered_by,
+                _ => held.driver,
+            };
+            let link = driver.and_then(|driver| open_link(&mut self.links, driver));
+            match (output, link) {
+                (Output::Answer(answer), link) => {
+                    self.outputs.push(NodeOutput::Answered(answer.clone()));
+                    if let Some(link) = link {
+                        link.connection.answer_offer(now, answer);
+                    }
+                }
+                (Output::Stop(stop), Some(link)) => link.connection.stop_prolongation(now, stop),
+                // A node has no consensus groups: it leads the groups that it is offered.
+                (Output::Stop(_) | Output::TakeLeadership(_), _) => {}
+                (Output::CatchUp(group, start), _) => {
+                    let delay = self
+                        .random
+                        .random_range(0..=held.welcome.catch_up_ms.saturating_mul(MILLI));
+                    held.schedule(now.saturating_add(delay), Input::CaughtUp(group, start));
+                }
+                (Output::Wait(group, start, delay_ms), _) => {
+                    held.schedule(
+                        now.saturating_add(delay_ms.saturating_mul(MILLI)),
+                        Input::CaughtUp(group, start),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Handles expired timers and time-outs.
+    pub fn tick(&mut self, now: u64) {
+        self.connections()
+            .for_each(|connection| connection.check_timeouts(now));
+        while let Some(input) = self.held.as_mut().and_then(|held| held.next_due(now)) {
+            self.step_replica(now, input);
+        }
+        self.close_window(now);
+    }
+
+    /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.
+    pub fn next_tick_at(&self) -> Option<u64> {
+        let timer = self
+            .held
+            .as_ref()
+            .and_then(|held| held.timers.first_key_value());
+        let reconnects = self.links.iter().filter_map(|link| match link {
+            Link::Closed(at) => Some(*at),
+            _ => None,
+        });
+        reconnects.chain(timer.map(|((at, _), _)| *at)).min()
+    }
+
+    // Serving
+
+    /// The replica, which decides what the node serves, and cluster time in milliseconds. `None` without leases.
+    pub fn replica(&self, now: u64) -> Option<(&Replica, u64)> {
+        let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
+        Some((&held.replica, held.time(now)?))
+    }
+
+    /// Serves a client's request. Returns false if the node may not serve its group.
+    pub fn serve(&mut self, now: u64, request: &Request) -> bool {
+        self.close_window(now);
+        let is_served = self
+            .replica(now)
+            .is_some_and(|(replica, time)| replica.serves(request.group, time));
+        if is_served {
+            self.load_meter
+                .record(request.group, request.cost, || &request.key);
+        }
+        is_served
+    }
+
+    /// The leases under which the node serves, ascending by group: all, or those after a group.
+    pub fn leases(&self, now: u64, after: Option<GroupId>) -> impl Iterator<Item = Lease> {
+        self.replica(now)
+            .into_iter()
+            .flat_map(move |(replica, time)| {
+                let rows = replica
+                    .served_rows(time)
+                    .skip_while(move |row| Some(row.group()) <= after);
+                rows.map(|row| replica.batch().lease(row))
+            })
+    }
+
+    /// Number of these leases.
+    pub fn served_count(&mut self, now: u64) -> u64 {
+        let held = self.held.as_mut().filter(|_| self.failure.is_none());
+        held.map_or(0, |held| held.served_count(now))
+    }
+
+    /// After a long stop, only the window in which it began and the latest one are closed.
+    fn close_window(&mut self, now: u64) {
+        let Some((_, time)) = self.replica(now) else {
+            return;
+        };
+        let present = window_at(time);
+        self.window.get_or_insert(present);
+        while let Some(ended) = self.window.filter(|window| *window < present) {
+            self.window = Some((ended + 1).max(present - 1));
+            self.outputs.push(NodeOutput::Window(Box::new(
+                self.load_meter.close_window(ended),
+            )));
+        }
+    }
+
+    /// Gives up the lease of a group, in favour of the candidate if there is one.
+    pub fn resign(&mut self, now: u64, group: GroupId, candidate: Option<NodeName>) {
+        self.step_replica(now, Input::Resign(group, candidate));
+    }
+
+    /// Prepares the end of the node: it gets no new leases, and those that it has are not prolonged.
+    pub fn leave(&mut self) {
+        if !std::mem::replace(&mut self.is_leaving, true) {
+            self.connections().for_each(NodeConnection::leave);
+        }
+    }
+
+    /// Whether the node is going to end.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
+    /// Closes all connections after their queued packets are sent. The drivers get the reason.
+    pub fn close(&mut self, reason: &str) {
+        self.connections()
+            .for_each(|connection| connection.finish(reason));
+    }
+}
+
+fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
+    match links.get_mut(driver)? {
+        Link::Open(link) => Some(link),
+        _ => None,
+    }
+}
+
+impl HeldLeases {
+    /// Cluster time in milliseconds.
+    fn time(&self, now: u64) -> Option<u64> {
+        Some(self.clock.cluster_time(now)? / MILLI)
+    }
+
+    fn served_count(&mut self, now: u64) -> u64 {
+        let Some(time) = self.time(now) else { return 0 };
+        if self.replica.time(time).physical() >= self.served.1 {
+            let common = self.replica.batch().common_expiration();
+            let expirations = self
+                .replica
+                .served_rows(time)
+                .map(|row| row.expiration(common).physical());
+            self.served = expirations.fold((0, u64::MAX), |(count, until), expiration| {
+                (count + 1, until.min(expiration))
+            });
+        }
+        self.served.0
+    }
+
+    fn schedule(&mut self, at: u64, input: Input) {
+        self.timer_count += 1;
+        self.timers.insert((at, self.timer_count), input);
+    }
+
+    fn next_due(&mut self, now: u64) -> Option<Input> {
+        let first = self.timers.first_entry()?;
+        (first.key().0 <= now).then(|| first.remove())
+    }
+}

@@ -1,0 +1,169 @@
+//! The wait for leases that the store may have lost.
+//!
+//! A store that was restored from a backup, or whose keys were deleted, has lost leases under which nodes still serve.
+//! A driver can't see that in the store. So whenever it can't be sure that it knows every write, it publishes no new
+//! lease until one of these holds:
+//!
+//! * **All nodes have confirmed** a batch that the driver has written since. They then hold only the leases of that
+//!   batch, and have reported until when they held others. With all nodes up this takes no extra time.
+//! * **All earlier leases have expired**: the lease interval and twice the maximum skew have passed on the monotonic
+//!   clock.
+//!
+//! Stored leases are prolonged meanwhile: a lease that has not expired can't have a successor. New leases are granted
+//! and offered too, but they are granted again if they start before the end of a lease that may be lost. So fencing
+//! tokens still grow. docs/OPERATIONS.md lists what this assumes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::NodeName;
+use crate::model::lease::AppliedLeases;
+use crate::model::timings::Timings;
+
+/// The processes of a cluster, whether they are up or not.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Members {
+    /// Names of the nodes.
+    pub nodes: Arc<[NodeName]>,
+    /// Number of nodes. It is above that of the names if nodes may exist whose names are not known.
+    pub node_count: usize,
+    /// Whether other drivers may use the store.
+    pub has_other_drivers: bool,
+    /// The [`wait_ms`](Self::wait_ms) of timings that the cluster had before, or that other drivers have.
+    pub min_wait_ms: u64,
+}
+
+impl Members {
+    /// Time after which all leases have expired on every clock that were stored before it began, milliseconds.
+    pub const fn wait_ms(timings: &Timings) -> u64 {
+        timings.lease_interval_ms + 2 * timings.max_skew_ms + 1
+    }
+}
+
+/// Decides which accepted leases may be published.
+#[derive(Debug, Default)]
+pub(crate) struct LostLeases {
+    wait: Option<Wait>,
+    /// A lease that is lost may have lasted until this time.
+    held_until: Option<HybridTimestamp>,
+}
+
+#[derive(Debug)]
+struct Wait {
+    /// Lost batches were written before this time, on the driver's clock.
+    since: HybridTimestamp,
+    /// The same on every clock.
+    since_on_all_clocks: HybridTimestamp,
+    /// End of the wait on the monotonic clock.
+    ends_at: u64,
+    /// Times of the batches that the driver has written since.
+    batches: Vec<HybridTimestamp>,
+    confirmed: BTreeSet<NodeName>,
+    /// Whether [`LostLeases::take_missing_nodes`] has returned nodes.
+    is_reported: bool,
+}
+
+impl Wait {
+    fn is_confirmed_by_all(&self, members: &Members) -> bool {
+        self.confirmed.len() >= members.node_count
+            && (members.nodes.iter()).all(|node| self.confirmed.contains(node))
+    }
+}
+
+impl LostLeases {
+    /// Begins the wait, or begins it again.
+    pub fn begin(&mut self, now: u64, time: HybridTimestamp, timings: &Timings, members: &Members) {
+        self.held_until = Some(time);
+        self.wait = Some(Wait {
+            since: time,
+            since_on_all_clocks: time.plus_millis(timings.max_skew_ms + 1),
+            ends_at: now + Members::wait_ms(timings).max(members.min_wait_ms),
+            batches: Vec::new(),
+            confirmed: BTreeSet::new(),
+            is_reported: false,
+        });
+    }
+
+    /// Whether no lease may be published.
+    pub fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Whether a lease with this start must be granted again, because it could overlap a lost one.
+    pub fn is_too_early(&self, start: HybridTimestamp) -> bool {
+        !self.is_waiting() && Some(start) <= self.held_until
+    }
+
+    /// Records the time of a batch that the driver writes.
+    pub fn record_batch(&mut self, time: HybridTimestamp) {
+        if let Some(wait) = &mut self.wait {
+            wait.batches.push(time);
+        }
+    }
+
+    /// Whether a batch of this time would be the first that all nodes can confirm.
+    pub fn needs_batch(&self, time: HybridTimestamp) -> bool {
+        self.wait.as_ref().is_some_and(|wait| {
+            time >= wait.since_on_all_clocks
+                && wait.batches.last() < Some(&wait.since_on_all_clocks)
+        })
+    }
+
+    /// Records a node's report. Returns whether it is the node's first confirmation.
+    pub fn record_report(
+        &mut self,
+        node: &NodeName,
+        leases: &AppliedLeases,
+        max_skew_ms: u64,
+    ) -> bool {
+        let (Some(wait), Some(time)) = (&mut self.wait, leases.batch_time) else {
+            return false;
+        };
+        // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
+        let is_final = leases.is_ordered || time >= wait.since_on_all_clocks;
+        if !is_final || !wait.batches.contains(&time) {
+            return false;
+        }
+        let held_until = leases
+            .held_until
+            .map(|time| time.plus_millis(max_skew_ms + 1));
+        self.held_until = self.held_until.max(held_until);
+        wait.confirmed.insert(node.clone())
+    }
+
+    /// Ends the wait if no lost lease can be valid any more. Returns whether it has.
+    pub fn end_if_safe(&mut self, now: u64, time: HybridTimestamp, members: &Members) -> bool {
+        let Some(wait) = &self.wait else {
+            return false;
+        };
+        if !wait.is_confirmed_by_all(members) || Some(time) <= self.held_until {
+            if now < wait.ends_at {
+                return false;
+            }
+            self.held_until = Some(time);
+        }
+        self.wait = None;
+        true
+    }
+
+    /// The known nodes that have not confirmed, and the remaining time in milliseconds. Returns them once in each wait,
+    /// when the nodes have had the takeover time to confirm, unless all have.
+    pub fn take_missing_nodes(
+        &mut self,
+        now: u64,
+        time: HybridTimestamp,
+        timings: &Timings,
+        members: &Members,
+    ) -> Option<(Vec<NodeName>, u64)> {
+        let wait = self.wait.as_mut().filter(|wait| !wait.is_reported)?;
+        wait.is_reported =
+            time.after(wait.since, timings.takeover_ms) && !wait.is_confirmed_by_all(members);
+        let missing = members
+            .nodes
+            .iter()
+            .filter(|node| !wait.confirmed.contains(*node));
+        wait.is_reported
+            .then(|| (missing.cloned().collect(), wait.ends_at.saturating_sub(now)))
+    }
+}

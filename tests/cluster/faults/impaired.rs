@@ -1,0 +1,84 @@
+//! A process is up, but can't do its work. Another one takes over, unless it has the same fault.
+
+use leasehold::cluster::event::ClusterEvent;
+use leasehold::placement::messages::DriverEvent;
+
+use crate::recorded_run::{
+    RecordedRun, run_with_both_node_kinds, run_with_operations, run_with_packets,
+};
+
+fn count(run: &RecordedRun, matches: impl Fn(&DriverEvent) -> bool) -> usize {
+    run.count(|event| matches!(event, ClusterEvent::Driver(_, event) if matches(event)))
+}
+
+fn takeovers(run: &RecordedRun) -> usize {
+    count(run, |event| matches!(event, DriverEvent::Active { .. })) - 1
+}
+
+#[test]
+fn holder_that_gets_no_renewals_loses_its_leases() {
+    let watching =
+        run_with_operations(&["at = '20s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '1m'"]);
+    let warnings = count(&watching, |event| matches!(event, DriverEvent::Stalled(_)));
+    assert_eq!(warnings, 1);
+    let connected =
+        run_with_packets(&["at = '20s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'node1'\nfor = '1m'"]);
+    for run in [watching, connected] {
+        assert!(run.lease_count("node1", 20.0) > 0);
+        assert_eq!(run.lease_count("node1", 35.0), 0);
+        run.assert_served_within(15.0);
+    }
+}
+
+#[test]
+fn no_lease_moves_if_no_node_gets_renewals() {
+    let fault = "at = '10s'\ndo = 'cut-watch'\ntarget = 'nodes'\nfor = '40s'";
+    let watching = run_with_operations(&[fault]);
+    assert_eq!(watching.result.measures.holder_changes, 0);
+    assert_eq!(takeovers(&watching), 0);
+}
+
+#[test]
+fn far_node_serves_or_leaves_its_groups_to_others() {
+    for delay in ["150ms", "900ms", "1500ms", "4s"] {
+        for at in ["0s", "20s"] {
+            let run = run_with_packets(&[&format!(
+                "at = '{at}'\ndo = 'slow-node'\nnode = 'node1'\ndelay = '{delay}'\nfor = '1m'"
+            )]);
+            run.assert_served_within(15.0);
+            assert!(run.result.measures.first_served.max() < Some(15_000_000));
+            assert!(run.result.measures.holder_changes <= 20, "{delay} {at}");
+        }
+    }
+}
+
+#[test]
+fn driver_that_reaches_no_node_is_replaced() {
+    let fault = "at = '20s'\ndo = 'partition'\nfrom = 'driver1'\nto = 'nodes'\nfor = '1m'";
+    let run = run_with_packets(&[fault]);
+    assert!(run.active_after(2, 20.0).is_some());
+    let warnings = count(&run, |event| {
+        matches!(event, DriverEvent::ReachesMoreNodes { own: 3, active: 0 })
+    });
+    assert_eq!((warnings, takeovers(&run)), (1, 1));
+    run.assert_served_within(15.0);
+}
+
+#[test]
+fn drivers_with_the_same_fault_do_not_replace_each_other() {
+    for nodes in ["nodes", "node1"] {
+        let run = run_with_packets(&[&format!(
+            "at = '10s'\ndo = 'partition'\nfrom = 'drivers'\nto = '{nodes}'\nfor = '40s'"
+        )]);
+        assert!(takeovers(&run) <= 1, "{nodes}: {}", takeovers(&run));
+        assert_eq!(run.result.measures.unserved_at_end, 0);
+    }
+}
+
+#[test]
+fn crash_of_the_active_driver_costs_no_lease() {
+    for run in run_with_both_node_kinds(&["at = '30s'\ndo = 'crash-driver'\ndown = '1m'"]) {
+        assert_eq!(takeovers(&run), 1);
+        run.assert_served_within(0.0);
+    }
+}

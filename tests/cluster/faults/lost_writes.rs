@@ -1,0 +1,57 @@
+//! The store loses acknowledged writes: it is restored from a backup, or its keys are deleted.
+
+use leasehold::cluster::event::ClusterEvent;
+use leasehold::placement::messages::DriverEvent;
+
+use crate::recorded_run::{RecordedRun, run_with_both_node_kinds};
+
+const LOSSES: [&str; 5] = [
+    "do = 'restore-store'\nage = '5s'\ndown = '1s'",
+    "do = 'restore-store'\nage = '25s'\ndown = '1s'",
+    "do = 'delete-keys'",
+    "do = 'delete-keys'\nprefix = 'lease/delta/'",
+    "do = 'delete-keys'\nprefix = 'lease/batch'",
+];
+
+fn is_reported(run: &RecordedRun) -> bool {
+    run.count(|event| matches!(event, ClusterEvent::Driver(_, DriverEvent::StateLost(_)))) > 0
+}
+
+#[test]
+fn loss_is_reported_and_serving_is_back_within_15_s() {
+    for loss in LOSSES {
+        for run in run_with_both_node_kinds(&[&format!("at = '30s'\n{loss}")]) {
+            assert!(is_reported(&run), "{loss}");
+            run.assert_served_within(15.0);
+        }
+    }
+}
+
+/// The checker would find two servers of a group, or a fencing token that goes back.
+#[test]
+fn restarted_driver_waits_for_the_leases_of_a_node_that_is_cut_off() {
+    for loss in LOSSES {
+        let operations = [
+            "at = '30s'\ndo = 'partition'\nfrom = 'node1'\nfor = '20s'",
+            "at = '30s'\ndo = 'crash-driver'\ntarget = 'driver1'\ndown = '100ms'",
+            "at = '30s'\ndo = 'crash-driver'\ntarget = 'driver2'\ndown = '100ms'",
+            &format!("at = '30s 10ms'\n{loss}"),
+        ];
+        for run in run_with_both_node_kinds(&operations) {
+            run.assert_served_within(15.0);
+        }
+    }
+}
+
+#[test]
+fn new_cluster_does_not_wait_if_all_nodes_are_up() {
+    // Nodes with connections first have to get the time of a driver.
+    for (run, limit) in run_with_both_node_kinds(&[])
+        .iter()
+        .zip([1_000_000, 1_500_000])
+    {
+        assert!(!is_reported(run));
+        let first_served = run.result.measures.first_served.max().unwrap();
+        assert!(first_served <= limit, "{first_served} µs");
+    }
+}

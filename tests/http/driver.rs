@@ -1,0 +1,73 @@
+//! The servers of `leasehold driver` and `leasehold node`.
+
+use leasehold::daemon::sockets::CONNECT_PATH;
+use serde_json::json;
+
+use crate::client::{assert_errors, call, get};
+use crate::support::processes::{Instance, Node};
+use crate::support::server::serve_simulation;
+use crate::support::slow_clients::{connect, repeated_request};
+
+#[test]
+fn simulated_cluster_refuses_nodes_and_driver_refuses_faults() {
+    let server = serve_simulation(60);
+    assert_errors(&server.url, &[(CONNECT_PATH, 409, "`leasehold driver`")]);
+    let driver = Instance::start(&["--nodes", "1"]);
+    let _node = Node::start(&driver, "node1", &[]);
+    driver.until_held();
+    for fault in [
+        json!({"do": "crash-node", "node": "node1"}),
+        json!({"do": "pause-node", "node": "a", "for": "1s"}),
+        json!({"do": "crash-driver"}),
+    ] {
+        let response = call(&driver.url, "POST", "/v1/operations", &fault.to_string());
+        assert_eq!(response.status, 409, "{response:?}");
+        assert!(response.body.contains("real processes"), "{response:?}");
+    }
+}
+
+#[test]
+fn node_has_metrics_and_lists_its_leases_in_pages() {
+    let driver = Instance::start(&["--nodes", "1"]);
+    let node = Node::start(&driver, "a", &[]);
+    driver.until_held();
+    let url = node.url();
+    let metrics = call(&url, "GET", "/metrics", "").body;
+    let connected = format!("leasehold_node_connected{{driver=\"{}\"}} 1", driver.url);
+    for line in [
+        "leasehold_node_groups_served 40",
+        "leasehold_degraded 0",
+        &connected,
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line}: {metrics}");
+    }
+    let (mut after, mut pages) = (Some(String::new()), Vec::new());
+    while let Some(query) = after {
+        let page = get(&url, &format!("/v1/leases?limit=20{query}"));
+        after = page["next"].as_str().map(|next| format!("&after={next}"));
+        let leases = page["leases"].as_array().unwrap().iter();
+        pages.push(leases.map(|it| it["group"].clone()).collect::<Vec<_>>());
+    }
+    let stored = driver.get("/v1/leases");
+    let stored = stored["leases"].as_array().unwrap().iter();
+    let stored: Vec<_> = stored.map(|it| it["lease"]["group"].clone()).collect();
+    assert_eq!(pages, [&stored[..20], &stored[20..]]);
+    assert_errors(
+        &url,
+        &[
+            ("/v1/leases?limit=0", 400, "limit"),
+            ("/v1/leases?after=x", 400, "after"),
+        ],
+    );
+}
+
+#[test]
+fn clients_that_never_read_do_not_delay_a_node() {
+    let driver = Instance::start(&["--nodes", "1", "--lease-interval", "5s"]);
+    let _clients = connect(&driver.url, 520, &repeated_request("/openapi.json"));
+    let _node = Node::start(&driver, "a", &[]);
+    let before = driver.until_held().renewals;
+    let _more_clients = connect(&driver.url, 200, &repeated_request("/v1/leases"));
+    let status = driver.until("leases are renewed", |status| status.renewals > before + 2);
+    assert_eq!((status.served, status.expired), (40, 0));
+}

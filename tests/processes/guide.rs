@@ -1,0 +1,47 @@
+//! The block of commands in docs/OPERATIONS.md starts a cluster.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+/// The ports of the document, which another process may use. `711` and `712` are followed by a digit.
+const PORTS: [(&str, &str); 4] = [
+    (":2379", "00"),
+    (":2380", "01"),
+    (":711", "1"),
+    (":712", "2"),
+];
+
+#[test]
+#[ignore = "needs etcd, etcdctl and curl"]
+fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
+    let document = include_str!("../../docs/OPERATIONS.md");
+    let block = document.split("```shell\n").nth(1).unwrap();
+    let mut script = block.split("```").next().unwrap().to_owned();
+    // Below the range from which the system assigns ports.
+    let is_free = |hundreds: &u16| {
+        (0..24).all(|port| TcpListener::bind(("127.0.0.1", hundreds * 100 + port)).is_ok())
+    };
+    let hundreds = (190..200).find(is_free).unwrap();
+    for (port, suffix) in PORTS {
+        script = script.replace(port, &format!(":{hundreds}{suffix}"));
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let programs = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    // `timeout` ends the whole process group.
+    let mut shell = Command::new("timeout");
+    shell
+        .args(["120", "bash", "-c", &script])
+        .current_dir(&folder);
+    let output = shell
+        .envs([("PATH", &*path), ("no_proxy", "*")])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = text.lines();
+    let served = lines.filter_map(|line| line.strip_prefix("leasehold_node_groups_served "));
+    let served: Vec<u32> = served.map(|count| count.parse().unwrap()).collect();
+    assert_eq!((served.len(), served.iter().sum()), (3, 1_000), "{text}");
+}
