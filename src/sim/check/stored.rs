@@ -2,7 +2,7 @@
 //! request, and the leases that drivers send to nodes against the stored ones.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::{iter, mem};
+use std::mem;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::MICROS_PER_MILLI;
@@ -61,6 +61,8 @@ pub(crate) struct StoreModel {
     lost_until: u64,
     /// Whether a crash may undo a deletion of keys, or keys are missing.
     is_incomplete: bool,
+    /// The last delta that was stored while keys were missing, as its driver wrote it. The watch may fail to read it.
+    unread: Option<StoredBatch>,
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +101,13 @@ impl StoreModel {
         self.earlier.clear();
         self.history.clear();
         self.is_incomplete = true;
+        let unread = self.unread.take().filter(|unread| {
+            unread.revision > self.latest.revision
+                && store.revision().is_ok_and(|last| last >= unread.revision)
+        });
+        if let Some(unread) = unread {
+            self.latest = unread;
+        }
         // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
         if let Ok(state) = record::read(store, None) {
             let StoredState {
@@ -211,6 +220,13 @@ impl StoreModel {
         }
         self.is_incomplete = self.is_incomplete && record::read(store, None).is_err();
         if self.is_incomplete {
+            self.unread = Some(StoredBatch {
+                revision: *revision,
+                snapshot_revision: snapshot,
+                delta_index: deltas + 1,
+                batch: write.batch.clone(),
+                previous_history: Vec::new(),
+            });
             return Ok(());
         }
         self.required_version = read_required_version(store, *revision)?;
@@ -438,7 +454,10 @@ impl StoreModel {
             return Ok(());
         }
         let node = cluster.nodes().get(index);
-        let mut newest_first = iter::once(&self.latest).chain(self.earlier.iter().rev());
+        let unread = (self.unread.iter()).filter(|unread| unread.revision > self.latest.revision);
+        let mut newest_first = unread
+            .chain([&self.latest])
+            .chain(self.earlier.iter().rev());
         let stored = newest_first.find(|stored| stored.revision <= update.revision);
         let (Some(stored), true) = (stored, node.is_some_and(|node| node.uses_push())) else {
             return Ok(());
