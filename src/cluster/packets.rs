@@ -8,12 +8,9 @@ use crate::cluster::event::{ClusterEvent, ConnectionEvent, Event};
 use crate::cluster::process::local_time;
 use crate::cluster::scenario::Process;
 use crate::driver::DriverInput;
-use crate::exchange::endpoint::ConnectionId;
+use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use crate::model::lease::GrantDecision;
 use crate::node::{Node, NodeOutput};
-
-/// Time after which a sender whose connection is full checks its time-outs.
-const FULL_POLL_INTERVAL: Micros = 250_000;
 
 impl Cluster {
     pub(super) fn on_connection_event(&mut self, event: ConnectionEvent) {

@@ -7,8 +7,7 @@ use std::time::Duration;
 /// Cluster time in microseconds since the Unix epoch. Process clocks may be ahead of it.
 pub type Micros = u64;
 
-/// Microseconds in a millisecond.
-pub const MICROS_PER_MILLI: Micros = 1_000;
+pub use crate::model::timings::MICROS_PER_MILLI;
 
 /// Converts a duration of a scenario. The result is small enough to be added to any cluster time.
 pub(crate) fn micros(duration: Duration) -> Micros {

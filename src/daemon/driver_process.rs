@@ -25,7 +25,7 @@ use crate::daemon::view::{NodeStatus, Outage, Status, View};
 use crate::driver::clock::ClockState;
 use crate::driver::membership::Member;
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
-use crate::exchange::endpoint::ConnectionId;
+use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::{Lease, StopProlongation};
@@ -33,9 +33,6 @@ use crate::model::topology::{Assignments, ReaderVersion};
 use crate::placement::lost_leases::Members;
 use crate::placement::messages::{DriverEvent, Input, Output, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
-
-/// Time after which a connection whose queue is full checks its time-outs.
-const FULL_POLL_INTERVAL: Micros = 250_000;
 
 /// A driver in real time.
 pub struct DriverProcess {

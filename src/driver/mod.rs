@@ -22,14 +22,11 @@ use crate::exchange::driver_connection::StoredLeases;
 use crate::exchange::endpoint::{ConnectionId, Endpoint};
 use crate::exchange::message::{Heartbeat, NodeMessage, Offer};
 use crate::model::ids::{Incarnation, NodeName};
-use crate::model::timings::Timings;
+use crate::model::timings::{MICROS_PER_MILLI, Timings};
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::driver::PlacementDriver;
 use crate::placement::lost_leases::Members;
 use crate::placement::messages::{ClockReadings, DriverEvent, Input, Output, StoreReply};
-
-/// Microseconds in a millisecond.
-const MILLI: u64 = 1_000;
 
 /// Maximum number of nodes of a cluster.
 pub const MAX_NODES: usize = 1_000;
@@ -167,7 +164,7 @@ impl Driver {
 
     /// Cluster time when the machine's clock shows `physical`, microseconds since the Unix epoch.
     pub fn cluster_time(&self, physical: u64) -> u64 {
-        physical.saturating_add_signed(self.clock.added_ms * MILLI.cast_signed())
+        physical.saturating_add_signed(self.clock.added_ms * MICROS_PER_MILLI.cast_signed())
     }
 
     /// The next bytes to send on a connection.
@@ -200,7 +197,7 @@ impl Driver {
                 // A heartbeat can be late by its interval.
                 let timeout_ms = self.config.detection_ms + self.config.connections.heartbeat_ms;
                 self.membership
-                    .expire(now.saturating_sub(timeout_ms * MILLI));
+                    .expire(now.saturating_sub(timeout_ms * MICROS_PER_MILLI));
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
@@ -249,12 +246,12 @@ impl Driver {
             return;
         };
         let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
-        let pause = elapsed.saturating_sub(self.config.timings.tick_ms * MILLI);
+        let pause = elapsed.saturating_sub(self.config.timings.tick_ms * MICROS_PER_MILLI);
         if pause > 0 {
             self.membership.skip(pause);
         }
         if clocks.physical.abs_diff(last.physical + elapsed)
-            > self.config.timings.max_skew_ms * MILLI
+            > self.config.timings.max_skew_ms * MICROS_PER_MILLI
         {
             self.on_clock_set(clocks);
         }
@@ -263,7 +260,7 @@ impl Driver {
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
         let delay_ms = self.config.timings.due_within_ms() + self.config.connections.heartbeat_ms;
-        self.measured_from = clocks.monotonic + delay_ms * MILLI;
+        self.measured_from = clocks.monotonic + delay_ms * MICROS_PER_MILLI;
         self.clock.state = ClockState::Unknown;
     }
 
@@ -280,7 +277,7 @@ impl Driver {
             .filter_map(|member| member.status.as_ref());
         let has_statuses = statuses.clone().next().is_some();
         let (time_ms, added_ms) = (
-            self.cluster_time(clocks.physical) / MILLI,
+            self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
             self.clock.added_ms,
         );
         let may_change = !self.placement.role().is_active();
@@ -434,8 +431,8 @@ impl Driver {
 
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {
         let readings = ClockReadings {
-            physical: self.cluster_time(clocks.physical) / MILLI,
-            monotonic: clocks.monotonic / MILLI,
+            physical: self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
+            monotonic: clocks.monotonic / MICROS_PER_MILLI,
         };
         let mut outputs = Vec::new();
         self.placement.step(readings, input, &mut outputs);

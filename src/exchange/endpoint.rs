@@ -11,6 +11,9 @@ use crate::exchange::message::{Hello, NodeMessage, Offer};
 use crate::exchange::stats::{Label, Peer, PeerState, TrafficCounts};
 use crate::model::ids::{NodeId, NodeName};
 
+/// Time after which a sender whose connection is full checks its time-outs, microseconds.
+pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
+
 /// Identifies a connection of a process. Ids are not reused.
 pub type ConnectionId = u64;
 

@@ -5,6 +5,9 @@ use thiserror::Error;
 
 use crate::model::duration::millis_text as text;
 
+/// Microseconds in a millisecond.
+pub const MICROS_PER_MILLI: u64 = 1_000;
+
 /// Shortest lease interval, milliseconds.
 pub const MIN_LEASE_INTERVAL_MS: u64 = 2_000;
 

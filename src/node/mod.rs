@@ -28,13 +28,11 @@ use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Request, window_at};
+use crate::model::timings::MICROS_PER_MILLI;
 use crate::node::clock::{ClusterClock, Sample};
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::replica::{Input, Output, Replica};
 use crate::sketch::statistics::KeySnapshot;
-
-/// Microseconds in a millisecond.
-const MILLI: u64 = 1_000;
 
 /// Time until the node connects to a driver again, microseconds.
 const RECONNECT_DELAY: u64 = 250_000;
@@ -215,7 +213,7 @@ impl Node {
                     let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
                     link.driver = Some((
                         welcome,
-                        ClusterClock::new(max_round_trip_ms.saturating_mul(MILLI)),
+                        ClusterClock::new(max_round_trip_ms.saturating_mul(MICROS_PER_MILLI)),
                     ));
                 }
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
@@ -271,7 +269,7 @@ impl Node {
     pub fn has_time_of(&self, now: u64, driver: usize) -> bool {
         let driver = self.link(driver).and_then(|link| link.driver.as_ref());
         driver.is_some_and(|(welcome, clock)| {
-            clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MILLI))
+            clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MICROS_PER_MILLI))
         })
     }
 
@@ -301,9 +299,9 @@ impl Node {
             .driver
             .filter(|_| self.has_time_of(now, driver))?;
         let mut status = NodeStatus {
-            sent: HybridTimestamp::new(clock.cluster_time(now)? / MILLI, 0).ok(),
+            sent: HybridTimestamp::new(clock.cluster_time(now)? / MICROS_PER_MILLI, 0).ok(),
             served: self.served_count(now),
-            ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MILLI as i64,
+            ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
             ..NodeStatus::default()
         };
         if let (Some(held), Some((replica, time))) = (&self.held, self.replica(now)) {
@@ -313,7 +311,8 @@ impl Node {
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
             if report.leases.expiration > status.sent {
-                status.ahead_of_cluster_ms = Some(clock.ahead_of(&held.clock)? / MILLI as i64);
+                status.ahead_of_cluster_ms =
+                    Some(clock.ahead_of(&held.clock)? / MICROS_PER_MILLI as i64);
             }
         }
         Some(status)
@@ -340,7 +339,9 @@ impl Node {
             .filter(|held| held.driver == Some(driver))
         {
             match sample {
-                Sample::Stepped(step) if step / MILLI > welcome.max_skew_ms => held.driver = None,
+                Sample::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
+                    held.driver = None
+                }
                 _ => held.clock = *clock,
             }
         }
@@ -366,7 +367,7 @@ impl Node {
         };
         let held = self.held.get_or_insert_with(|| {
             let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
-            replica.set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MILLI));
+            replica.set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
             HeldLeases {
                 replica,
                 driver: None,
@@ -384,7 +385,7 @@ impl Node {
             .unwrap_or(0)
             .max(0)
             .unsigned_abs()
-            / MILLI;
+            / MICROS_PER_MILLI;
         let (max_skew, new_max_skew) = (held.welcome.max_skew_ms, welcome.max_skew_ms);
         if behind_ms > max_skew {
             // On that clock, the node's leases would last too long.
@@ -445,14 +446,14 @@ impl Node {
                 // A node has no consensus groups: it leads the groups that it is offered.
                 (Output::Stop(_) | Output::TakeLeadership(_), _) => {}
                 (Output::CatchUp(group, start), _) => {
-                    let delay = self
-                        .random
-                        .random_range(0..=held.welcome.catch_up_ms.saturating_mul(MILLI));
+                    let delay = self.random.random_range(
+                        0..=held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI),
+                    );
                     held.schedule(now.saturating_add(delay), Input::CaughtUp(group, start));
                 }
                 (Output::Wait(group, start, delay_ms), _) => {
                     held.schedule(
-                        now.saturating_add(delay_ms.saturating_mul(MILLI)),
+                        now.saturating_add(delay_ms.saturating_mul(MICROS_PER_MILLI)),
                         Input::CaughtUp(group, start),
                     );
                 }
@@ -571,7 +572,7 @@ fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
 impl HeldLeases {
     /// Cluster time in milliseconds.
     fn time(&self, now: u64) -> Option<u64> {
-        Some(self.clock.cluster_time(now)? / MILLI)
+        Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)
     }
 
     fn served_count(&mut self, now: u64) -> u64 {
