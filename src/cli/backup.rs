@@ -30,9 +30,9 @@ use crate::placement::record::{BATCH_KEY, DELTA_PREFIX, StoredState};
 /// earlier history. `leasehold restore` creates a data directory from it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold backup leasehold.backup                 copies ./leasehold-data
-  leasehold backup --url http://127.0.0.1:7117 - | ssh elsewhere 'cat > leasehold.backup'
-  leasehold backup --data /var/lib/leasehold/data --force /backup/leasehold.backup")]
+  leasehold backup leasehold.backup        copies ./leasehold-data
+  leasehold backup --url http://127.0.0.1:7117 - | ssh host 'cat > my.backup'
+  leasehold backup --data /var/lib/leasehold/data --force /backup/my.backup")]
 pub(crate) struct Backup {
     /// Backup file to write. `-` is standard output
     file: PathBuf,
@@ -234,7 +234,7 @@ impl Write for BackupOutput {
 #[command(after_help = "Examples:
   leasehold restore leasehold.backup --data leasehold-again
   leasehold restore leasehold.backup --dry-run      verifies the backup
-  ssh elsewhere cat leasehold.backup | leasehold restore - --data leasehold-again")]
+  ssh host cat leasehold.backup | leasehold restore - --data leasehold-again")]
 pub(crate) struct Restore {
     /// Backup file to read. `-` is standard input
     file: PathBuf,

@@ -30,13 +30,13 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// ones need no settings. The clocks of all machines must agree within --max-skew.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold driver --tables 40                      the only driver, with its store in leasehold-data
-  leasehold driver --store etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379/prod \\
-      --listen 0.0.0.0:7117 --token-file token      one of several drivers
-  leasehold driver --config leasehold.toml          settings from a file
+  leasehold driver --tables 40               the only driver, on sled
+  leasehold driver --config leasehold.toml   settings from a file
+  leasehold driver --store etcd://10.0.0.1,10.0.0.2,10.0.0.3/prod \\
+      --listen 0.0.0.0:7117 --token-file token
 
-Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables colours in log
-lines.")]
+Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
+colours in log lines.")]
 pub(crate) struct Driver {
     /// End after this time, for example 90s or 1h [default: never]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]

@@ -30,12 +30,11 @@ use crate::server::node::{NodeService, serve};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold node --name a --driver http://127.0.0.1:7117
-  leasehold node --name b --driver http://10.0.0.1:7117 --driver http://10.0.0.2:7117 \\
+  leasehold node --name b --driver http://10.0.0.1:7117,http://10.0.0.2:7117 \\
       --token-file token --listen 0.0.0.0:7118
-  leasehold node --name c --driver http://127.0.0.1:7117 --max-exchange-version 0
 
-Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables colours in log
-lines.")]
+Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
+colours in log lines.")]
 pub(crate) struct Node {
     /// URL of a driver. Repeat it for each driver of the cluster, or separate the URLs by commas
     #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]

@@ -26,25 +26,25 @@ use crate::placement::balance::BalancePolicy;
 /// --change-cluster is given. For real processes see `leasehold driver`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold run                                     25,000 leases in real time
-  leasehold run --speed max --for 1h                an hour of cluster time, as fast as possible
-  leasehold run failover --speed 10                 a scenario at 10 times real time
+  leasehold run                                  25,000 leases in real time
+  leasehold run --speed max --for 1h             an hour, as fast as possible
+  leasehold run failover --speed 10              a scenario, 10 times as fast
+  leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
+  leasehold run --store etcd://127.0.0.1/prod    in etcd, under the prefix prod/
+  leasehold run --requests 2000 --balance load   with clients, balanced by load
+  leasehold run --config leasehold.toml --speed 10
   leasehold run my.toml --store memory --listen 127.0.0.1:0
   leasehold run --tables 40000 --data /var/lib/leasehold
-  leasehold run --tables 2000 --change-cluster      more tables in the stored cluster
-  leasehold run --store etcd://127.0.0.1:2379/prod  stores leases in etcd, under the prefix prod/
-  leasehold run --requests 2000 --balance load      simulated clients; balances leases by load
-  leasehold run --config leasehold.toml --speed 10  settings from a file, except the speed
 
-A settings file has the keys of a scenario, the names of the flags, and `scenario`:
+A settings file has the keys of a scenario, the flags' names, and `scenario`:
   scenario = \"failover\"
   tables = 1000
   speed = 60
   listen = \"127.0.0.1:7117\"
   log-format = \"json\"
 
-Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables colours in log
-lines.")]
+Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
+colours in log lines.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,

@@ -56,7 +56,7 @@ built_in! {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold scenarios
-  leasehold scenarios failover > my.toml            edit it, then: leasehold check my.toml")]
+  leasehold scenarios failover > my.toml   edit it, then: leasehold check my.toml")]
 pub(crate) struct Scenarios {
     /// Print this scenario as a TOML file
     name: Option<String>,
@@ -161,7 +161,8 @@ fn unknown_scenario(name: &str) -> CommandError {
 /// Print a shell completion script
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold completions bash > ~/.local/share/bash-completion/completions/leasehold
+  leasehold completions bash \\
+      > ~/.local/share/bash-completion/completions/leasehold
   leasehold completions zsh > ~/.zfunc/_leasehold   with ~/.zfunc in zsh's fpath
   leasehold completions fish > ~/.config/fish/completions/leasehold.fish")]
 pub(crate) struct Completions {

@@ -62,7 +62,6 @@ use crate::model::batch::LeaseBatch;
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
 use crate::model::topology::{Assignments, Topology};
-
 use crate::placement::leadership::Role;
 use crate::placement::messages::{Input, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
@@ -114,7 +113,6 @@ pub struct RestoredState {
     pub assignments: Arc<Assignments>,
     /// Leases whose holders get a replica of their group, and lead it.
     pub leases: LeaseBatch,
-
     /// Number of operations that have chosen the next node in turn.
     pub next_node_index: usize,
 }

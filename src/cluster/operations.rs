@@ -12,7 +12,6 @@ use crate::cluster::Cluster;
 use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
-
 use crate::cluster::network::{FaultKind, LinkFault};
 use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess};
 use crate::cluster::scenario::{
@@ -494,6 +493,9 @@ pub enum AdminError {
     /// The cluster's current state does not allow it.
     #[error("{0}")]
     Conflict(String),
+    /// The process or its store does not answer.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 /// Admin commands.

@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
-use thiserror::Error;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tracing::info;
 
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult};
@@ -16,6 +17,9 @@ use crate::daemon::sockets::{Socket, SocketEvent};
 use crate::daemon::store_client::StoreEvent;
 use crate::exchange::endpoint::ConnectionId;
 use crate::model::lease::LoadReport;
+
+/// Time-out for the result of an admin command.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives the result of an admin command.
 pub type AdminReply = oneshot::Sender<Result<AdminResult, AdminError>>;
@@ -57,17 +61,6 @@ pub struct CommandQueue {
     last_id: Arc<AtomicU64>,
 }
 
-/// Why an admin command has no result.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum AdminRequestError {
-    /// The command was refused and has changed nothing.
-    #[error(transparent)]
-    Refused(#[from] AdminError),
-    /// The event loop has ended.
-    #[error("the cluster has stopped")]
-    Ended,
-}
-
 /// Creates a queue; the event loop gets the receiver.
 pub fn queue() -> (CommandQueue, Receiver<Command>) {
     let (sender, receiver) = channel();
@@ -102,18 +95,31 @@ impl CommandQueue {
     /// Executes an admin command and waits for its result.
     ///
     /// # Errors
-    /// If the command was refused, or the event loop has ended.
-    pub async fn execute(&self, command: AdminCommand) -> Result<AdminResult, AdminRequestError> {
+    /// If the command was refused, the event loop has ended, or there is no result within 10 s.
+    pub async fn execute(&self, command: AdminCommand) -> Result<AdminResult, AdminError> {
         let (sender, result) = oneshot::channel();
         let text = command.to_string();
-        if !self.send(Command::Admin(command, sender)) {
-            return Err(AdminRequestError::Ended);
-        }
-        let result = result.await.map_err(|_| AdminRequestError::Ended)?;
+        self.send(Command::Admin(command, sender));
+        let result = match timeout(ADMIN_TIMEOUT, result).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(AdminError::Unavailable(
+                "the cluster has stopped".to_owned(),
+            )),
+            Err(_) => Err(outcome_unknown(&format!(
+                "the store has not answered within {ADMIN_TIMEOUT:?}"
+            ))),
+        };
         match &result {
             Ok(_) => info!(command = %text, "admin command executed"),
-            Err(error) => info!(command = %text, %error, "admin command refused"),
+            Err(error) => info!(command = %text, %error, "admin command failed"),
         }
-        Ok(result?)
+        result
     }
+}
+
+/// The error of a command that may have been executed.
+pub(super) fn outcome_unknown(reason: &str) -> AdminError {
+    AdminError::Unavailable(format!(
+        "{reason}: check whether the change was made, and repeat it if not"
+    ))
 }

@@ -11,21 +11,17 @@ use tracing::warn;
 
 use crate::cluster::context::Micros;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, StoreCall};
-
 use crate::cluster::operations::AdminCommand;
 use crate::cluster::scenario::StoreSettings;
 use crate::codec::Format;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{ScaledClock, Speed, monotonic as now, wall_clock};
 use crate::daemon::commands::{AdminReply, Command, CommandQueue};
-
 use crate::daemon::recovery::Recovered;
 use crate::daemon::state_machine::StateMachine;
-
 use crate::daemon::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::daemon::view::View;
 use crate::daemon::view_updater::ViewUpdater;
-
 use crate::placement::messages::{DriverEvent, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
 
@@ -66,7 +62,6 @@ pub struct EventLoop {
     latency_rng: ChaCha8Rng,
     /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
     last_visible_at: Micros,
-
     tasks_run_at: Option<Instant>,
 }
 
@@ -105,10 +100,8 @@ impl EventLoop {
             machine: Box::new(recovered.machine),
             speed,
             end,
-
             refused_call: None,
             previous_settings: None,
-
             tasks_run_at: None,
         })
     }
@@ -133,7 +126,6 @@ impl EventLoop {
     /// If the store fails for good, if stored data can't be read, or after [`Command::Fail`].
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
-
         let result = match self.store.end_threads() {
             true => result.and_then(|()| self.store.write_metadata()),
             // The store hangs: a write in this thread would hang, too.
@@ -144,6 +136,10 @@ impl EventLoop {
     }
 
     fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
+        if self.is_time_shared() {
+            // The store calls of the start are no stall.
+            self.machine.advance_to(self.cluster_time());
+        }
         loop {
             let due = (self.machine.next_at()).map_or(self.end, |at| at.min(self.end));
             let timeout = match self.refused_call {
@@ -178,12 +174,15 @@ impl EventLoop {
         }
     }
 
+    /// Whether other processes use the same cluster time, so that it must not wait for this one.
+    fn is_time_shared(&self) -> bool {
+        self.machine.as_cluster().is_none() || (self.store.is_shared() && self.speed != Speed::Max)
+    }
+
     /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
     /// processes may have queued up.
     fn catch_up_with_clock(&mut self, due: Micros) -> bool {
-        // Other processes use the same cluster time, so it must not wait for this one.
-        let is_time_shared = self.machine.as_cluster().is_none()
-            || (self.store.is_shared() && self.speed != Speed::Max);
+        let is_time_shared = self.is_time_shared();
         let due = due.max(self.machine.now());
         let Some(lag) = self.clock.time_since(due) else {
             return false;

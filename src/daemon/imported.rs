@@ -1,11 +1,14 @@
 //! What a store keeps of an imported cluster, in addition to its leases and its metadata.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::DaemonError;
 use crate::metastorage::store::{Metastorage, StoreError, Transaction};
-use crate::model::packed_assignments::PackedAssignments;
-use crate::model::topology::Assignments;
+use crate::model::ids::GroupId;
+use crate::model::topology::{Assignment, Assignments, Replica};
 
 /// Store key of the [`ImportedCluster`], as JSON.
 const IMPORTED_KEY: &[u8] = b"cluster/imported";
@@ -30,14 +33,6 @@ impl ImportedCluster {
         (imported.transpose()).map_err(|error| DaemonError::Metadata(error.to_string()))
     }
 
-    /// The replicas by group.
-    pub fn to_assignments(&self) -> Assignments {
-        let groups = self.assignments.changes().into_iter();
-        groups
-            .filter_map(|(group, assignment)| Some((group, assignment?)))
-            .collect()
-    }
-
     /// Removes the replicas, also from the store. They do not fit another number of nodes or replicas.
     pub(super) fn forget_assignments(&mut self, store: &dyn Metastorage) -> Result<(), StoreError> {
         self.assignments = PackedAssignments::default();
@@ -49,5 +44,40 @@ impl ImportedCluster {
         let value = serde_json::to_vec(self).unwrap_or_default();
         store.invoke(Transaction::put(IMPORTED_KEY, value))?;
         Ok(())
+    }
+}
+
+/// The replicas of many groups. Each distinct set of replicas is stored once.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct PackedAssignments {
+    sets: Vec<Arc<[Replica]>>,
+    /// Packed group ids, each with the indexes of its stable and pending sets.
+    groups: Vec<(u64, (usize, usize))>,
+}
+
+impl PackedAssignments {
+    /// Packs the assignments.
+    pub fn new(assignments: &Assignments) -> Self {
+        let (mut sets, mut known) = (Vec::new(), BTreeMap::new());
+        let mut index = |set: &Arc<[Replica]>| {
+            *known.entry(Arc::clone(set)).or_insert_with(|| {
+                sets.push(Arc::clone(set));
+                sets.len() - 1
+            })
+        };
+        let groups = (assignments.iter())
+            .map(|(group, it)| (group.packed(), (index(&it.stable), index(&it.pending))))
+            .collect();
+        Self { sets, groups }
+    }
+
+    /// The replicas by group. Entries with invalid ids or indexes are skipped.
+    pub fn unpack(&self) -> Assignments {
+        let unpack = |&(group, (stable, pending)): &(u64, (usize, usize))| {
+            let stable = self.sets.get(stable)?.clone();
+            let pending = self.sets.get(pending)?.clone();
+            Some((GroupId::from_packed(group)?, Assignment { stable, pending }))
+        };
+        self.groups.iter().filter_map(unpack).collect()
     }
 }

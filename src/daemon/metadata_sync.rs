@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult, new_table_ids};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
-use crate::daemon::commands::{AdminReply, Command, CommandQueue, DriverCommand};
+use crate::daemon::commands::{AdminReply, Command, CommandQueue, DriverCommand, outcome_unknown};
 use crate::daemon::metadata::ClusterMetadata;
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupKind, Incarnation};
@@ -63,23 +63,21 @@ impl MetadataSync {
 
     fn run(mut self, changes: &Receiver<Change>) {
         loop {
-            let (command, reply) = match changes.recv_timeout(POLL_INTERVAL) {
-                Ok(Change::Admin(command, reply)) => (Some(command), Some(reply)),
+            let admin = match changes.recv_timeout(POLL_INTERVAL) {
+                Ok(Change::Admin(command, reply)) => Some((command, reply)),
                 Ok(Change::AddNode(node)) => {
                     self.nodes.retain(|known| known.name != node.name);
                     self.nodes.push(node);
-                    (None, None)
+                    None
                 }
-                Err(RecvTimeoutError::Timeout) => (None, None),
+                Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let result = self.update(command.as_ref()).unwrap_or_else(|error| {
+            let result = self.update(admin.as_ref()).unwrap_or_else(|error| {
                 debug!(%error, "the metadata can't be read or written");
-                Err(AdminError::Conflict(format!(
-                    "{error}: check whether the change was made, and repeat it if not"
-                )))
+                Err(outcome_unknown(&error.to_string()))
             });
-            if let Some(reply) = reply {
+            if let Some((_, reply)) = admin {
                 // The receiver may be gone.
                 let _ = reply.send(result);
             }
@@ -89,7 +87,7 @@ impl MetadataSync {
     /// Reads the metadata, adds the nodes, applies a command, and stores the result if it differs.
     fn update(
         &mut self,
-        command: Option<&AdminCommand>,
+        admin: Option<&(AdminCommand, AdminReply)>,
     ) -> Result<Result<AdminResult, AdminError>, DaemonError> {
         loop {
             let (stored, revision) = ClusterMetadata::read_with_revision(&*self.store)?.unzip();
@@ -99,9 +97,15 @@ impl MetadataSync {
                     metadata.nodes.push(node.clone());
                 }
             }
-            let result = match command {
-                Some(command) => apply(&*self.store, &mut metadata, command)?,
-                None => Ok(AdminResult::Started),
+            let result = match admin {
+                // After its client's time-out a command is dropped, unless the driver uses its settings already.
+                Some((command, reply))
+                    if !reply.is_closed()
+                        || matches!(command, AdminCommand::SetStoreSettings(_)) =>
+                {
+                    apply(&*self.store, &mut metadata, command)?
+                }
+                _ => Ok(AdminResult::Started),
             };
             if stored.as_ref() != Some(&metadata) && !metadata.replace(&*self.store, revision)? {
                 continue;

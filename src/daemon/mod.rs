@@ -26,13 +26,11 @@ pub mod node;
 pub mod node_client;
 pub mod recovery;
 pub mod registration;
-
 pub mod sockets;
 pub mod state_machine;
 pub mod store_client;
 pub mod stored_settings;
 pub mod tls;
-
 pub mod view;
 mod view_updater;
 

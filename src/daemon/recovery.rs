@@ -23,12 +23,9 @@ use crate::daemon::imported::ImportedCluster;
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::node::random_seed;
 use crate::daemon::store_client::OpenStore;
-use crate::placement::lost_leases::Members;
-
 #[cfg(feature = "etcd")]
 use crate::metastorage::etcd::EtcdStore;
 use crate::metastorage::etcd_options::EtcdOptions;
-
 use crate::metastorage::memory::MemoryStore;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, Revision, StoreError};
@@ -37,6 +34,7 @@ use crate::model::diff::{LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeId;
 use crate::model::topology::Assignments;
+use crate::placement::lost_leases::Members;
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::record::{
     self, BATCH_KEY, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time,
@@ -147,7 +145,6 @@ pub struct Overrides {
     pub settings: Settings,
     /// Whether to change the stored cluster if it has other settings than the given ones.
     pub change_cluster: bool,
-
     /// Nodes get new ids, because another process may still run nodes with the stored ones.
     pub new_ids: bool,
 }
@@ -248,7 +245,6 @@ pub fn recover_cluster(
         },
         objects: resolved.map(|resolved| resolved.objects),
         last_table: stored.as_ref().map_or(0, |stored| stored.last_table),
-
         next_node_index,
         ..RestoredState::default()
     };
@@ -257,7 +253,7 @@ pub fn recover_cluster(
         if (stored.nodes.len(), stored.replicas) != (shape.nodes as usize, Some(shape.replicas)) {
             imported.forget_assignments(store)?;
         }
-        state.assignments = Arc::new(imported.to_assignments());
+        state.assignments = Arc::new(imported.assignments.unpack());
         state.leases = data.leases().cloned().unwrap_or_default();
     }
     let mut cluster = Cluster::restore(scenario, start, &state);
@@ -378,7 +374,7 @@ pub fn load_initial_state(
     let stored = metadata.to_cluster(store, scenario)?;
     stored.fill_in(scenario, &[KeptSetting::Seed]);
     let assignments = match ImportedCluster::read(store)? {
-        Some(imported) => imported.to_assignments(),
+        Some(imported) => imported.assignments.unpack(),
         None => {
             let mut catalog = Catalog::new(
                 metadata.seed,

@@ -17,14 +17,13 @@ use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::monotonic as now;
 use crate::daemon::metadata::ClusterMetadata;
+use crate::daemon::view::HistoryPins;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults};
 use crate::metastorage::sled::SledStore;
-use crate::placement::record::StoredState;
-
-use crate::daemon::view::HistoryPins;
 use crate::metastorage::store::{Metastorage, Revision, StoreError, Watch};
 use crate::model::diff::LeaseUpdate;
 use crate::placement::messages::{StoreReply, StoreRequest};
+use crate::placement::record::StoredState;
 use crate::placement::record::watch::{LeaseEvent, WatchDecoder};
 use crate::placement::record::{self, LEASE_PREFIX, ReadError, SizeRow, size_key};
 use crate::retry::Backoff;

@@ -8,7 +8,6 @@ use tracing::{debug, info, warn};
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::ClusterEvent;
-
 use crate::cluster::scenario::Scenario;
 use crate::cluster::serving;
 use crate::codec::naive_size;
@@ -27,9 +26,8 @@ use crate::model::diff::{
 };
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
-use crate::placement::record::StoredState;
-
 use crate::placement::messages::{DriverEvent, StoreReply};
+use crate::placement::record::StoredState;
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sketch::statistics::KeySnapshot;

@@ -254,9 +254,6 @@ pub enum CloseReason {
     /// This side has sent everything and closed the connection.
     #[error("all data was sent")]
     Done,
-    /// This side cancelled the connection.
-    #[error("cancelled: {0}")]
-    Cancelled(String),
     /// This side rejected the peer.
     #[error("rejected: {0}")]
     Refused(String),

@@ -63,11 +63,6 @@ impl Endpoint {
         active && !was_active
     }
 
-    /// Whether leases are sent.
-    pub fn is_active(&self) -> bool {
-        self.active
-    }
-
     /// Sets the leases to send. They must be stored already. Returns false for leases that are not newer, and ignores them.
     pub fn publish(&mut self, leases: StoredLeases) -> bool {
         let previous = self.latest.as_ref().map(|latest| &latest.stored);

@@ -141,11 +141,6 @@ impl NodeConnection {
         self.inner.close(message, CloseReason::Done);
     }
 
-    /// Closes the connection immediately.
-    pub fn cancel(&mut self, reason: CloseReason) {
-        self.inner.cancel(reason);
-    }
-
     /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.
     pub fn check_timeouts(&mut self, now: u64) {
         self.inner.check_idle_timeout(now);

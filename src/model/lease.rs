@@ -199,7 +199,7 @@ pub struct AppliedLeases {
     /// lost, or those of an earlier incarnation.
     pub held_until: Option<HybridTimestamp>,
     /// Whether batches reach the node in one ordered stream, the store's watch, and not from several drivers.
-    pub is_ordered: bool,
+    pub is_from_watch: bool,
 }
 
 /// Node → driver: the groups that the node leads and that need a new lease, because they have none

@@ -9,7 +9,6 @@ pub(crate) mod duration;
 pub mod hlc;
 pub mod ids;
 pub mod lease;
-pub mod packed_assignments;
 pub mod timings;
 pub mod topology;
 pub mod workload;

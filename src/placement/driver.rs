@@ -62,11 +62,7 @@ pub struct PlacementDriver {
     leases: LeaseTable,
     negotiations: BTreeMap<GroupId, Negotiation>,
     grants: GrantWindow,
-    /// `None` if the store is trusted never to lose a write.
-    members: Option<Members>,
     lost_leases: LostLeases,
-    /// When the store last confirmed this driver's epoch (as `now`).
-    confirmed_at: u64,
     /// Whether this driver may become active.
     may_take_over: bool,
     /// Time of the newest batch that this driver has written, or of its takeover.
@@ -142,9 +138,7 @@ impl PlacementDriver {
             leases: LeaseTable::default(),
             negotiations: BTreeMap::new(),
             grants: GrantWindow::default(),
-            members: None,
             lost_leases: LostLeases::default(),
-            confirmed_at: 0,
             may_take_over: true,
             batch_time: HybridTimestamp::MIN,
             stops: BTreeMap::new(),
@@ -187,7 +181,7 @@ impl PlacementDriver {
     /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
     /// lost](crate::placement::lost_leases), and a standby that reaches more nodes replaces it.
     pub fn set_members(&mut self, members: Members) {
-        self.members = Some(members);
+        self.lost_leases.members = Some(members);
     }
 
     /// Sets whether the driver may become active. An active driver stays so.
@@ -309,7 +303,7 @@ impl PlacementDriver {
             return;
         };
         // Before the time of this tick is drawn: new leases must start after the begin and the end of the wait.
-        self.wait_if_unconfirmed();
+        self.wait_if_epoch_is_doubtful();
         self.end_wait_if_safe();
         let time = self.clock.now(self.physical);
         let last_tick = self.last_tick.replace((now, time));
@@ -386,7 +380,7 @@ impl PlacementDriver {
     /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
     /// serves, and the cluster has more nodes.
     fn too_few_reached_nodes(&mut self) -> Option<u32> {
-        let (members, view) = (self.members.as_ref()?, &self.view);
+        let (members, view) = (self.lost_leases.members.as_ref()?, &self.view);
         let reached = view.health.reached_nodes(&self.timings);
         if !members.has_other_drivers
             || !self.role().is_active()
@@ -437,7 +431,7 @@ impl PlacementDriver {
         if self.pending_write.is_some() || self.now < self.retry_at {
             return false;
         }
-        self.wait_if_unconfirmed();
+        self.wait_if_epoch_is_doubtful();
         // Expired leases are not prolonged, so each of them needs a decision.
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
@@ -472,7 +466,8 @@ impl PlacementDriver {
         plan.cause.snapshot = self.snapshot_requested;
         if plan.is_held_back {
             plan.cause.confirmation = self.lost_leases.needs_batch(time);
-            self.report_wait(time);
+            let warning = self.lost_leases.take_warning(self.now, time, &self.timings);
+            self.outputs.extend(warning.map(Output::Event));
         }
         self.grants.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
@@ -744,6 +739,10 @@ impl PlacementDriver {
             revision,
             cause: write.cause,
         });
+        // The wait has ended during this write, when no other could be sent.
+        if plan.is_held_back && !self.lost_leases.is_waiting() {
+            self.publish_after_wait();
+        }
     }
 
     /// Offers the leases of these groups to their holders.
@@ -828,89 +827,51 @@ impl PlacementDriver {
     // Leases that the store may have lost
 
     fn wait_for_lost_leases(&mut self) {
-        if let Some(members) = &self.members {
-            let time = self.clock.now(self.physical);
-            self.lost_leases
-                .begin(self.now, time, &self.timings, members);
-        }
+        let time = || self.clock.now(self.physical);
+        self.lost_leases.begin(self.now, time, &self.timings);
     }
 
-    /// Waits if the store has not confirmed the epoch for the takeover time. Another driver may have been active
-    /// meanwhile, and the store may have lost its takeover.
-    fn wait_if_unconfirmed(&mut self) {
-        let has_other_drivers = self
-            .members
-            .as_ref()
-            .is_some_and(|members| members.has_other_drivers);
-        if has_other_drivers
-            && self.role().is_active()
-            && self.now >= self.confirmed_at + self.timings.takeover_ms
-        {
+    fn wait_if_epoch_is_doubtful(&mut self) {
+        if self.role().is_active() && self.lost_leases.is_epoch_doubtful(self.now, &self.timings) {
             self.wait_for_lost_leases();
         }
     }
 
     fn on_epoch_confirmed(&mut self) {
-        self.wait_if_unconfirmed();
-        self.confirmed_at = self.now;
+        self.wait_if_epoch_is_doubtful();
+        self.lost_leases.epoch_confirmed_at = self.now;
     }
 
     /// Returns whether the wait has ended now.
     fn end_wait_if_safe(&mut self) -> bool {
-        let Some(members) = self
-            .members
-            .as_ref()
-            .filter(|_| self.lost_leases.is_waiting())
-        else {
-            return false;
-        };
-        let time = self.clock.now(self.physical);
-        self.lost_leases.end_if_safe(self.now, time, members)
-    }
-
-    fn report_wait(&mut self, time: HybridTimestamp) {
-        if let Some(members) = &self.members
-            && let Some((nodes, remaining_ms)) =
-                self.lost_leases
-                    .take_missing_nodes(self.now, time, &self.timings, members)
-        {
-            self.emit(DriverEvent::WaitingForNodes {
-                nodes,
-                remaining_ms,
-            });
-        }
+        let time = || self.clock.now(self.physical);
+        self.lost_leases.end_if_safe(self.now, time)
     }
 
     /// Handles what a node reports about its leases while the driver waits.
     fn on_confirmation(&mut self, report: &NodeReport) {
-        let Some(node) = self
-            .reported_topology
-            .nodes()
-            .find(|node| node.id == report.node)
-        else {
+        let Some(node) = self.reported_node(report.node) else {
             return;
         };
-        if !self
-            .lost_leases
-            .record_report(&node.name, &report.leases, self.timings.max_skew_ms)
-        {
+        let (leases, max_skew_ms) = (&report.leases, self.timings.max_skew_ms);
+        if !self.lost_leases.record_report(&node, leases, max_skew_ms) {
             return;
         }
-        if let Some(until) = report
-            .leases
-            .held_until
-            .filter(|until| *until > report.sent)
-        {
+        if let Some(until) = leases.held_until.filter(|until| *until > report.sent) {
             let left_ms = until.physical() - report.sent.physical();
             self.emit(DriverEvent::StateLost(format!(
-                "{} holds leases that are not stored, for {left_ms} ms more",
-                node.name
+                "{node} holds leases that are not stored, for {left_ms} ms more"
             )));
         }
-        if self.end_wait_if_safe()
-            && self.negotiations.values().all(|it| it.answer.is_some())
-            && !self.negotiations.is_empty()
-        {
+        if self.end_wait_if_safe() {
+            self.publish_after_wait();
+        }
+    }
+
+    /// Publishes the accepted leases before the next tick, unless answers are missing: the last one does that.
+    fn publish_after_wait(&mut self) {
+        let is_answered = |negotiation: &Negotiation| negotiation.answer.is_some();
+        if !self.negotiations.is_empty() && self.negotiations.values().all(is_answered) {
             self.renew_between_ticks();
         }
     }
@@ -920,19 +881,21 @@ impl PlacementDriver {
     fn take_over_if_due(&mut self) {
         let (now, timings) = (self.now, self.timings);
         let own = self.view.health.reached_nodes(&timings);
-        let replacement = self.leadership.replacement_due(own, now, &timings);
+        let by_reach = self.leadership.takeover_due_to_reach(own, now, &timings);
         if !self.may_take_over || self.has_pending_leadership_request() {
             return;
         }
-        let (expected_epoch, heartbeat) =
-            match (self.leadership.takeover_due(now, &timings), replacement) {
-                (Some((epoch, heartbeat)), _) => (epoch, Some(heartbeat)),
-                (None, Some((epoch, active))) => {
-                    self.emit(DriverEvent::ReachesMoreNodes { own, active });
-                    (epoch, None)
-                }
-                (None, None) => return,
-            };
+        let (expected_epoch, heartbeat) = match (
+            self.leadership.takeover_due_to_silence(now, &timings),
+            by_reach,
+        ) {
+            (Some((epoch, heartbeat)), _) => (epoch, Some(heartbeat)),
+            (None, Some((epoch, active))) => {
+                self.emit(DriverEvent::ReachesMoreNodes { own, active });
+                (epoch, None)
+            }
+            (None, None) => return,
+        };
         let time = self.clock.now(self.physical);
         self.send(StoreRequest::TakeEpoch {
             expected_epoch,
@@ -971,7 +934,7 @@ impl PlacementDriver {
                 return self.send(StoreRequest::DeleteRemains(stored.epoch));
             }
             self.leadership.activate(epoch);
-            self.confirmed_at = self.now;
+            self.lost_leases.epoch_confirmed_at = self.now;
             self.retention = Retention::new(self.retention_config);
             self.write_failures = 0;
             self.retry_at = 0;
@@ -1012,7 +975,7 @@ impl PlacementDriver {
         self.negotiations.clear();
         self.leaders.clear();
         self.grants = GrantWindow::default();
-        self.lost_leases = LostLeases::default();
+        self.lost_leases.cancel();
         self.last_tick = None;
         self.view.health.clear_pending_offers();
         self.balancer.reset();
@@ -1115,15 +1078,20 @@ impl PlacementDriver {
         }
     }
 
+    /// The name of a node that is up.
+    fn reported_node(&self, id: NodeId) -> Option<NodeName> {
+        let mut nodes = self.reported_topology.nodes();
+        nodes.find(|node| node.id == id).map(|node| node.name)
+    }
+
     fn on_wrong_clock(&mut self, id: NodeId, ahead_ms: i64) {
         if !self.rules.tracks_node_health || bug_enabled(Bug::WrongClockIgnored) {
             return;
         }
-        let Some(node) = self.reported_topology.nodes().find(|node| node.id == id) else {
+        let Some(node) = self.reported_node(id) else {
             return;
         };
         if (self.view.health).record_wrong_clock(id, ahead_ms, self.now) {
-            let node = node.name;
             self.emit(DriverEvent::WrongClock { node, ahead_ms });
         }
         self.update_eligible_nodes();
@@ -1138,7 +1106,6 @@ impl PlacementDriver {
             return;
         }
         let health = &self.view.health;
-
         let has_effect =
             health.has_stalled_nodes() || changed.iter().any(|(_, was_stalled)| *was_stalled);
         if has_effect && !changed.is_empty() {
@@ -1146,10 +1113,13 @@ impl PlacementDriver {
             self.leases.recheck_all(&self.view);
         }
         for (id, was_stalled) in changed {
-            let node = self.reported_topology.nodes().find(|node| node.id == id);
-            match (node, was_stalled, self.view.health.is_stalled(id)) {
-                (Some(node), false, true) => self.emit(DriverEvent::Stalled(node.name)),
-                (Some(node), true, false) => self.emit(DriverEvent::Resumed(node.name)),
+            match (
+                self.reported_node(id),
+                was_stalled,
+                self.view.health.is_stalled(id),
+            ) {
+                (Some(node), false, true) => self.emit(DriverEvent::Stalled(node)),
+                (Some(node), true, false) => self.emit(DriverEvent::Resumed(node)),
                 _ => {}
             }
         }

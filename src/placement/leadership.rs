@@ -110,8 +110,12 @@ impl Leadership {
         }
     }
 
-    /// If this standby has to take over, returns the known epoch and last heartbeat.
-    pub fn takeover_due(&self, now: u64, timings: &Timings) -> Option<(Revision, Revision)> {
+    /// If this standby has to replace a driver without heartbeats, returns the known epoch and last heartbeat.
+    pub fn takeover_due_to_silence(
+        &self,
+        now: u64,
+        timings: &Timings,
+    ) -> Option<(Revision, Revision)> {
         match self.role {
             Role::Standby { epoch } if self.reread_at.is_none() => {
                 let is_overdue = epoch == 0 || now >= self.heartbeat_seen_at + timings.takeover_ms;
@@ -127,7 +131,7 @@ impl Leadership {
     }
 
     /// If this standby has to replace a driver that reaches fewer nodes, returns that driver's epoch and number of nodes.
-    pub fn replacement_due(
+    pub fn takeover_due_to_reach(
         &mut self,
         reached: u32,
         now: u64,
@@ -183,7 +187,6 @@ impl Leadership {
     /// Another driver has the epoch. `heartbeat` is the revision of its last heartbeat.
     pub fn become_standby(&mut self, epoch: Revision, heartbeat: Revision, now: u64) {
         self.role = Role::Standby { epoch };
-
         self.heartbeat_revision = heartbeat;
         self.reaches_more_since = None;
         self.heartbeat_seen_at = now;

@@ -20,6 +20,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeName;
 use crate::model::lease::AppliedLeases;
 use crate::model::timings::Timings;
+use crate::placement::messages::DriverEvent;
 
 /// The processes of a cluster, whether they are up or not.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +45,10 @@ impl Members {
 /// Decides which accepted leases may be published.
 #[derive(Debug, Default)]
 pub(crate) struct LostLeases {
+    /// `None` if the store is trusted never to lose a write. Then there is no wait.
+    pub members: Option<Members>,
+    /// When the store last confirmed this driver's epoch, on the monotonic clock.
+    pub epoch_confirmed_at: u64,
     wait: Option<Wait>,
     /// A lease that is lost may have lasted until this time.
     held_until: Option<HybridTimestamp>,
@@ -60,7 +65,7 @@ struct Wait {
     /// Times of the batches that the driver has written since.
     batches: Vec<HybridTimestamp>,
     confirmed: BTreeSet<NodeName>,
-    /// Whether [`LostLeases::take_missing_nodes`] has returned nodes.
+    /// Whether [`LostLeases::take_warning`] has returned its event.
     is_reported: bool,
 }
 
@@ -72,8 +77,10 @@ impl Wait {
 }
 
 impl LostLeases {
-    /// Begins the wait, or begins it again.
-    pub fn begin(&mut self, now: u64, time: HybridTimestamp, timings: &Timings, members: &Members) {
+    /// Begins the wait, or begins it again. `time` reads the driver's clock.
+    pub fn begin(&mut self, now: u64, time: impl FnOnce() -> HybridTimestamp, timings: &Timings) {
+        let Some(members) = &self.members else { return };
+        let time = time();
         self.held_until = Some(time);
         self.wait = Some(Wait {
             since: time,
@@ -83,6 +90,18 @@ impl LostLeases {
             confirmed: BTreeSet::new(),
             is_reported: false,
         });
+    }
+
+    /// Ends the wait without a result, because the driver is no longer active.
+    pub fn cancel(&mut self) {
+        (self.wait, self.held_until) = (None, None);
+    }
+
+    /// Whether the store has not confirmed the epoch for the takeover time. Another driver may have been active
+    /// meanwhile, and the store may have lost its takeover.
+    pub fn is_epoch_doubtful(&self, now: u64, timings: &Timings) -> bool {
+        (self.members.as_ref()).is_some_and(|members| members.has_other_drivers)
+            && now >= self.epoch_confirmed_at + timings.takeover_ms
     }
 
     /// Whether no lease may be published.
@@ -121,8 +140,8 @@ impl LostLeases {
             return false;
         };
         // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
-        let is_final = leases.is_ordered || time >= wait.since_on_all_clocks;
-        if !is_final || !wait.batches.contains(&time) {
+        let excludes_lost_batches = leases.is_from_watch || time >= wait.since_on_all_clocks;
+        if !excludes_lost_batches || !wait.batches.contains(&time) {
             return false;
         }
         let held_until = leases
@@ -133,10 +152,11 @@ impl LostLeases {
     }
 
     /// Ends the wait if no lost lease can be valid any more. Returns whether it has.
-    pub fn end_if_safe(&mut self, now: u64, time: HybridTimestamp, members: &Members) -> bool {
-        let Some(wait) = &self.wait else {
+    pub fn end_if_safe(&mut self, now: u64, time: impl FnOnce() -> HybridTimestamp) -> bool {
+        let (Some(wait), Some(members)) = (&self.wait, &self.members) else {
             return false;
         };
+        let time = time();
         if !wait.is_confirmed_by_all(members) || Some(time) <= self.held_until {
             if now < wait.ends_at {
                 return false;
@@ -147,23 +167,22 @@ impl LostLeases {
         true
     }
 
-    /// The known nodes that have not confirmed, and the remaining time in milliseconds. Returns them once in each wait,
-    /// when the nodes have had the takeover time to confirm, unless all have.
-    pub fn take_missing_nodes(
+    /// An event with the known nodes that have not confirmed. Returns it once in each wait, when the nodes have had the
+    /// takeover time to confirm, unless all have.
+    pub fn take_warning(
         &mut self,
         now: u64,
         time: HybridTimestamp,
         timings: &Timings,
-        members: &Members,
-    ) -> Option<(Vec<NodeName>, u64)> {
+    ) -> Option<DriverEvent> {
+        let members = self.members.as_ref()?;
         let wait = self.wait.as_mut().filter(|wait| !wait.is_reported)?;
         wait.is_reported =
             time.after(wait.since, timings.takeover_ms) && !wait.is_confirmed_by_all(members);
-        let missing = members
-            .nodes
-            .iter()
-            .filter(|node| !wait.confirmed.contains(*node));
-        wait.is_reported
-            .then(|| (missing.cloned().collect(), wait.ends_at.saturating_sub(now)))
+        let is_missing = |node: &&NodeName| !wait.confirmed.contains(*node);
+        wait.is_reported.then(|| DriverEvent::WaitingForNodes {
+            nodes: members.nodes.iter().filter(is_missing).cloned().collect(),
+            remaining_ms: wait.ends_at.saturating_sub(now),
+        })
     }
 }

@@ -140,7 +140,7 @@ impl Replica {
                 batch_time: self.batch_time,
                 expiration: self.batch_time.map(|_| self.batch.common_expiration()),
                 held_until: self.held_until,
-                is_ordered: true,
+                is_from_watch: true,
             },
         }
     }

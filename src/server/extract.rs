@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::operations::AdminError;
-use crate::daemon::commands::AdminRequestError;
 use crate::metastorage::store::StoreError;
 use crate::placement::record::ReadError;
 use crate::server::api::Problem;
@@ -102,13 +101,13 @@ impl From<ReadError> for ApiError {
     }
 }
 
-impl From<AdminRequestError> for ApiError {
-    fn from(error: AdminRequestError) -> Self {
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> Self {
         let status = match &error {
-            AdminRequestError::Refused(AdminError::Invalid(_)) => StatusCode::BAD_REQUEST,
-            AdminRequestError::Refused(AdminError::NotFound(_)) => StatusCode::NOT_FOUND,
-            AdminRequestError::Refused(AdminError::Conflict(_)) => StatusCode::CONFLICT,
-            AdminRequestError::Ended => StatusCode::SERVICE_UNAVAILABLE,
+            AdminError::Invalid(_) => StatusCode::BAD_REQUEST,
+            AdminError::NotFound(_) => StatusCode::NOT_FOUND,
+            AdminError::Conflict(_) => StatusCode::CONFLICT,
+            AdminError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
     }

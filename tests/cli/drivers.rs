@@ -134,3 +134,22 @@ fn tables_created_at_a_standby_are_stored_and_served() {
     drop(drivers);
     Instance::start(&arguments).until("they are stored", |status| status.groups == 50);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn change_on_a_stalled_etcd_fails_and_is_not_made_later() {
+    let etcd = Etcd::cluster(1, &[]);
+    drop(etcd.open("warm"));
+    let driver = Instance::start(&["--store", &etcd.address("stalled")]);
+    etcd.signal_member(0, "STOP");
+    let result = ureq::post(format!("{}/v1/tables", driver.url)).send(r#"{"count": 5}"#);
+    assert!(
+        matches!(result, Err(ureq::Error::StatusCode(503))),
+        "{result:?}"
+    );
+    etcd.signal_member(0, "CONT");
+    // Changes are made in order.
+    driver.create_tables(1);
+    let status = driver.until("a table is created", |status| status.tables > 8);
+    assert_eq!(status.tables, 8 + 1);
+}

@@ -6,14 +6,13 @@ use std::path::Path;
 use std::process::Stdio;
 
 use leasehold::codec::{Format, encode, record::decode_record};
-use leasehold::daemon::imported::ImportedCluster;
+use leasehold::daemon::imported::{ImportedCluster, PackedAssignments};
 use leasehold::daemon::metadata::ClusterMetadata;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::model::batch::LeaseBatch;
 use leasehold::model::hlc::HybridTimestamp;
 use leasehold::model::ids::{Incarnation, NodeId};
 use leasehold::model::lease::Lease;
-use leasehold::model::packed_assignments::PackedAssignments;
 use leasehold::model::topology::{Assignment, Replica};
 use leasehold::placement::record::BATCH_KEY;
 use serde_json::{Value, json};
@@ -312,7 +311,7 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         pending: [].into(),
     };
     let expected = ImportedCluster {
-        assignments: PackedAssignments::new(false, [(leases[2].group, Some(&zone))]),
+        assignments: PackedAssignments::new(&[(leases[2].group, zone.clone())].into()),
         lease_interval_ms: None,
     };
     assert_eq!(ImportedCluster::read(&store).unwrap(), Some(expected));

@@ -33,7 +33,7 @@ fn check_with(program: &str, arguments: &[&str], text: &[u8]) -> String {
 }
 
 #[test]
-fn help_of_every_command_has_an_example() {
+fn help_of_every_command_has_examples_that_fit_80_columns() {
     for command in commands() {
         let output = leasehold(&[&command, "--help"]);
         assert!(output.status.success());
@@ -41,6 +41,7 @@ fn help_of_every_command_has_an_example() {
         let (_, examples) = help.split_once("\nExample").expect(&help);
         let example = format!("leasehold {command}");
         assert!(examples.contains(&example), "{help}");
+        assert!(examples.lines().all(|line| line.len() <= 80), "{examples}");
     }
 }
 

@@ -104,9 +104,10 @@ impl Etcd {
     pub fn start_member(&mut self, index: usize) {
         let member = &mut self.members[index];
         let log = std::fs::File::create(member.directory.path().join("log")).unwrap();
-        let script = "etcd \"$@\" & cat >/dev/null; kill -9 $!; wait";
+        let script = "etcd \"$@\" & echo $! >\"$0\"; cat >/dev/null; kill -9 $!; wait";
         let shell = Command::new("sh")
-            .args(["-c", script, "etcd"])
+            .args(["-c", script])
+            .arg(member.directory.path().join("pid"))
             .args(&member.arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -119,6 +120,12 @@ impl Etcd {
     /// Kills a member with SIGKILL.
     pub fn kill_member(&mut self, index: usize) {
         self.members[index].kill();
+    }
+
+    /// Sends a signal to a member.
+    pub fn signal_member(&self, index: usize, name: &str) {
+        let pid = std::fs::read_to_string(self.members[index].directory.path().join("pid"));
+        super::send_signal(pid.unwrap().trim().parse().unwrap(), name);
     }
 
     /// The data directory of a member.

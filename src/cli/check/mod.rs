@@ -46,19 +46,19 @@ use crate::sim::transcript::Filter;
 /// scenario.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold check                                   100 seeds of the scenario swarm
-  leasehold check --seeds 10000 --jobs 2            10,000 of them, on two threads
-  leasehold check --for 1h --seeds 10               ten seeds, each an hour of cluster time
-  leasehold check --time-limit 10m                  as many seeds as possible in 10 minutes
-  leasehold check --nodes 5 --lease-interval 10s    a larger cluster with longer leases
-  leasehold check day                               a scenario with a fixed schedule
-  leasehold check failover --histograms             for how long partitions were not served
-  leasehold check --store sled                      on disk instead of in memory
-  leasehold check my.toml --json
-  leasehold check --data mine --do 'crash-node node-2'    which tables are affected, how long?
-  leasehold check --do 'pause-driver for 3s at 1m every 61s'
+  leasehold check                              100 seeds of the scenario swarm
+  leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
+  leasehold check --for 1h --seeds 10          ten seeds of an hour each
+  leasehold check --time-limit 10m             as many seeds as fit in that time
+  leasehold check day                          a scenario with a fixed schedule
+  leasehold check failover --histograms        how long partitions were unserved
+  leasehold check --store sled                 on disk instead of in memory
+  leasehold check --replay 17 --save 17.toml   saves the faults of seed 17
   leasehold check --replay 17 --trace --group table/1/0 --from 90s
-  leasehold check --replay 17 --save seed17.toml    saves the faults of seed 17 as a scenario")]
+  leasehold check --nodes 5 --lease-interval 10s
+  leasehold check my.toml --json
+  leasehold check --data mine --do 'crash-node node-2'
+  leasehold check --do 'pause-driver for 3s at 1m every 61s'")]
 pub(crate) struct Check {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
     /// or --config a cluster without other faults]

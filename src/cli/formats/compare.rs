@@ -37,15 +37,15 @@ use crate::placement::rules::Rules;
 /// +zstd means that the format is compressed with zstd, level 1. --brief, --wide and --json measure
 /// times too, which takes some seconds. They are medians of interleaved runs.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    leasehold compare batch.bin\n  \
-    leasehold compare --workload reference --brief\n  \
-    leasehold compare --workload steady --wide\n  \
-    leasehold compare --data mine\n  \
-    leasehold compare --workload pauses\n  \
-    leasehold compare --workload steady --changed 250 --snapshot-every 32\n  \
-    leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2\n  \
-    leasehold compare --lease-interval 20s            longer leases are renewed less often")]
+#[command(after_help = "Examples:
+  leasehold compare batch.bin
+  leasehold compare --workload reference --brief
+  leasehold compare --workload steady --wide
+  leasehold compare --data mine
+  leasehold compare --workload pauses
+  leasehold compare --workload steady --changed 250 --snapshot-every 32
+  leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2
+  leasehold compare --lease-interval 20s   longer leases are renewed less often")]
 pub(crate) struct Compare {
     /// File with a stored batch. `-` is standard input
     #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]

@@ -25,11 +25,11 @@ use crate::model::ids::{GroupId, GroupKind};
 /// source is a file, or a data directory, also while an instance runs on it. With a data directory,
 /// the names of the groups and nodes of a delta are shown too.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    leasehold inspect batch.bin\n  \
-    leasehold inspect --data leasehold-data                     the last stored record\n  \
-    leasehold inspect --data leasehold-data --revision 1200     an earlier record\n  \
-    leasehold inspect --data leasehold-data --raw > record.bin  saves the record")]
+#[command(after_help = "Examples:
+  leasehold inspect batch.bin
+  leasehold inspect --data mine                      the last stored record
+  leasehold inspect --data mine --revision 1200      an earlier record
+  leasehold inspect --data mine --raw > record.bin   saves the record")]
 pub(crate) struct Inspect {
     /// File with the stored batch or delta. `-` is standard input
     #[arg(default_value = "-")]

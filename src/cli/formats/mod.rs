@@ -26,9 +26,9 @@ use crate::model::lease::Lease;
 /// Reads a payload in any format, with or without a stored record around it. With --data it reads
 /// the leases of a data directory, or of the instance that runs on it.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    leasehold decode batch.bin | jq .holder_name | sort | uniq -c
-    leasehold decode --data leasehold-data | leasehold encode --format columnar -o batch.bin")]
+#[command(after_help = "Examples:
+  leasehold decode batch.bin | jq .holder_name | sort | uniq -c
+  leasehold decode --data mine | leasehold encode --format columnar -o batch.bin")]
 pub(crate) struct Decode {
     /// File with the stored batch. `-` is standard input
     #[arg(default_value = "-")]

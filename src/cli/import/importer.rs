@@ -13,14 +13,13 @@ use crate::cli::input::{Payload, read_limited};
 use crate::cli::output::{self, CommandError, Context, count, counted};
 use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
-use crate::daemon::imported::ImportedCluster;
+use crate::daemon::imported::{ImportedCluster, PackedAssignments};
 use crate::daemon::recovery::load_initial_state;
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Revision, StoreError};
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind};
-use crate::model::packed_assignments::PackedAssignments;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
 
@@ -284,9 +283,8 @@ impl<'a> Importer<'a> {
         (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
         let (metadata, objects) = metadata::derive(&batches.leases, &self.assignments);
         metadata.write(self.store)?;
-        let assignments = (self.assignments.iter()).map(|(group, it)| (*group, Some(it)));
         let imported = ImportedCluster {
-            assignments: PackedAssignments::new(false, assignments),
+            assignments: PackedAssignments::new(&self.assignments),
             // The times of single batches are derived from an assumed interval.
             lease_interval_ms: batches.lease_interval_ms().filter(|_| dump.is_some()),
         };

@@ -32,7 +32,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   cp -r /var/lib/ignite3db/metastorage/db copy
-  ldb --db=copy --ignore_unknown_options --hex scan | leasehold import --data mine
+  ldb --db=copy --ignore_unknown_options --hex scan |
+      leasehold import --data mine
   leasehold import dump.txt --data mine --skip-damaged
   leasehold import older.bin newer.bin --data mine")]
 pub(crate) struct Import {

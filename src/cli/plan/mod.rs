@@ -49,14 +49,15 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// planned stop cost, and when the store reaches its limits. --sweep compares many settings instead.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold plan                                    25,000 leases, default timings
-  leasehold plan --data mine --tables-per-day 20    an imported cluster that grows
-  leasehold plan --model ignite-3,leasehold         both drivers under the same failures
+  leasehold plan                                   25,000 leases, by default
+  leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
+  leasehold plan --model ignite-3,leasehold        both under the same failures
   leasehold plan --model ignite-3 --sweep detection=2s..30s
   leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
   leasehold store-bench --store sled --json > disk.json
   leasehold plan --store-latency disk.json
-  leasehold plan --sweep lease-interval=2s..30s,store-latency=1ms..2s --html plan.html")]
+  leasehold plan --sweep lease-interval=2s..30s,store-latency=1ms..2s \\
+      --html plan.html")]
 pub(crate) struct Plan {
     /// Scenario with the settings: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,

@@ -33,13 +33,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// read of the simulated clients, 4 for a write. The shares of single keys are estimated from a
 /// sample. With --file, the command finds hot keys and split points in a file of any size.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    leasehold hot\n  \
-    leasehold hot table/7 --parts 16\n  \
-    leasehold hot --watch\n  \
-    leasehold hot --file keys.txt --parts 16\n  \
-    cut -f 2 access.log | leasehold hot --file - --json\n\n\
-    The file has one key per line, optionally followed by a tab and its weight (an integer).")]
+#[command(after_help = "Examples:
+  leasehold hot
+  leasehold hot table/7 --parts 16
+  leasehold hot --watch
+  leasehold hot --file keys.txt --parts 16
+  cut -f 2 access.log | leasehold hot --file - --json
+
+The file has one key per line, optionally followed by a tab and an integer
+weight.")]
 pub(crate) struct Hot {
     /// Show only this table, for example table/7 or zone/1
     table: Option<ObjectId>,

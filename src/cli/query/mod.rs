@@ -378,7 +378,12 @@ impl Client {
         let response = self.request(&with_query(path, query))?;
         let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
         read.map_err(|error| failed(&error))?;
-        serde_json::from_slice(&body).map_err(|error| failed(&error))
+        serde_json::from_slice(&body).map_err(|error| {
+            failed(&format!(
+                "this is not `leasehold run` or `leasehold driver` of this release: give the URL of \
+                 one, not that of a node ({path}: {error})"
+            ))
+        })
     }
 
     /// Gets a response of unlimited length.

@@ -101,7 +101,11 @@ fn print_peers(out: &mut impl Write, exchange: &ExchangeStatus, wide: bool) -> i
         .only_if(wide)
         .right("connections", |peer| count(peer.connections))
         .only_if(wide)
-        .right("revision", |peer| count(peer.sent_revision))
+        .right("revision", |peer| match peer.sent_revision {
+            // A standby sends no leases.
+            0 => "-".to_owned(),
+            revision => count(revision),
+        })
         .right("queued", |peer| bytes(peer.queued_bytes as f64))
         .left("state", |peer| match peer.connected_since {
             Some(since) => format!("connected {}", relative_time(since, exchange.time)),

@@ -50,11 +50,11 @@ pub(crate) enum OutputFormat {
 /// removed at the end and after Ctrl-C. With the default settings the database of etcd grows by
 /// about 150 MB. To free this space, compact and defragment etcd.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    leasehold store-bench --store sled --dir /var/lib/leasehold --json > latency.json\n  \
-    leasehold store-bench --store etcd://127.0.0.1:2379/bench\n  \
-    leasehold store-bench --store etcd://10.0.0.1,10.0.0.2,10.0.0.3/bench --leases 5000\n  \
-    leasehold store-bench --store etcds://etcd.example/bench --cacert ca.pem --json > costs.json")]
+#[command(after_help = "Examples:
+  leasehold store-bench --store sled --dir /var/lib/leasehold --json > disk.json
+  leasehold store-bench --store etcd://127.0.0.1:2379/bench
+  leasehold store-bench --store etcd://10.0.0.1,10.0.0.2/bench --leases 5000
+  leasehold store-bench --store etcds://etcd.example/bench --cacert ca.pem")]
 pub(crate) struct StoreBench {
     #[command(flatten)]
     target: BenchTarget,

@@ -10,7 +10,6 @@ use crate::cluster::scenario::{CrashPoint, Process};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
 use crate::model::topology::{Assignments, ReaderVersion, Topology};
-
 use crate::placement::leadership::Role;
 use crate::placement::messages::{Input, Output, RequestId, StoreReply, StoreRequest};
 

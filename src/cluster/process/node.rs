@@ -243,7 +243,6 @@ impl NodeProcess {
         &mut self,
         ctx: &mut Context,
         network: &Network,
-
         id: NodeId,
         is_member: bool,
     ) -> bool {

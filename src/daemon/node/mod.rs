@@ -4,10 +4,8 @@
 //! * [`handle`] gives the node's server access to it, [`statistics`] has the JSON of the HTTP API.
 
 mod address;
-
 pub mod handle;
 mod runtime;
-
 pub mod statistics;
 
 pub(crate) use crate::daemon::node::runtime::random_seed;

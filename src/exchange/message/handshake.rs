@@ -186,7 +186,7 @@ impl NodeStatus {
                 batch_time: read_optional_timestamp(reader, "batch time")?,
                 expiration: read_optional_timestamp(reader, "expiration")?,
                 held_until: read_optional_timestamp(reader, "held until")?,
-                is_ordered: false,
+                is_from_watch: false,
             },
             served: reader.u64("served groups")?,
             ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),

@@ -3,7 +3,7 @@
 use leasehold::cluster::event::ClusterEvent;
 use leasehold::placement::messages::DriverEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_both_node_kinds};
+use crate::recorded_run::{RecordedRun, run_with_both_node_kinds, run_with_operations};
 
 const LOSSES: [&str; 5] = [
     "do = 'restore-store'\nage = '5s'\ndown = '1s'",
@@ -53,5 +53,21 @@ fn new_cluster_does_not_wait_if_all_nodes_are_up() {
         assert!(!is_reported(run));
         let first_served = run.result.measures.first_served.max().unwrap();
         assert!(first_served <= limit, "{first_served} µs");
+    }
+}
+
+/// If the answers arrive before the confirmations, the driver writes a batch that the nodes can confirm. The last
+/// confirmation may arrive during that write.
+#[test]
+fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arrives() {
+    for delay_ms in (10..=150).step_by(10) {
+        let run = run_with_operations(&[
+            "at = '400ms'\ndo = 'slow-store'\ndelay = '40ms'\nfor = '5s'",
+            &format!(
+                "at = '400ms'\ndo = 'lag-watch'\ntarget = 'node1'\ndelay = '{delay_ms}ms'\nfor = '5s'"
+            ),
+        ]);
+        let first_served = run.result.measures.first_served.max().unwrap();
+        assert!(first_served < 1_000_000, "{delay_ms} ms: {first_served} µs");
     }
 }

@@ -3,7 +3,6 @@
 use leasehold::exchange::block::{Block, Column, MAX_ROWS, Values, decode};
 
 use crate::blocks::{encoded, texts};
-
 use crate::golden_files::{documented_bytes, golden_file};
 
 /// The block that docs/FORMATS.md explains byte by byte.
