@@ -61,6 +61,7 @@ bugs! {
     DeltaWithoutPredecessor "a delta is written although the one before it is gone",
     DeletedKeysHalt "a driver stops if some keys of the leases are missing",
     StalledHolderKept "a node that gets no renewals keeps its leases",
+    SlowDriverKept "a driver with a slow link to the store is not replaced",
     IsolatedDriverKept "a driver that reaches no node is not replaced",
     ClockLowerBound "a node takes the earliest time that the driver's clock can show, not the latest",
 }

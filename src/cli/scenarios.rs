@@ -56,7 +56,7 @@ built_in! {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold scenarios
-  leasehold scenarios failover > my.toml   edit it, then: leasehold check my.toml")]
+  leasehold scenarios failover > my.toml   a copy to edit and to check")]
 pub(crate) struct Scenarios {
     /// Print this scenario as a TOML file
     name: Option<String>,

@@ -647,7 +647,6 @@ impl Cluster {
     pub fn can_renew(&self, store_delay: Micros) -> bool {
         let stored = self.store.latest().map(|batch| batch.required_version);
         let required_version = stored.unwrap_or_default();
-        let max_skew = self.ctx.scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         let can_read = |driver: &&DriverProcess| {
             let is_working = driver
                 .role()
@@ -655,10 +654,15 @@ impl Cluster {
             is_working && driver.reader_version >= required_version
         };
         let mut drivers = self.drivers.iter().filter(can_read);
-        drivers
-            .clone()
-            .any(|driver| self.now() >= driver.blocked_until)
-            && drivers.all(|driver| driver.is_undisturbed(self.now(), max_skew, &self.network))
+        let is_too_slow = |driver: &DriverProcess| driver.is_too_slow(&self.ctx, &self.network);
+        let has_slow_driver = drivers.clone().any(is_too_slow);
+        let can_write = |driver: &DriverProcess| {
+            self.now() >= driver.blocked_until
+                && !is_too_slow(driver)
+                && (!has_slow_driver || driver.reaches_all(self.nodes.len(), &self.network))
+        };
+        drivers.clone().any(can_write)
+            && drivers.all(|driver| driver.is_undisturbed(&self.ctx, &self.network))
             && self.store.is_healthy(self.now(), store_delay)
     }
 
@@ -695,30 +699,24 @@ impl Cluster {
     /// Whether the active driver has no message of a node because of a cut, while a standby has no fault on its link to
     /// any node.
     pub fn has_better_driver(&self, node: usize) -> bool {
-        let reaches_all = |driver| {
-            (0..self.nodes.len()).all(|node| {
-                !self
-                    .network
-                    .has_faults_between(Process::Driver(driver), Process::Node(node))
-            })
+        let is_better = |driver: &DriverProcess| {
+            matches!(driver.role(), Some(Role::Standby { .. }))
+                && driver.reaches_all(self.nodes.len(), &self.network)
+                && !driver.is_too_slow(&self.ctx, &self.network)
         };
-        let mut standbys = self
-            .drivers
-            .iter()
-            .enumerate()
-            .filter(|(_, driver)| matches!(driver.role(), Some(Role::Standby { .. })));
         let is_cut = |active| {
             self.network
                 .is_cut(Process::Node(node), Process::Driver(active))
         };
-        self.active_or_first_driver().is_some_and(is_cut)
-            && standbys.any(|(index, _)| reaches_all(index))
+        self.active_or_first_driver().is_some_and(is_cut) && self.drivers.iter().any(is_better)
     }
 
-    /// Whether a fault keeps the batch writes of the active driver from the store.
+    /// Whether a fault keeps the batch writes of the active driver from the store, or makes them too slow.
     pub fn is_active_driver_blocked(&self) -> bool {
         let active = (self.active_or_first_driver()).and_then(|index| self.drivers.get(index));
-        active.is_some_and(|driver| self.now() < driver.blocked_until)
+        active.is_some_and(|driver| {
+            self.now() < driver.blocked_until || driver.is_too_slow(&self.ctx, &self.network)
+        })
     }
 
     fn main_driver(&self) -> Option<&Driver> {

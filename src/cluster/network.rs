@@ -158,6 +158,16 @@ impl Network {
         faults.next().is_some()
     }
 
+    /// The delay that faults add to a round trip between two processes. `None` if they do more than that.
+    pub fn added_round_trip(&self, one: Process, other: Process) -> Option<Micros> {
+        let faults = self.faults_on(one, other).chain(self.faults_on(other, one));
+        let delay = |kind| match kind {
+            FaultKind::Slow(delay) => Some(delay),
+            _ => None,
+        };
+        faults.map(|fault| delay(fault.kind)).sum()
+    }
+
     /// Whether no message gets from one process to another.
     pub fn is_cut(&self, from: Process, to: Process) -> bool {
         let mut faults = self.faults_on(from, to);

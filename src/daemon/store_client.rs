@@ -304,7 +304,9 @@ impl StoreClient {
             {
                 Some("earlier deletions are pending")
             }
-            StoreRequest::Heartbeat { .. } if self.pending_calls.len() >= MAX_PENDING_CALLS => {
+            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+                if self.pending_calls.len() >= MAX_PENDING_CALLS =>
+            {
                 Some("earlier requests are pending")
             }
             _ => None,
@@ -487,7 +489,7 @@ impl StoreClient {
 fn is_deletion(request: &StoreRequest) -> bool {
     matches!(
         request,
-        StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. }
+        StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. } | StoreRequest::Probe
     )
 }
 

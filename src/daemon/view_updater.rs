@@ -556,9 +556,9 @@ impl ViewUpdater {
             .is_some_and(|since| cluster.now() > since + MAX_START_INTERVALS * interval);
         let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
         let has_accepted = self.accepted.values().any(|count| *count > 0);
-        let error = if has_accepted && status.accepted == 0 {
+        let error = if has_accepted && status.accepted == 0 && status.served == 0 {
             "all leases have expired"
-        } else if status.served == 0 && (is_interrupted || is_overdue) {
+        } else if status.served + status.unknown == 0 && (is_interrupted || is_overdue) {
             "no partition is served"
         } else {
             return None;
@@ -690,9 +690,16 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
                 driver,
                 nodes,
                 remaining_ms,
-                "new leases wait: nodes may hold leases that the store has lost"
+                "new leases wait until these nodes report their leases, or until those have expired"
             );
         }
+        DriverEvent::StoreSlow(true) => {
+            warn!(
+                driver,
+                "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
+            );
+        }
+        DriverEvent::StoreSlow(false) => info!(driver, "the store answers in time again"),
         DriverEvent::ReachesMoreNodes { own, active } => {
             warn!(
                 driver,

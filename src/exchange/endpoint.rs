@@ -32,6 +32,8 @@ pub struct Endpoint {
     closed_counts: TrafficCounts,
     /// All nodes that have ever connected.
     peers: BTreeMap<NodeName, Peer>,
+    /// The previous process of each node.
+    replaced: BTreeMap<NodeName, NodeId>,
 }
 
 impl Endpoint {
@@ -44,6 +46,7 @@ impl Endpoint {
             connections: BTreeMap::new(),
             closed_counts: TrafficCounts::default(),
             peers: BTreeMap::new(),
+            replaced: BTreeMap::new(),
         }
     }
 
@@ -125,7 +128,20 @@ impl Endpoint {
     }
 
     fn register(&mut self, id: ConnectionId, mut peer: Peer) {
+        let message = format!("another process is `{}` now", peer.name);
         let earlier = self.peers.get(&peer.name);
+        if let Some(earlier) = earlier.filter(|earlier| earlier.id != peer.id) {
+            // A process that was stopped or cut off must not replace its successor.
+            if self.replaced.get(&peer.name) == Some(&peer.id)
+                && matches!(earlier.state, PeerState::Connected(_))
+            {
+                if let Some(connection) = self.connections.get_mut(&id) {
+                    connection.inner.close(&message, CloseReason::Replaced);
+                }
+                return;
+            }
+            self.replaced.insert(peer.name.clone(), earlier.id);
+        }
         peer.connections = 1 + earlier.map_or(0, |earlier| earlier.connections);
         for (other, connection) in &mut self.connections {
             if *other == id || connection.name() != Some(&peer.name) {
@@ -137,7 +153,6 @@ impl Endpoint {
                 inner.cancel(CloseReason::Replaced);
             } else {
                 // Without this message the other process would connect again and again.
-                let message = format!("another process is `{}` now", peer.name);
                 inner.close(&message, CloseReason::Replaced);
             }
         }

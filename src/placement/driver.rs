@@ -35,8 +35,8 @@ use crate::placement::requests::{PendingRequests, ResendTimer};
 use crate::placement::rules::Rules;
 use crate::placement::storage_policy::{Retention, RetentionConfig, StorageFormat};
 
-/// Maximum number of unanswered heartbeats. A heartbeat does not wait for earlier replies, so that
-/// a driver with a slow connection to the store is not replaced.
+/// Maximum number of unanswered heartbeats and probes. A heartbeat does not wait for earlier replies, so that
+/// a slow store causes no takeover.
 const MAX_PENDING_HEARTBEATS: usize = 8;
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
@@ -93,6 +93,8 @@ pub struct PlacementDriver {
     retry_at: u64,
     /// Time of the first write since the last stored batch (as `now`).
     unstored_since: Option<u64>,
+    /// Whether the store answers the active driver too late to renew leases in time.
+    is_store_slow: bool,
 
     preferred_format: StorageFormat,
     /// Whether the next batch must be a snapshot.
@@ -154,6 +156,7 @@ impl PlacementDriver {
             write_failures: 0,
             retry_at: 0,
             unstored_since: None,
+            is_store_slow: false,
             preferred_format,
             snapshot_requested: false,
             reader_version,
@@ -295,6 +298,7 @@ impl PlacementDriver {
         self.requests.resend_due(now, max_pause, &mut self.outputs);
         self.expire_wrong_clocks();
         self.update_stalled_nodes();
+        self.check_store_latency();
         self.take_over_if_due();
         if self.leadership.read_due(now) && !self.has_pending_leadership_request() {
             self.send(StoreRequest::Read);
@@ -357,10 +361,9 @@ impl PlacementDriver {
 
     fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
-        let is_heartbeat = |request: &_| matches!(request, StoreRequest::Heartbeat { .. });
         if self.is_stuck()
             || !self.leadership.heartbeat_due(now, &self.timings)
-            || self.requests.count(is_heartbeat) >= MAX_PENDING_HEARTBEATS
+            || self.requests.periodic_count() >= MAX_PENDING_HEARTBEATS
         {
             return;
         }
@@ -368,7 +371,7 @@ impl PlacementDriver {
         // Readers conclude from a heartbeat that all batches before its time are stored.
         let time = self.requests.batch_time().unwrap_or(time);
         let timer = ResendTimer::new(now, self.timings.due_within_ms());
-        let reached_nodes = self.too_few_reached_nodes();
+        let reached_nodes = self.reach_to_report();
         let heartbeat = StoreRequest::Heartbeat {
             epoch,
             time,
@@ -377,15 +380,36 @@ impl PlacementDriver {
         self.requests.send(heartbeat, timer, &mut self.outputs);
     }
 
-    /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
-    /// serves, and the cluster has more nodes.
-    fn too_few_reached_nodes(&mut self) -> Option<u32> {
-        let (members, view) = (self.lost_leases.members.as_ref()?, &self.view);
-        let reached = view.health.reached_nodes(&self.timings);
-        if !members.has_other_drivers
-            || !self.role().is_active()
-            || reached as usize >= members.nodes.len()
+    /// An active driver judges the store by its heartbeats. A standby sends probes while it may have to take over.
+    fn check_store_latency(&mut self) {
+        let (now, timings) = (self.now, self.timings);
+        if self.role().is_active() && self.lost_leases.members.is_some() {
+            let max_age =
+                timings.due_within_ms() + timings.heartbeat_ms.saturating_sub(timings.tick_ms);
+            let is_slow = !self.requests.has_recent_success(now, max_age);
+            if std::mem::replace(&mut self.is_store_slow, is_slow) != is_slow {
+                self.emit(DriverEvent::StoreSlow(is_slow));
+            }
+        } else if self.leadership.impaired_driver(now, &timings).is_some()
+            && self.requests.periodic_count() < MAX_PENDING_HEARTBEATS
         {
+            let timer = ResendTimer::new(now, timings.due_within_ms());
+            (self.requests).send(StoreRequest::Probe, timer, &mut self.outputs);
+        }
+    }
+
+    /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
+    /// serves, and the cluster has more nodes. With a slow store, renewals reach no node in time.
+    fn reach_to_report(&mut self) -> Option<u32> {
+        let (members, view) = (self.lost_leases.members.as_ref()?, &self.view);
+        if !members.has_other_drivers || !self.role().is_active() {
+            return None;
+        }
+        if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
+            return Some(0);
+        }
+        let reached = view.health.reached_nodes(&self.timings);
+        if reached as usize >= members.nodes.len() {
             return None;
         }
         let serves = |name: &NodeName| {
@@ -593,6 +617,12 @@ impl PlacementDriver {
         // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
         if matches!(reply, StoreReply::Unavailable(_)) && self.requests.is_repeated(id) {
             self.wait_for_lost_leases();
+        }
+        if matches!(
+            reply,
+            StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
+        ) {
+            self.requests.record_success(id);
         }
         let Some(request) = self.requests.finish(id) else {
             return;
@@ -880,7 +910,15 @@ impl PlacementDriver {
 
     fn take_over_if_due(&mut self) {
         let (now, timings) = (self.now, self.timings);
-        let own = self.view.health.reached_nodes(&timings);
+        // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
+        let max_age = timings
+            .due_within_ms()
+            .saturating_sub(timings.tick_ms)
+            .max(2 * timings.tick_ms);
+        let own = match self.requests.has_recent_success(now, max_age) {
+            true => self.view.health.reached_nodes(&timings),
+            false => 0,
+        };
         let by_reach = self.leadership.takeover_due_to_reach(own, now, &timings);
         if !self.may_take_over || self.has_pending_leadership_request() {
             return;
@@ -968,7 +1006,7 @@ impl PlacementDriver {
     /// Forgets everything that only an active driver needs.
     fn step_down(&mut self) {
         self.pending_write = None;
-        self.unstored_since = None;
+        (self.unstored_since, self.is_store_slow) = (None, false);
         self.requests.clear();
         self.snapshot_requested = false;
         self.without_candidate = 0;

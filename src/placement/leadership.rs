@@ -14,9 +14,12 @@
 //! watch lags. The store therefore checks again: it commits a takeover only if no heartbeat was
 //! stored since the last one that the standby has seen.
 //!
-//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. A standby that
-//! has reached more for twice the takeover time replaces it. Each such takeover raises the number, so drivers
+//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. It stores 0 if
+//! the store answers it too late to renew leases in time. A standby replaces it if for twice the takeover time it has
+//! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
 //! with equal faults do not replace each other.
+//!
+//! A driver that has stored no batch for two lease intervals sends no more heartbeats (`is_stuck` in `driver.rs`).
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
@@ -130,6 +133,17 @@ impl Leadership {
         self.reached_by_active = Some((nodes, now));
     }
 
+    /// For a standby: the epoch of the active driver and its number of nodes, if that reaches too few.
+    pub fn impaired_driver(&self, now: u64, timings: &Timings) -> Option<(Revision, u32)> {
+        let (nodes, seen_at) = self.reached_by_active?;
+        match self.role {
+            Role::Standby { epoch } if self.reread_at.is_none() => {
+                (now < seen_at + timings.takeover_ms).then_some((epoch, nodes))
+            }
+            _ => None,
+        }
+    }
+
     /// If this standby has to replace a driver that reaches fewer nodes, returns that driver's epoch and number of nodes.
     pub fn takeover_due_to_reach(
         &mut self,
@@ -137,18 +151,14 @@ impl Leadership {
         now: u64,
         timings: &Timings,
     ) -> Option<(Revision, u32)> {
-        let recent = self
-            .reached_by_active
-            .filter(|(_, seen_at)| now < seen_at + timings.takeover_ms);
-        let fewer =
-            recent.filter(|(nodes, _)| *nodes < reached && !bug_enabled(Bug::IsolatedDriverKept));
-        let (Role::Standby { epoch }, Some((nodes, _)), None) = (&self.role, fewer, self.reread_at)
-        else {
+        let fewer = (self.impaired_driver(now, timings))
+            .filter(|(_, nodes)| *nodes < reached && !bug_enabled(Bug::IsolatedDriverKept));
+        if fewer.is_none() {
             self.reaches_more_since = None;
             return None;
-        };
+        }
         let since = *self.reaches_more_since.get_or_insert(now);
-        (now >= since + 2 * timings.takeover_ms).then_some((*epoch, nodes))
+        fewer.filter(|_| now >= since + 2 * timings.takeover_ms)
     }
 
     /// Handles a new epoch or heartbeat that the store's watch delivered. Returns whether this

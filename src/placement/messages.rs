@@ -99,11 +99,14 @@ pub enum StoreRequest {
         epoch: Epoch,
         /// All batches up to this time are stored.
         time: HybridTimestamp,
-        /// Number of nodes that the driver reaches, if some group has no replica on them that serves.
+        /// Number of nodes that the driver reaches, if some group has no replica on them that serves. 0 if the store answers
+        /// too late.
         reached_nodes: Option<u32>,
     },
     /// Store a batch of leases.
     Write(Box<BatchWrite>),
+    /// A write that changes nothing. A standby measures with it how fast the store answers.
+    Probe,
     /// Delete the snapshot and the deltas, if some of them are missing. The epoch must be unchanged.
     DeleteRemains(Epoch),
     /// Delete the store's history up to a revision.
@@ -182,7 +185,7 @@ pub struct Cause {
     pub fallback: bool,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether new leases wait until all nodes have confirmed a batch of this driver.
+    /// Whether the batch is written only so that the nodes confirm it: see [`lost_leases`](super::lost_leases).
     pub confirmation: bool,
 }
 
@@ -321,6 +324,8 @@ pub enum DriverEvent {
         /// The longest time that the driver still waits, milliseconds.
         remaining_ms: u64,
     },
+    /// The store answers the active driver too late to renew leases in time (true), or in time again.
+    StoreSlow(bool),
     /// This standby replaces the active driver, because it reaches more nodes.
     ReachesMoreNodes {
         /// Number of nodes that this driver reaches.

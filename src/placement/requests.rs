@@ -14,6 +14,8 @@ use crate::placement::messages::{Output, RequestId, StoreRequest};
 pub(crate) struct PendingRequests {
     last_id: RequestId,
     pending: BTreeMap<RequestId, PendingRequest>,
+    /// When the newest request that has succeeded was first sent.
+    last_success_sent_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -21,6 +23,16 @@ struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
     is_repeated: bool,
+}
+
+impl PendingRequest {
+    /// Whether later requests of its kind follow anyway.
+    fn is_periodic(&self) -> bool {
+        matches!(
+            self.request,
+            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+        )
+    }
 }
 
 impl PendingRequests {
@@ -61,6 +73,22 @@ impl PendingRequests {
         requests.filter(|request| filter(request)).count()
     }
 
+    /// Number of pending heartbeats and probes.
+    pub fn periodic_count(&self) -> usize {
+        self.pending.values().filter(|it| it.is_periodic()).count()
+    }
+
+    /// Records that the store has executed a pending request.
+    pub fn record_success(&mut self, id: RequestId) {
+        let sent_at = self.pending.get(&id).map(|it| it.timer.started_at);
+        self.last_success_sent_at = self.last_success_sent_at.max(sent_at);
+    }
+
+    /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
+    pub fn has_recent_success(&self, now: u64, max_age: u64) -> bool {
+        (self.last_success_sent_at).is_some_and(|sent_at| now < sent_at + max_age)
+    }
+
     /// Removes a request that has its reply.
     pub fn finish(&mut self, id: RequestId) -> Option<StoreRequest> {
         self.pending.remove(&id).map(|pending| pending.request)
@@ -89,16 +117,15 @@ impl PendingRequests {
     }
 
     /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.
-    /// Heartbeats are dropped instead, because later ones follow anyway.
+    /// Heartbeats and probes are dropped instead.
     pub fn resend_due(&mut self, now: u64, max_pause: u64, out: &mut Vec<Output>) {
         self.pending.retain(|id, pending| {
             let is_due = pending.timer.restart_if_due(now, max_pause);
-            let is_heartbeat = matches!(pending.request, StoreRequest::Heartbeat { .. });
-            if is_due && !is_heartbeat {
+            if is_due && !pending.is_periodic() {
                 pending.is_repeated = true;
                 out.push(Output::Store(*id, pending.request.clone()));
             }
-            !(is_due && is_heartbeat)
+            !(is_due && pending.is_periodic())
         });
     }
 }
@@ -107,6 +134,7 @@ impl PendingRequests {
 /// a slow receiver is not flooded. Times are monotonic milliseconds.
 #[derive(Debug)]
 pub(crate) struct ResendTimer {
+    started_at: u64,
     pause: u64,
     due_at: u64,
 }
@@ -115,6 +143,7 @@ impl ResendTimer {
     /// Due after `pause`.
     pub fn new(now: u64, pause: u64) -> Self {
         Self {
+            started_at: now,
             pause,
             due_at: now + pause,
         }
@@ -123,6 +152,7 @@ impl ResendTimer {
     /// Due at the first tick that is at least half a tick interval away.
     pub fn next_tick(now: u64, tick_ms: u64) -> Self {
         Self {
+            started_at: now,
             pause: tick_ms,
             due_at: now + tick_ms / 2,
         }
@@ -132,7 +162,8 @@ impl ResendTimer {
     pub fn restart_if_due(&mut self, now: u64, max_pause: u64) -> bool {
         let is_due = now >= self.due_at;
         if is_due {
-            *self = Self::new(now, (2 * self.pause).min(max_pause));
+            self.pause = (2 * self.pause).min(max_pause);
+            self.due_at = now + self.pause;
         }
         is_due
     }

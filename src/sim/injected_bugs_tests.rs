@@ -246,6 +246,14 @@ exchange = { nodes = 3 }
 operation = [{ at = '20s', do = 'partition', from = 'driver1', to = 'nodes', for = '90s' }]
 ";
 
+/// An active driver whose heartbeats are stored in time, but which gets late replies.
+const SLOW_DRIVER: &str = "
+duration = '2m'
+cluster = { tables = 4, partitions = 5, drivers = 2 }
+exchange = { nodes = 3 }
+operation = [{ at = '20s', do = 'slow-link', from = 'store', to = 'driver1', delay = '6s', for = '90s' }]
+";
+
 /// Nodes that miss revisions in which leases are replaced.
 const MISSED_REVISIONS: &str = "
 heal = '2m10s'
@@ -302,6 +310,7 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
         Bug::DeletedKeysHalt => (SWARM, &[ServedInTime, RenewedInTime, Liveness]),
         Bug::StalledHolderKept => (DEAF_HOLDER, &[ServedInTime]),
         Bug::IsolatedDriverKept => (ISOLATED_DRIVER, &[ServedInTime]),
+        Bug::SlowDriverKept => (SLOW_DRIVER, &[ServedInTime, RenewedInTime]),
         Bug::ClockLowerBound => (FAR_NODE, &[OneServer]),
         Bug::ExpirationNotSent => (SWARM, &[NodeViewMatchesStore]),
         Bug::DamagedPacketAccepted => (SWARM, &[NodeViewMatchesStore, NoFailure]),

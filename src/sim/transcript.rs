@@ -338,6 +338,7 @@ fn request_entry(call: &StoreCall) -> Entry {
             format!("new epoch after epoch {expected_epoch}")
         }
         StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
+        StoreRequest::Probe => "probe".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
@@ -345,7 +346,7 @@ fn request_entry(call: &StoreCall) -> Entry {
     };
     let text = format!("request from {}: {text}", Process::Driver(call.driver));
     match call.request {
-        StoreRequest::Heartbeat { .. } | StoreRequest::PruneSizes { .. } => {
+        StoreRequest::Heartbeat { .. } | StoreRequest::Probe | StoreRequest::PruneSizes { .. } => {
             Entry::routine(Process::Store, text)
         }
         _ => Entry::at(Process::Store, text),
@@ -544,6 +545,8 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             "new leases wait up to {remaining_ms} ms for [{}]",
             nodes.join(", ")
         ),
+        DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
+        DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),
         DriverEvent::ReachesMoreNodes { own, active } => {
             format!("takes over: it reaches {own} nodes, the active driver {active}")
         }

@@ -141,6 +141,7 @@ fn change_on_a_stalled_etcd_fails_and_is_not_made_later() {
     let etcd = Etcd::cluster(1, &[]);
     drop(etcd.open("warm"));
     let driver = Instance::start(&["--store", &etcd.address("stalled")]);
+    driver.until("it has started", |status| status.tables == 8);
     etcd.signal_member(0, "STOP");
     let result = ureq::post(format!("{}/v1/tables", driver.url)).send(r#"{"count": 5}"#);
     assert!(

@@ -112,6 +112,28 @@ fn new_connection_replaces_the_earlier_one_of_the_node() {
 }
 
 #[test]
+fn replaced_process_does_not_replace_its_successor() {
+    let successor = Incarnation {
+        id: incarnation(7).id,
+        ..incarnation(1)
+    };
+    let mut harness = Harness::new(1);
+    harness.deliver_packets();
+    let mut connect = |node, id| {
+        let mut other = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
+        harness.driver.add_connection(harness.now, id);
+        while let Some(bytes) = other.node.poll_transmit(other.now) {
+            (harness.driver).receive(harness.now, id, &bytes, &mut Vec::new());
+        }
+        while harness.driver.poll_transmit(harness.now, 0, id).is_some() {}
+    };
+    connect(successor, 2);
+    connect(incarnation(1), 3);
+    assert_eq!(harness.driver.close_reason(2), None);
+    assert_eq!(harness.driver.close_reason(3), Some(&CloseReason::Replaced));
+}
+
+#[test]
 fn idle_connection_times_out_on_both_sides() {
     let mut harness = Harness::new(1);
     harness.run_for_ms(20_000);

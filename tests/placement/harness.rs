@@ -233,6 +233,7 @@ impl FakeStore {
         let (succeeds, time) = match &request {
             StoreRequest::Read => return StoreReply::Read(self.stored.clone()),
             StoreRequest::DeleteRemains(_)
+            | StoreRequest::Probe
             | StoreRequest::Compact(_)
             | StoreRequest::PruneSizes { .. } => {
                 return StoreReply::Committed(self.revision);

@@ -91,12 +91,29 @@ impl DriverProcess {
         }
     }
 
-    /// Whether the driver runs, its clock is right, and no fault affects it or its link to the store.
-    pub fn is_undisturbed(&self, now: Micros, max_skew: Micros, network: &Network) -> bool {
+    /// Whether the driver runs, its clock is right, and no fault affects it or its link to the store, except one that makes
+    /// it [too slow](Self::is_too_slow).
+    pub fn is_undisturbed(&self, ctx: &Context, network: &Network) -> bool {
+        let max_skew = ctx.scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         !self.mailbox.is_paused()
             && self.crash_trigger.is_none()
-            && self.clock.ahead(now).unsigned_abs() <= max_skew
-            && !network.has_faults_between(Process::Driver(self.index), Process::Store)
+            && self.clock.ahead(ctx.now).unsigned_abs() <= max_skew
+            && (!network.has_faults_between(Process::Driver(self.index), Process::Store)
+                || self.is_too_slow(ctx, network))
+    }
+
+    /// Whether its link to the store is so slow that a standby must replace the driver.
+    pub fn is_too_slow(&self, ctx: &Context, network: &Network) -> bool {
+        let timings = &ctx.scenario.timings;
+        let limit = (timings.due_within_ms() + timings.heartbeat_ms) * MICROS_PER_MILLI;
+        ctx.scenario.rules().waits_for_lost_leases
+            && network.added_round_trip(Process::Driver(self.index), Process::Store) >= Some(limit)
+    }
+
+    /// Whether no fault affects its link to any of this number of nodes.
+    pub fn reaches_all(&self, nodes: usize, network: &Network) -> bool {
+        let driver = Process::Driver(self.index);
+        (0..nodes).all(|node| !network.has_faults_between(driver, Process::Node(node)))
     }
 
     /// The clocks of the driver's machine.

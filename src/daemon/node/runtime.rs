@@ -351,7 +351,8 @@ impl NodeRuntime {
 
     /// Logs why a connection was closed. A node that a driver has accepted before tries again, because drivers change.
     fn on_closed(&mut self, driver: usize, reason: CloseReason) -> Result<(), NodeError> {
-        let is_replaced = self.links[driver].had_time_at.is_some();
+        let is_replaced =
+            self.links[driver].had_time_at.is_some() || self.node.version(driver).is_some();
         self.close(driver);
         self.links[driver].is_refused = matches!(reason, CloseReason::ByPeer(_));
         let is_refused_by_all =

@@ -19,6 +19,8 @@ pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
 /// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
 pub const REACH_KEY: &[u8] = b"lease/reach";
+/// A key that never exists. Its deletion takes as long as a write.
+pub const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size rows.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
 
@@ -58,7 +60,11 @@ pub fn encode_time(time: HybridTimestamp) -> Bytes {
 /// # Errors
 /// If the value is not a timestamp.
 pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
-    let invalid = |reason| RecordError::invalid("heartbeat or epoch", entry.mod_revision, reason);
+    let invalid = |reason| {
+        let key = String::from_utf8_lossy(&entry.key);
+        let reason = format!("{reason} (the key `{key}` can be deleted without a loss)");
+        RecordError::invalid("heartbeat or epoch", entry.mod_revision, reason)
+    };
     let bytes = <[u8; 8]>::try_from(&*entry.value)
         .map_err(|_| invalid(format!("{} bytes instead of 8", entry.value.len())))?;
     HybridTimestamp::from_packed(u64::from_be_bytes(bytes))

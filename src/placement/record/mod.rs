@@ -6,7 +6,8 @@
 //! | `lease/delta/` + index, 8 hexadecimal digits | a **delta**: the difference from the previous batch ([`crate::codec::delta`]) |
 //! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
 //! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
-//! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them |
+//! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
+//! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`] as JSON: the size of the batch written at that time |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a

@@ -14,8 +14,8 @@ use crate::placement::messages::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
 use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, SIZE_PREFIX,
-    decode_time, delta_key, encode_time, size_key,
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
+    SIZE_PREFIX, decode_time, delta_key, encode_time, size_key,
 };
 use crate::placement::record::read::{StoredState, read_entries};
 use crate::placement::record::sizes::SizeRow;
@@ -71,6 +71,12 @@ pub fn execute_request(
             );
             commit(store, reader, epoch_conditions(epoch), puts)
         }
+        StoreRequest::Probe => commit(
+            store,
+            reader,
+            Vec::new(),
+            vec![Op::Delete(PROBE_KEY.into())],
+        ),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, reader, epoch),
         StoreRequest::Write(write) => write_batch(store, reader, &write, encoded),
         StoreRequest::Compact(revision) => {

@@ -82,3 +82,36 @@ fn crash_of_the_active_driver_costs_no_lease() {
         run.assert_served_within(0.0);
     }
 }
+
+fn slow_replies(drivers: &str, delay: &str) -> String {
+    format!(
+        "at = '10s'\ndo = 'slow-link'\nfrom = 'store'\nto = '{drivers}'\ndelay = '{delay}'\nfor = '40s'"
+    )
+}
+
+#[test]
+fn driver_with_a_slow_link_to_the_store_is_replaced() {
+    for delay in ["2400ms", "4s", "8s"] {
+        for run in run_with_both_node_kinds(&[&slow_replies("driver1", delay)]) {
+            assert!(
+                run.active_after(2, 10.0).is_some_and(|at| at < 20.0),
+                "{delay}"
+            );
+            let warnings = count(&run, |event| matches!(event, DriverEvent::StoreSlow(true)));
+            assert_eq!((warnings, takeovers(&run)), (1, 1), "{delay}");
+            run.assert_served_within(15.0);
+        }
+    }
+}
+
+#[test]
+fn equally_slow_drivers_do_not_replace_each_other() {
+    for delay in ["1s", "1900ms", "2100ms", "4s"] {
+        let slow_store = format!("at = '10s'\ndo = 'slow-store'\ndelay = '{delay}'\nfor = '40s'");
+        for fault in [slow_replies("drivers", delay), slow_store] {
+            // The begin or the end of the fault can cause one: the standby sees heartbeats late.
+            let run = run_with_packets(&[&fault]);
+            assert!(takeovers(&run) <= 1, "{fault}: {}", takeovers(&run));
+        }
+    }
+}
