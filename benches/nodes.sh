@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three nodes as processes of their own, 25,000 leases: how long groups are not reported as served when the
-# nodes are upgraded, rolled back and killed, and whether a stopped one delays the others. Six minutes.
+# nodes are upgraded, rolled back and killed, and whether a stopped one delays the others. Four minutes.
 # Needs curl.   benches/nodes.sh [SECONDS THAT A NODE IS STOPPED]
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -12,7 +12,7 @@ cd "$(mktemp -d)"
 instance=$!
 nodes=()
 trap 'kill -9 "${nodes[@]}" $instance 2>/dev/null || true' EXIT
-until url=$(grep -o -m1 'http://[0-9.:]*' driver.log); do sleep 0.1; done
+until url=$(grep -s -o -m1 'http://[0-9.:]*' driver.log); do sleep 0.1; done
 
 start() { # number, newest version
     "$program" node --driver "$url" --name "node$1" --max-exchange-version "$2" --log warn >>"node$1.log" 2>&1 &

@@ -156,6 +156,7 @@ pub fn compress_body(
             };
         }
     }
+    out.reserve(1 + raw.len());
     out.push(Compression::None as u8);
     out.extend_from_slice(raw);
     CompressionResult {

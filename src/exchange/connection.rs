@@ -14,6 +14,9 @@ use crate::exchange::packet::{
 };
 use crate::exchange::stats::{Direction, PacketStats};
 
+/// Bytes that a new body has room for. A heartbeat, the most frequent packet, fits.
+const INITIAL_BODY_CAPACITY: usize = 128;
+
 /// A connection is closed after this number of heartbeat intervals without data.
 const IDLE_TIMEOUT_HEARTBEATS: u64 = 20;
 
@@ -90,7 +93,7 @@ impl Connection {
         if !self.is_open() {
             return;
         }
-        let mut body = Vec::new();
+        let mut body = Vec::with_capacity(INITIAL_BODY_CAPACITY);
         write(&mut body);
         let version = self.version.filter(|_| !kind.has_fixed_layout());
         let version = version.unwrap_or(0);
