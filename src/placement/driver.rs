@@ -878,8 +878,8 @@ impl PlacementDriver {
         self.lost_leases.end_if_safe(self.now, time)
     }
 
-    /// Handles what a node reports about its leases while the driver waits.
-    fn on_confirmation(&mut self, report: &NodeReport) {
+    /// Handles what a node reports about its leases. That may end the wait.
+    fn on_reported_leases(&mut self, report: &NodeReport) {
         let Some(node) = self.reported_node(report.node) else {
             return;
         };
@@ -1104,9 +1104,7 @@ impl PlacementDriver {
         self.view
             .health
             .record_progress(report.node, has_valid_leases, self.now);
-        if self.lost_leases.is_waiting() {
-            self.on_confirmation(report);
-        }
+        self.on_reported_leases(report);
         match clock_error_ms(report, self.physical, self.timings.max_skew_ms) {
             Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms),
             None if (self.view.health).record_correct_clock(report.node, self.now) => {

@@ -49,6 +49,8 @@ pub(crate) struct LostLeases {
     pub members: Option<Members>,
     /// When the store last confirmed this driver's epoch, on the monotonic clock.
     pub epoch_confirmed_at: u64,
+    /// Whether all nodes that have reported so far watch the store. `None` before the first report.
+    do_all_nodes_watch: Option<bool>,
     wait: Option<Wait>,
     /// A lease that is lost may have lasted until this time.
     held_until: Option<HybridTimestamp>,
@@ -124,7 +126,9 @@ impl LostLeases {
     /// Whether a batch of this time would be the first that all nodes can confirm.
     pub fn needs_batch(&self, time: HybridTimestamp) -> bool {
         self.wait.as_ref().is_some_and(|wait| {
-            time >= wait.since_on_all_clocks
+            // Nodes that watch the store can confirm any batch.
+            (wait.batches.is_empty() || self.do_all_nodes_watch != Some(true))
+                && time >= wait.since_on_all_clocks
                 && wait.batches.last() < Some(&wait.since_on_all_clocks)
         })
     }
@@ -136,6 +140,7 @@ impl LostLeases {
         leases: &AppliedLeases,
         max_skew_ms: u64,
     ) -> bool {
+        *self.do_all_nodes_watch.get_or_insert(true) &= leases.is_from_watch;
         let (Some(wait), Some(time)) = (&mut self.wait, leases.batch_time) else {
             return false;
         };

@@ -254,6 +254,16 @@ exchange = { nodes = 3 }
 operation = [{ at = '20s', do = 'slow-link', from = 'store', to = 'driver1', delay = '6s', for = '90s' }]
 ";
 
+/// Writes of the driver that another writer has overtaken.
+const WRITE_CONFLICTS: &str = "
+heal = '2m'
+cluster = { tables = 4, partitions = 5, drivers = 2 }
+operation = [
+    { at = '10s', every = '7s', do = 'concurrent-write' },
+    { at = '15s', every = '20s', do = 'restart-node', down = '2s' },
+]
+";
+
 /// Nodes that miss revisions in which leases are replaced.
 const MISSED_REVISIONS: &str = "
 heal = '2m10s'
@@ -283,8 +293,9 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
         Bug::MissedRevisionsNotCompared => (SWARM, &[ElectionsInOrder]),
         Bug::StartReused => (SWARM, &[StartsIncrease, MonotonicLeases]),
         Bug::UpdateDropped => (
-            SWARM,
+            WRITE_CONFLICTS,
             &[
+                AcceptanceWaits,
                 NoLostUpdate,
                 MonotonicLeases,
                 EncodingRoundTrip,

@@ -56,8 +56,7 @@ fn new_cluster_does_not_wait_if_all_nodes_are_up() {
     }
 }
 
-/// If the answers arrive before the confirmations, the driver writes a batch that the nodes can confirm. The last
-/// confirmation may arrive during that write.
+/// The answers may arrive before the confirmations. Nodes that watch the store need no further batch to confirm.
 #[test]
 fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arrives() {
     for delay_ms in (10..=150).step_by(10) {
@@ -69,5 +68,7 @@ fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arri
         ]);
         let first_served = run.result.measures.first_served.max().unwrap();
         assert!(first_served < 1_000_000, "{delay_ms} ms: {first_served} µs");
+        let is_confirmation = |event: &ClusterEvent| matches!(event, ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. }) if cause.confirmation);
+        assert_eq!(run.count(is_confirmation), 0, "{delay_ms} ms");
     }
 }
