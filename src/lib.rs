@@ -83,6 +83,8 @@ pub mod daemon;
 #[doc(hidden)]
 pub mod driver;
 pub mod exchange;
+#[cfg(feature = "program")]
+pub mod import;
 mod injected_bugs;
 #[doc(hidden)]
 pub mod metastorage;

@@ -28,6 +28,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("metastorage", 8),
     ("daemon", 9),
     ("plan", 9),
+    ("import", 10),
     ("server", 10),
     ("cli", 11),
 ];

@@ -141,9 +141,9 @@ fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest = present.map_or(0, |outage| outage.longest_ms);
     let longest = status.longest_outage_ms.max(longest);
-    match status.outages + u64::from(present.is_some()) {
+    match status.outages + status.open_outages {
         0 if status.served == status.groups => "; no outage".to_owned(),
-        // The others have never been served.
+        // The others have never been served, or their outage is not certain yet.
         0 => String::new(),
         outages => format!(
             "\n{}: partitions were not served for at most {} s{}",
@@ -337,7 +337,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::view::Outage;
+    use crate::daemon::view::UnservedPeriod;
 
     #[test]
     fn error_and_outage_fit_one_line() {
@@ -345,7 +345,7 @@ mod tests {
             time: 601_000,
             groups: 1_000_000,
             error: Some("no replica is up with a correct clock".to_owned()),
-            outage: Some(Outage {
+            outage: Some(UnservedPeriod {
                 from: 1_000,
                 to: None,
                 groups: 1_000_000,
@@ -368,7 +368,8 @@ mod tests {
         status.longest_outage_ms = 6_033;
         let ended = "\n2 outages: partitions were not served for at most 6.0 s";
         assert_eq!(describe_outages(&status), ended);
-        status.outage = Some(Outage {
+        status.open_outages = 1;
+        status.outage = Some(UnservedPeriod {
             from: 1_000,
             to: None,
             groups: 25,

@@ -14,6 +14,7 @@ mod import;
 mod input;
 mod live;
 mod node;
+mod outage_table;
 mod output;
 mod output_queue;
 mod plan;
@@ -41,6 +42,7 @@ use crate::cli::output::{CommandError, USAGE_EXIT_CODE};
 use crate::cli::plan::Plan;
 use crate::cli::query::leases::Leases;
 use crate::cli::query::load::Hot;
+use crate::cli::query::outages::Outages;
 use crate::cli::query::peers::Peers;
 use crate::cli::query::sizes::Sizes;
 use crate::cli::query::verify::Verify;
@@ -70,6 +72,7 @@ enum Command {
     Plan(Plan),
     Scenarios(Scenarios),
     Sizes(Sizes),
+    Outages(Outages),
     Leases(Leases),
     Hot(Hot),
     Peers(Peers),
@@ -96,6 +99,7 @@ impl Command {
             Self::Plan(command) => command.run(&given),
             Self::Scenarios(command) => command.run(),
             Self::Sizes(command) => command.run(),
+            Self::Outages(command) => command.run(),
             Self::Leases(command) => command.run(),
             Self::Hot(command) => command.run(),
             Self::Peers(command) => command.run(),

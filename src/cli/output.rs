@@ -397,14 +397,23 @@ pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>
 
 /// Items in lines of less than 80 columns, two spaces apart.
 pub(crate) fn wrapped_list(items: impl Iterator<Item = String>) -> String {
+    wrap(items, "  ")
+}
+
+/// A paragraph in lines of less than 80 columns.
+pub(crate) fn wrapped_text(text: &str) -> String {
+    wrap(text.split(' ').map(str::to_owned), " ")
+}
+
+fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
     const MAX_WIDTH: usize = 78;
     let (mut text, mut width) = (String::new(), 0);
     for item in items {
         let item_width = item.chars().count();
         if width > 0 {
-            let fits = width + 2 + item_width <= MAX_WIDTH;
-            text.push_str(if fits { "  " } else { "\n" });
-            width = if fits { width + 2 } else { 0 };
+            let fits = width + separator.len() + item_width <= MAX_WIDTH;
+            text.push_str(if fits { separator } else { "\n" });
+            width = if fits { width + separator.len() } else { 0 };
         }
         text.push_str(&item);
         width += item_width;

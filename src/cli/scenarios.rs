@@ -31,6 +31,7 @@ built_in! {
     "hot-spot"
     "day"
     "swarm"
+    "one-fault"
     "balance"
     "beyond-skew"
     "clock-step"

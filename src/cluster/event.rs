@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::cluster::queue::{Micros, TraceHash};
 use crate::cluster::scenario::{Operation, Process};
-use crate::cluster::serving::{Outage, ServingStart};
+use crate::cluster::serving::{ServingStart, UnservedPeriod};
 use crate::driver::clock::ClockState;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::endpoint::ConnectionId;
@@ -535,7 +535,7 @@ pub enum ClusterEvent {
     /// Nodes serve groups that no node served before this event.
     ServingStarted(Vec<ServingStart>),
     /// All groups are served again that had been served before.
-    OutageEnded(Outage),
+    AllServed(UnservedPeriod),
     /// The node with this index received a revision that its release can't read.
     UnreadableBatch(usize, Revision),
     /// A connection of this node was closed.

@@ -5,14 +5,11 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, Event};
-use crate::cluster::process::node_index;
+use crate::cluster::process::{REPORT_INTERVAL, node_index};
 use crate::cluster::scenario::{Operation, Process, ProcessSelector};
 use crate::model::ids::{Incarnation, NodeId};
 use crate::model::topology::{Assignments, ReaderVersion};
 use crate::placement::messages::Input;
-
-/// Time between two reports of a node to the drivers.
-const NODE_REPORT_INTERVAL: Micros = 1_000 * MICROS_PER_MILLI;
 
 impl Cluster {
     pub(super) fn start_node(&mut self, index: usize) {
@@ -119,7 +116,7 @@ impl Cluster {
     /// Sends the periodic reports of the nodes that watch the store.
     pub(super) fn send_node_reports(&mut self) {
         self.ctx
-            .schedule(self.ctx.now + NODE_REPORT_INTERVAL, Event::NodeReports);
+            .schedule(self.ctx.now + REPORT_INTERVAL, Event::NodeReports);
         for index in 0..self.nodes.len() {
             self.send_node_report(index);
         }

@@ -373,8 +373,8 @@ impl Cluster {
                     self.send_node_report(index);
                 }
             }
-            // Only clients that look up the primary of a later time wait for it.
-            Event::Progress { .. } => {}
+            // Only clients that look up the primary of a later time wait for its content.
+            Event::Progress { index, .. } => self.nodes[index].detect_pause(self.ctx.now),
             Event::Connection(event) => self.on_connection_event(event),
             Event::ClientRequests => self.on_client_requests(),
             Event::NodeReports => self.send_node_reports(),
@@ -438,7 +438,7 @@ impl Cluster {
             self.ctx.emit(ClusterEvent::ServingStarted(starts));
         }
         if let Some(outage) = ended {
-            self.ctx.emit(ClusterEvent::OutageEnded(outage));
+            self.ctx.emit(ClusterEvent::AllServed(outage));
         }
     }
 

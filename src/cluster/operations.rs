@@ -297,7 +297,7 @@ impl Cluster {
 
     fn on_tables_dropped(&mut self, groups: &[GroupId]) {
         if let Some(outage) = self.serving.remove(groups, self.ctx.now) {
-            self.ctx.emit(ClusterEvent::OutageEnded(outage));
+            self.ctx.emit(ClusterEvent::AllServed(outage));
         }
         self.ctx.emit(ClusterEvent::TablesDropped(groups.len()));
         self.publish_assignments(groups);

@@ -30,7 +30,7 @@ pub struct ServingState {
     /// Cluster time of the last update.
     updated_at: Micros,
     /// The present outage, if there is one. `longest` does not include groups that are still unserved.
-    outage: Option<Outage>,
+    outage: Option<UnservedPeriod>,
     /// Groups that were unserved during the present outage.
     affected: BTreeSet<GroupId>,
     /// The own expirations in the batch that was received last. Many nodes receive the same one.
@@ -59,7 +59,7 @@ pub struct ServingStart {
 
 /// A period in which at least one group was unserved that had been served before. Cluster time, microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Outage {
+pub struct UnservedPeriod {
     /// When the first group lost its server.
     pub from: Micros,
     /// When all groups were served again; `None` while the outage lasts.
@@ -140,7 +140,7 @@ impl ServingState {
     }
 
     /// Removes groups that were dropped. Returns the outage if this has ended it.
-    pub(crate) fn remove(&mut self, groups: &[GroupId], now: Micros) -> Option<Outage> {
+    pub(crate) fn remove(&mut self, groups: &[GroupId], now: Micros) -> Option<UnservedPeriod> {
         for group in groups {
             self.start_serving(*group);
         }
@@ -163,11 +163,11 @@ impl ServingState {
     }
 
     /// The present outage, if there is one.
-    pub fn outage(&self, now: Micros) -> Option<Outage> {
+    pub fn outage(&self, now: Micros) -> Option<UnservedPeriod> {
         let outage = self.outage?;
         let interrupted = self.unserved.values().filter(|group| group.was_served);
         let since = interrupted.map(|group| group.since).min().unwrap_or(now);
-        Some(Outage {
+        Some(UnservedPeriod {
             longest: outage.longest.max(now.saturating_sub(since)),
             ..outage
         })
@@ -191,7 +191,7 @@ impl ServingState {
 
     /// Adds a group to the present outage. It was unserved from `since` on, for at least `duration`.
     fn add_to_outage(&mut self, group: GroupId, since: Micros, duration: Micros) {
-        let outage = self.outage.get_or_insert(Outage {
+        let outage = self.outage.get_or_insert(UnservedPeriod {
             from: since,
             to: None,
             groups: 0,
@@ -204,13 +204,13 @@ impl ServingState {
     }
 
     /// Ends the present outage if all groups are served that were served before.
-    fn end_outage(&mut self, now: Micros) -> Option<Outage> {
+    fn end_outage(&mut self, now: Micros) -> Option<UnservedPeriod> {
         if self.interrupted > 0 {
             return None;
         }
         self.affected.clear();
         let outage = self.outage.take()?;
-        Some(Outage {
+        Some(UnservedPeriod {
             to: Some(now),
             ..outage
         })
@@ -250,7 +250,7 @@ impl ServingState {
         latest: Option<&LeaseUpdate>,
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
-    ) -> (Vec<ServingStart>, Option<Outage>) {
+    ) -> (Vec<ServingStart>, Option<UnservedPeriod>) {
         self.interrupt_unserved_resumed(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);

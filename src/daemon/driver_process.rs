@@ -13,7 +13,6 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, StoreCall};
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult};
 use crate::cluster::scenario::Scenario;
-use crate::cluster::serving;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::wall_clock;
 use crate::daemon::commands::{AdminReply, CommandQueue, DriverCommand};
@@ -21,7 +20,7 @@ use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::metadata_sync::{Change, MetadataSync};
 use crate::daemon::sockets::{Socket, SocketEvent};
 use crate::daemon::state_machine::{LeasesByHolder, StateMachine, driver_state};
-use crate::daemon::view::{NodeStatus, Outage, Status, View};
+use crate::daemon::view::{NodeStatus, Status, UnservedPeriod, View};
 use crate::driver::clock::ClockState;
 use crate::driver::membership::Member;
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
@@ -521,9 +520,7 @@ impl StateMachine for DriverProcess {
             }
             _ => None,
         };
-        if let Some(outage) = self.served.update(self.now, status) {
-            self.emit(ClusterEvent::OutageEnded(outage));
-        }
+        self.served.update(self.now, status);
         self.served.missing_since
     }
 
@@ -552,13 +549,13 @@ impl StateMachine for DriverProcess {
     }
 }
 
-/// Finds outages in the numbers of groups that the nodes report as served.
+/// Finds the periods in which the nodes report fewer served groups than before.
 #[derive(Debug, Default)]
 struct ServedGroups {
     /// The highest number so far, without groups that were dropped.
     highest: u64,
-    /// Since when the number is lower, in cluster time.
-    lower_since: Option<Micros>,
+    /// Since when the number is lower, cluster time in milliseconds.
+    lower_since: Option<u64>,
     /// The highest number of groups that were certainly not served since then.
     lost: u64,
     /// Since when some group is certainly not served, also one that is new.
@@ -566,31 +563,24 @@ struct ServedGroups {
 }
 
 impl ServedGroups {
-    /// Writes the present outage into the status. Returns one that has ended.
-    fn update(&mut self, now: Micros, status: &mut Status) -> Option<serving::Outage> {
-        let (time, possible) = (
-            status.time * MICROS_PER_MILLI,
-            status.served + status.unknown,
-        );
+    /// Writes the present period into the status, or one that has just ended.
+    fn update(&mut self, now: Micros, status: &mut Status) {
+        let possible = status.served + status.unknown;
         self.missing_since = (possible < status.groups).then(|| self.missing_since.unwrap_or(now));
         self.highest = self.highest.max(status.served).min(status.groups);
         self.lost = self.lost.max(self.highest.saturating_sub(possible));
-        let from = *self.lower_since.get_or_insert(time);
-        let outage = serving::Outage {
-            from,
-            to: None,
-            groups: self.lost as usize,
-            longest: time.saturating_sub(from),
-        };
-        let outage = (self.lost > 0).then_some(outage);
-        if status.served < self.highest {
-            status.outage = outage.as_ref().map(Outage::from).or(status.outage);
-            return None;
+        let from = *self.lower_since.get_or_insert(status.time);
+        let to = (status.served >= self.highest).then_some(status.time);
+        if self.lost > 0 {
+            status.outage = Some(UnservedPeriod {
+                from,
+                to,
+                groups: self.lost,
+                longest_ms: status.time.saturating_sub(from),
+            });
         }
-        (self.lower_since, self.lost) = (None, 0);
-        outage.map(|outage| serving::Outage {
-            to: Some(time),
-            ..outage
-        })
+        if to.is_some() {
+            (self.lower_since, self.lost) = (None, 0);
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! * [`recovery`] opens the store and restores the cluster, with the [`metadata`], [`cluster_settings`] and
 //!   [`stored_settings`] that the store keeps, and the replicas of an [`imported`] cluster;
 //! * [`event_loop`] runs a [`state_machine`]: store calls go through [`store_client`], results are shown by
-//!   `view_updater`;
+//!   `view_updater` and `outage_log`;
 //! * [`driver_process`] is the state machine of `leasehold driver`; `metadata_sync` reads and changes its tables;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;
@@ -24,6 +24,7 @@ mod metadata_sync;
 pub mod metrics;
 pub mod node;
 pub mod node_client;
+mod outage_log;
 pub mod recovery;
 pub mod registration;
 pub mod sockets;

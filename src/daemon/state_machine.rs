@@ -10,7 +10,7 @@ use crate::cluster::operations::AdminCommand;
 use crate::cluster::process::NodeProcess;
 use crate::cluster::scenario::Scenario;
 use crate::daemon::commands::{AdminReply, DriverCommand};
-use crate::daemon::view::{NodeStatus, Outage, Status, View};
+use crate::daemon::view::{NodeStatus, Status, UnservedPeriod, View};
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
 use crate::placement::leadership::Role;
@@ -170,7 +170,7 @@ impl StateMachine for Cluster {
             .serving()
             .outage(self.now())
             .as_ref()
-            .map(Outage::from)
+            .map(UnservedPeriod::from)
             .or(status.outage);
         self.serving()
             .unserved()

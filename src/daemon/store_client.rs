@@ -489,7 +489,10 @@ impl StoreClient {
 fn is_deletion(request: &StoreRequest) -> bool {
     matches!(
         request,
-        StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. } | StoreRequest::Probe
+        StoreRequest::Compact(_)
+            | StoreRequest::PruneSizes { .. }
+            | StoreRequest::PruneOutages
+            | StoreRequest::Probe
     )
 }
 

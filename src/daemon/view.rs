@@ -21,6 +21,7 @@ use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
+use crate::placement::outages::{Outage, OutageRecord};
 use crate::placement::record::SizeRow;
 use crate::sketch::statistics::KeySnapshot;
 
@@ -57,6 +58,7 @@ pub struct View {
     scenario: watch::Sender<Arc<Scenario>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
     timeline: watch::Sender<Timeline>,
+    open_outages: watch::Sender<Vec<Arc<OutageRecord>>>,
     exchange: watch::Sender<Arc<Exchange>>,
     loads: watch::Sender<Arc<NodeLoads>>,
     safe_time: watch::Sender<Option<HybridTimestamp>>,
@@ -102,6 +104,7 @@ impl View {
             scenario: watch::Sender::default(),
             renewals: watch::Sender::default(),
             timeline: watch::Sender::default(),
+            open_outages: watch::Sender::default(),
             exchange: watch::Sender::default(),
             loads: watch::Sender::default(),
             safe_time: watch::Sender::default(),
@@ -234,6 +237,17 @@ impl View {
         (self.timeline).send_modify(|timeline| timeline.update(&status));
     }
 
+    /// The outages that have not ended, as this process knows them. The store may not have them yet.
+    pub fn open_outages(&self) -> Vec<Arc<OutageRecord>> {
+        self.open_outages.borrow().clone()
+    }
+
+    /// Sets the outages that have not ended.
+    pub fn set_open_outages(&self, outages: Vec<Arc<OutageRecord>>) {
+        self.update_status(|status| status.open_outages = outages.len() as u64);
+        self.open_outages.send_replace(outages);
+    }
+
     /// The exchange with nodes.
     pub fn exchange(&self) -> Arc<Exchange> {
         self.exchange.borrow().clone()
@@ -348,11 +362,15 @@ pub struct Status {
     /// Groups of which that is not known: they have a valid lease, but its holder does not report to this driver.
     #[serde(default)]
     pub unknown: u64,
-    /// The present outage, or the latest one.
-    pub outage: Option<Outage>,
-    /// Number of outages that have ended.
+    /// The present period in which groups are not served, or the latest one. It follows what the nodes serve, so it begins
+    /// some seconds before the outage is recorded.
+    pub outage: Option<UnservedPeriod>,
+    /// Number of outages whose end this process has recorded.
     pub outages: u64,
-    /// The longest time without a server of one group in these outages, milliseconds.
+    /// Number of recorded outages that have not ended.
+    #[serde(default)]
+    pub open_outages: u64,
+    /// Duration of the longest outage that has ended, milliseconds.
     pub longest_outage_ms: u64,
     /// Accepted leases that have not expired, including those of nodes that are down.
     pub accepted: u64,
@@ -429,7 +447,7 @@ pub struct SteadyState {
 /// milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Outage {
+pub struct UnservedPeriod {
     /// When the first group lost its server.
     pub from: u64,
     /// When all groups were served again; null while it lasts.
@@ -440,8 +458,8 @@ pub struct Outage {
     pub longest_ms: u64,
 }
 
-impl From<&serving::Outage> for Outage {
-    fn from(outage: &serving::Outage) -> Self {
+impl From<&serving::UnservedPeriod> for UnservedPeriod {
+    fn from(outage: &serving::UnservedPeriod) -> Self {
         Self {
             from: outage.from / MICROS_PER_MILLI,
             to: outage.to.map(|to| to / MICROS_PER_MILLI),
@@ -585,7 +603,7 @@ pub enum LiveEvent {
     /// An accepted lease will not be prolonged any more.
     #[schemars(skip)]
     Denied(LeaseInfo),
-    /// All groups are served again.
+    /// An outage was detected, or has ended.
     Outage(Outage),
     /// A batch was stored.
     #[schemars(skip)]

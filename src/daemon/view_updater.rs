@@ -9,15 +9,15 @@ use tracing::{debug, info, warn};
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::scenario::Scenario;
-use crate::cluster::serving;
 use crate::codec::naive_size;
 use crate::daemon::DaemonError;
 use crate::daemon::clock::{ClockStepDetector, Speed, monotonic as now};
 use crate::daemon::metrics::{Metrics, observe};
+use crate::daemon::outage_log::OutageLog;
 use crate::daemon::state_machine::{LeasesByHolder, StateMachine};
 use crate::daemon::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
 use crate::daemon::view::{
-    BatchStats, LeaseInfo, LiveEvent, NodeLoad, Outage, Renewal, Status, SteadyState, View,
+    BatchStats, LeaseInfo, LiveEvent, NodeLoad, Renewal, Status, SteadyState, UnservedPeriod, View,
 };
 use crate::driver::clock::ClockState;
 use crate::model::batch::{LeaseBatch, Row};
@@ -58,6 +58,7 @@ pub struct ViewUpdater {
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
     held_leases: HeldLeases,
+    outages: OutageLog,
     /// Groups whose offered holder has named another node.
     redirected: BTreeSet<GroupId>,
     /// Latest id and number of starts of each node.
@@ -90,6 +91,7 @@ impl ViewUpdater {
             store_error: None,
             accepted: LeasesByHolder::new(),
             held_leases: HeldLeases::default(),
+            outages: OutageLog::new(view.clone()),
             redirected: BTreeSet::new(),
             starts: BTreeMap::new(),
             clock_steps: ClockStepDetector::start(),
@@ -202,7 +204,10 @@ impl ViewUpdater {
                     observe(&view.metrics().outages, time);
                 }
             }
-            ClusterEvent::OutageEnded(outage) => self.on_outage_ended(outage),
+            ClusterEvent::AllServed(period) => {
+                view.update_status(|status| status.outage = Some(UnservedPeriod::from(period)));
+            }
+            ClusterEvent::DriverDown(driver) => self.outages.on_driver_down(*driver),
             ClusterEvent::TablesCreated(_) | ClusterEvent::TablesDropped(_) => {
                 view.set_objects(cluster.catalog().objects().clone());
             }
@@ -210,23 +215,8 @@ impl ViewUpdater {
         }
     }
 
-    /// Shows and logs an outage that has ended.
-    fn on_outage_ended(&self, outage: &serving::Outage) {
-        let outage = Outage::from(outage);
-        let seconds = outage.longest_ms as f64 / 1e3;
-        info!(
-            groups = outage.groups,
-            "partitions were not served, for at most {seconds:.1} s"
-        );
-        self.view.publish(LiveEvent::Outage(outage));
-        self.view.update_status(|status| {
-            status.outage = Some(outage);
-            status.outages += 1;
-            status.longest_outage_ms = status.longest_outage_ms.max(outage.longest_ms);
-        });
-    }
-
     fn on_driver_event(&mut self, time: u64, driver: usize, event: &DriverEvent) {
+        self.outages.on_driver_event(driver, event);
         let metrics = self.view.metrics();
         let on_unconfirmed = |result, reason: &str| {
             count_write(metrics, result);
@@ -450,6 +440,7 @@ impl ViewUpdater {
     pub fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Micros) {
         self.update_status(cluster);
         self.view.update_timeline();
+        self.outages.check_expired_leases(cluster.scenario());
         self.log_status(cluster);
         self.log_grant_progress();
         let is_logged = |at: Instant| now().duration_since(at) < LAG_LOG_INTERVAL;
@@ -711,6 +702,8 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         }
         // One for each lease or batch.
         DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => {}
+        // `OutageLog` logs its begin and its end.
+        DriverEvent::Outage(_) => {}
         event => debug!(driver, ?event, "driver event"),
     }
 }

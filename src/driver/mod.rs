@@ -118,7 +118,8 @@ pub struct Driver {
 
 impl Driver {
     /// A driver without connections. It begins its work at [`Input::Start`].
-    pub fn new(placement: PlacementDriver, config: DriverConfig) -> Self {
+    pub fn new(mut placement: PlacementDriver, config: DriverConfig) -> Self {
+        placement.set_detection(config.detection_ms);
         let mut driver = Self {
             placement,
             endpoint: Endpoint::new(config.connections.clone()),
@@ -375,7 +376,9 @@ impl Driver {
             .status
             .and_then(|status| status.to_report(node.id))
         {
-            Some(report) if can_judge => {
+            Some(mut report) if can_judge => {
+                let member = self.members().get(&node.name);
+                report.is_leaving = member.is_some_and(|member| member.has_left(node.id));
                 self.step_placement(clocks, Input::NodeReport(report), out)
             }
             _ if has_time => self.placement.record_heartbeat(node.id),

@@ -1,6 +1,7 @@
 //! Ids of nodes, tables, distribution zones and replication groups.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -311,6 +312,46 @@ impl TryFrom<String> for ObjectId {
 
     fn try_from(text: String) -> Result<Self, IdError> {
         text.parse()
+    }
+}
+
+/// A table, a zone or one partition: `table/7`, `zone/1` or `table/7/3`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GroupSelection {
+    /// All partitions of a table or zone.
+    Object(ObjectId),
+    /// One partition.
+    Group(GroupId),
+}
+
+impl GroupSelection {
+    /// The selected groups.
+    pub fn range(self) -> RangeInclusive<GroupId> {
+        match self {
+            Self::Group(group) => group..=group,
+            Self::Object(object) => {
+                let first = object.first_group();
+                first..=first.with_partition(GroupId::MAX_PARTITION)
+            }
+        }
+    }
+}
+
+impl fmt::Display for GroupSelection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Object(object) => object.fmt(f),
+            Self::Group(group) => group.fmt(f),
+        }
+    }
+}
+
+impl FromStr for GroupSelection {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let object = text.parse().map(Self::Object);
+        object.or_else(|_| text.parse().map(Self::Group))
     }
 }
 

@@ -186,6 +186,19 @@ pub struct NodeReport {
     pub last_offer_time: Option<HybridTimestamp>,
     /// The leases that the node has applied.
     pub leases: AppliedLeases,
+    /// Whether the node has announced its end.
+    pub is_leaving: bool,
+    /// A recent time in which the node's process did not run.
+    pub pause: Option<Pause>,
+}
+
+/// A time in which a node's process did not run, as part of a [`NodeReport`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pause {
+    /// Its duration, milliseconds.
+    pub duration_ms: u64,
+    /// Time from its end until the report, milliseconds.
+    pub ended_ms_ago: u64,
 }
 
 /// The leases that a node has applied, as part of a [`NodeReport`].

@@ -31,6 +31,7 @@ use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Request, wi
 use crate::model::timings::MICROS_PER_MILLI;
 use crate::node::clock::{ClusterClock, Sample};
 use crate::placement::load_meter::LoadMeter;
+use crate::placement::outages::PauseDetector;
 use crate::placement::replica::{Input, Output, Replica};
 use crate::sketch::statistics::KeySnapshot;
 
@@ -81,6 +82,7 @@ pub struct Node {
     /// The highest number of nodes that a driver has sent.
     node_count: u64,
     is_leaving: bool,
+    pauses: PauseDetector,
     failure: Option<String>,
     outputs: Vec<NodeOutput>,
 }
@@ -134,6 +136,7 @@ impl Node {
             window: None,
             node_count: 0,
             is_leaving: false,
+            pauses: PauseDetector::default(),
             failure: None,
             outputs: Vec::new(),
         }
@@ -198,6 +201,7 @@ impl Node {
 
     /// Handles bytes from a driver.
     pub fn on_received(&mut self, now: u64, driver: usize, bytes: &[u8]) {
+        self.detect_pause(now);
         let mut events = Vec::new();
         if let Some(link) = open_link(&mut self.links, driver) {
             link.connection.receive(now, bytes, &mut events);
@@ -302,6 +306,7 @@ impl Node {
             sent: HybridTimestamp::new(clock.cluster_time(now)? / MICROS_PER_MILLI, 0).ok(),
             served: self.served_count(now),
             ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
+            pause: self.pauses.recent(now / MICROS_PER_MILLI),
             ..NodeStatus::default()
         };
         if let (Some(held), Some((replica, time))) = (&self.held, self.replica(now)) {
@@ -463,12 +468,20 @@ impl Node {
 
     /// Handles expired timers and time-outs.
     pub fn tick(&mut self, now: u64) {
+        self.detect_pause(now);
         self.connections()
             .for_each(|connection| connection.check_timeouts(now));
         while let Some(input) = self.held.as_mut().and_then(|held| held.next_due(now)) {
             self.step_replica(now, input);
         }
         self.close_window(now);
+    }
+
+    /// While the node follows a driver, its heartbeats make it run regularly.
+    fn detect_pause(&mut self, now: u64) {
+        let followed = self.held.as_ref().filter(|held| held.driver.is_some());
+        let max_gap_ms = followed.map(|held| held.welcome.heartbeat_ms.saturating_mul(2));
+        self.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
     }
 
     /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.

@@ -1,7 +1,7 @@
 //! The placement driver: a state machine that turns inputs into store requests and offers.
 //!
 //! The methods are in this order: ticks, batches (`renew`), replies of the store (`on_write_reply`
-//! handles a **lost acknowledgement**), leadership, nodes. `renewal.rs` decides about each lease.
+//! handles a **lost acknowledgement**), leadership, nodes, outages. `renewal.rs` decides about each lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ use crate::placement::messages::{
     StoreContents, StoreReply, StoreRequest,
 };
 use crate::placement::negotiation::{ClusterView, Negotiation, candidates};
+use crate::placement::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
+use crate::placement::record::outages::PRUNE_EVERY;
 use crate::placement::record::{self, MAX_READ_ATTEMPTS};
 use crate::placement::renewal::{RenewalPlan, RenewalPlanner};
 use crate::placement::requests::{PendingRequests, ResendTimer};
@@ -105,6 +107,12 @@ pub struct PlacementDriver {
     required_version: Option<ReaderVersion>,
     retention_config: RetentionConfig,
     retention: Retention,
+
+    outages: OutageDetector,
+    /// `now` of the last tick, in any role.
+    ticked_at: Option<u64>,
+    /// Whether the last reply of the store was a refusal.
+    is_refused: bool,
 }
 
 impl Default for PlacementDriver {
@@ -163,6 +171,9 @@ impl PlacementDriver {
             required_version: None,
             retention_config,
             retention: Retention::new(retention_config),
+            outages: OutageDetector::new(timings),
+            ticked_at: None,
+            is_refused: false,
         }
     }
 
@@ -174,6 +185,12 @@ impl PlacementDriver {
     /// Sets the rules of another model. Call it before [`Input::Start`].
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
+        self.outages.set_rules(rules);
+    }
+
+    /// Sets the time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
+    pub fn set_detection(&mut self, detection_ms: u64) {
+        self.outages.set_detection(detection_ms);
     }
 
     /// Configures load balancing. Call it before [`Input::Start`].
@@ -232,6 +249,7 @@ impl PlacementDriver {
     pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
         (self.now, self.physical) = (clocks.monotonic, clocks.physical);
         self.handle(input);
+        self.store_outages();
         out.append(&mut self.outputs);
     }
 
@@ -257,6 +275,7 @@ impl PlacementDriver {
             Input::Topology(topology) => {
                 let old = std::mem::replace(&mut self.reported_topology, topology);
                 let new = &self.reported_topology;
+                self.outages.record_topology(&old, new, self.time_ms());
                 if self.rules.tracks_node_health {
                     (self.view.health).record_topology_change(&old, new, now);
                 }
@@ -284,6 +303,9 @@ impl PlacementDriver {
     }
 
     fn emit(&mut self, event: DriverEvent) {
+        if matches!(event, DriverEvent::StateLost(_)) {
+            self.outages.record_lost_writes(self.time_ms());
+        }
         self.outputs.push(Output::Event(event));
     }
 
@@ -295,6 +317,7 @@ impl PlacementDriver {
             true => self.timings.tick_ms,
             false => self.timings.due_within_ms(),
         };
+        self.detect_outages();
         self.requests.resend_due(now, max_pause, &mut self.outputs);
         self.expire_wrong_clocks();
         self.update_stalled_nodes();
@@ -585,6 +608,10 @@ impl PlacementDriver {
             return;
         };
         let is_write = matches!(request, StoreRequest::Write(_));
+        if let StoreRequest::WriteOutage { record, .. } = request {
+            return self.on_outage_reply(id, record.clone(), &reply);
+        }
+        self.is_refused = matches!(reply, StoreReply::Unavailable(_));
         match reply {
             StoreReply::Unreadable(reason) => {
                 self.read_failures += 1;
@@ -760,6 +787,10 @@ impl PlacementDriver {
             self.negotiations.insert(group, negotiation);
             offered.push(group);
         }
+        let batch = self.leases.batch().clone();
+        self.with_outages(|outages, time, groups| {
+            outages.on_batch(&batch, write.time.physical(), time, groups);
+        });
         self.send_offers(&offered);
         for (stop, expiration) in plan.stopped {
             self.stops.remove(&stop.group);
@@ -814,6 +845,8 @@ impl PlacementDriver {
         self.are_all_groups_reached = None;
         self.leases.revision = stored.revision;
         self.leases.load_stored(stored.delta_log, &self.view);
+        let written_at = stored.time.map_or(0, HybridTimestamp::physical);
+        (self.outages).load(self.leases.batch(), written_at, self.time_ms());
         let is_skipped_by_bug = match stored.revision {
             0 => bug_enabled(Bug::NoWaitAfterDeletion),
             _ => bug_enabled(Bug::NoWaitAfterRestore),
@@ -944,15 +977,7 @@ impl PlacementDriver {
 
     /// Whether a pending request decides about this driver's role.
     fn has_pending_leadership_request(&self) -> bool {
-        let is_leadership_request = |request: &_| {
-            matches!(
-                request,
-                StoreRequest::Read
-                    | StoreRequest::TakeEpoch { .. }
-                    | StoreRequest::DeleteRemains(_)
-            )
-        };
-        self.requests.count(is_leadership_request) > 0
+        self.requests.count(is_about_role) > 0
     }
 
     /// Reads the leases that other drivers have stored, before this driver becomes active.
@@ -964,7 +989,7 @@ impl PlacementDriver {
     }
 
     /// Handles the result of a read. Only drivers that are not active yet read the store.
-    fn on_read(&mut self, stored: StoreContents) {
+    fn on_read(&mut self, mut stored: StoreContents) {
         let epoch = stored.epoch.revision;
         if self.leadership.own_epoch() == Some(stored.epoch) {
             if let Some(missing) = stored.missing_key {
@@ -977,6 +1002,7 @@ impl PlacementDriver {
             self.write_failures = 0;
             self.retry_at = 0;
             self.emit(DriverEvent::Active { epoch });
+            (self.outages).activate(std::mem::take(&mut stored.outages), self.time_ms());
             self.load_stored(stored);
         } else {
             if let Some(time) = stored.time {
@@ -1017,6 +1043,7 @@ impl PlacementDriver {
         self.last_tick = None;
         self.view.health.clear_pending_offers();
         self.balancer.reset();
+        self.outages.deactivate();
         for (_, stop) in std::mem::take(&mut self.stops) {
             self.outputs.push(stop_answer(&stop, None));
         }
@@ -1055,6 +1082,7 @@ impl PlacementDriver {
         }
         if self.role().is_active() {
             self.leases.recheck(&groups, &self.view);
+            self.outages.recheck();
         }
     }
 
@@ -1073,8 +1101,9 @@ impl PlacementDriver {
         if !negotiation.apply_answer(answer) {
             return;
         }
-        if answer.decision != GrantDecision::Accepted {
-            self.emit(DriverEvent::Redirected(answer.group));
+        match answer.decision {
+            GrantDecision::Accepted => self.outages.record_acceptance(answer.group, self.time_ms()),
+            _ => self.emit(DriverEvent::Redirected(answer.group)),
         }
         if self.grants.offer_answered() {
             self.renew_between_ticks();
@@ -1112,6 +1141,10 @@ impl PlacementDriver {
             }
             None => {}
         }
+        let is_active = self.role().is_active();
+        self.with_outages(|outages, time, groups| {
+            outages.on_report(report, time, is_active.then_some(groups));
+        });
     }
 
     /// The name of a node that is up.
@@ -1127,6 +1160,7 @@ impl PlacementDriver {
         let Some(node) = self.reported_node(id) else {
             return;
         };
+        self.outages.record_wrong_clock(id, self.time_ms());
         if (self.view.health).record_wrong_clock(id, ahead_ms, self.now) {
             self.emit(DriverEvent::WrongClock { node, ahead_ms });
         }
@@ -1154,7 +1188,10 @@ impl PlacementDriver {
                 was_stalled,
                 self.view.health.is_stalled(id),
             ) {
-                (Some(node), false, true) => self.emit(DriverEvent::Stalled(node)),
+                (Some(node), false, true) => {
+                    self.outages.record_stalled(id, self.time_ms());
+                    self.emit(DriverEvent::Stalled(node));
+                }
                 (Some(node), true, false) => self.emit(DriverEvent::Resumed(node)),
                 _ => {}
             }
@@ -1201,6 +1238,92 @@ impl PlacementDriver {
         self.view.health.remove_fast_clocks(&mut nodes);
         nodes
     }
+
+    // Outages
+
+    /// Cluster time in milliseconds. Reading it does not advance the hybrid clock.
+    fn time_ms(&self) -> u64 {
+        self.clock.peek(self.physical).physical()
+    }
+
+    /// Calls the detector with the time and with what the driver knows of the groups.
+    fn with_outages(&mut self, call: impl FnOnce(&mut OutageDetector, u64, Groups<'_>)) {
+        let (time, assignments) = (self.time_ms(), &*self.view.assignments);
+        let state = &|group| match self.negotiations.get(&group) {
+            _ if !assignments.contains_key(&group) => GroupState::Dropped,
+            _ if self.leases.without_candidate.contains(&group) => GroupState::WithoutReplica,
+            Some(negotiation) if negotiation.answer.is_none() => GroupState::Offered,
+            _ => GroupState::Other,
+        };
+        call(&mut self.outages, time, Groups { assignments, state });
+    }
+
+    /// Records what the driver has done since the last tick, and finds the outages that have begun or ended.
+    fn detect_outages(&mut self) {
+        let (now, time) = (self.now, self.time_ms());
+        let to_time = |at: u64| time.saturating_sub(now.saturating_sub(at));
+        let last_tick = self.ticked_at.replace(now).unwrap_or(now);
+        if now > last_tick + 2 * self.timings.tick_ms {
+            (self.outages).record_state(DriverState::Paused, to_time(last_tick));
+            // The messages of that time are not handled yet. They may show that another driver has taken over.
+            return self.outages.record_state(DriverState::Working, time);
+        }
+        let is_active = self.role().is_active();
+        let waits_since = (self.unstored_since).or(self.requests.oldest_sent_at(is_about_role));
+        let state = match waits_since {
+            Some(_) if self.is_refused => DriverState::RefusedByStore,
+            Some(_) => DriverState::WaitsForStore,
+            None if is_active => DriverState::Working,
+            None => DriverState::Inactive,
+        };
+        (self.outages).record_state(state, waits_since.map_or(time, to_time));
+        if is_active {
+            self.with_outages(OutageDetector::update);
+        }
+    }
+
+    /// Reports open outages, and stores the changed ones, one at a time. No lease waits for that.
+    fn store_outages(&mut self) {
+        for record in self.outages.take_open_changes() {
+            self.emit(DriverEvent::Outage(record));
+        }
+        let is_write = |request: &_| matches!(request, StoreRequest::WriteOutage { .. });
+        if let Some(epoch) = self.leadership.active_epoch()
+            && self.outages.has_unstored()
+            && self.requests.count(is_write) == 0
+            && let Some(record) = self.outages.take_unstored()
+        {
+            let last = self.outages.last();
+            self.send(StoreRequest::WriteOutage {
+                epoch,
+                record,
+                last,
+            });
+        }
+    }
+
+    /// The end of an outage is reported when it is stored. After any other reply the request is repeated.
+    fn on_outage_reply(&mut self, id: RequestId, record: Arc<OutageRecord>, reply: &StoreReply) {
+        if !matches!(reply, StoreReply::Committed(_)) {
+            return;
+        }
+        self.requests.finish(id);
+        if record.outage.to_ms.is_some() {
+            if record.outage.number.is_multiple_of(PRUNE_EVERY) {
+                let id = self.requests.next_id();
+                (self.outputs).push(Output::Store(id, StoreRequest::PruneOutages));
+            }
+            self.emit(DriverEvent::Outage(record));
+        }
+    }
+}
+
+/// Whether the reply to a request decides about the driver's role.
+fn is_about_role(request: &StoreRequest) -> bool {
+    matches!(
+        request,
+        StoreRequest::Read | StoreRequest::TakeEpoch { .. } | StoreRequest::DeleteRemains(_)
+    )
 }
 
 /// Answers a request to stop prolongation. `expiration` is `None` if the request is refused.

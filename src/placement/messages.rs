@@ -1,6 +1,7 @@
 //! Inputs and outputs of a placement driver, with its store requests and their replies.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::codec::Format;
 use crate::codec::delta::DeltaLog;
@@ -13,6 +14,7 @@ use crate::model::lease::{
     StopProlongationResponse,
 };
 use crate::model::topology::{Assignment, ReaderVersion, Topology};
+use crate::placement::outages::{OutageRecord, StoredOutages};
 use crate::placement::storage_policy::StorageFormat;
 
 /// The clocks of the driver's machine at one step.
@@ -109,6 +111,17 @@ pub enum StoreRequest {
     Probe,
     /// Delete the snapshot and the deltas, if some of them are missing. The epoch must be unchanged.
     DeleteRemains(Epoch),
+    /// Store an outage that has begun, changed or ended.
+    WriteOutage {
+        /// The driver's epoch. It must be unchanged.
+        epoch: Epoch,
+        /// The outage.
+        record: Arc<OutageRecord>,
+        /// The highest number and the latest end of all outages.
+        last: (u64, u64),
+    },
+    /// Delete the oldest outages, if there are too many.
+    PruneOutages,
     /// Delete the store's history up to a revision.
     Compact(Revision),
     /// Delete old size rows.
@@ -260,6 +273,8 @@ pub struct StoreContents {
     pub epoch: Epoch,
     /// Which key of the leases is missing, if one is. The other fields are then those of a store without leases.
     pub missing_key: Option<String>,
+    /// The outages. Only the reply to [`StoreRequest::Read`] has them.
+    pub outages: StoredOutages,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
     /// The stored leases, and the position of the next delta.
@@ -289,6 +304,8 @@ pub enum DriverEvent {
         /// Reasons for the write.
         cause: Cause,
     },
+    /// An outage has begun or changed, or it has ended and is stored.
+    Outage(Arc<OutageRecord>),
     /// A batch was not stored, because another one had been stored before.
     WriteConflict,
     /// A batch may or may not have been stored. Contains the reason.

@@ -13,6 +13,7 @@
 //! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
 //! | What if the store has lost leases? | `lost_leases.rs` |
 //! | When does a node that is up lose its leases? | `health.rs` |
+//! | When is an outage recorded, and with which cause? | `outages/detector.rs`; `Evidence::diagnose` in `outages/evidence.rs` |
 //! | How does Ignite's driver differ? | `rules.rs` |
 //! | What is stored, and under which conditions? | `record/mod.rs` |
 //!
@@ -57,6 +58,7 @@ pub mod load_meter;
 pub mod lost_leases;
 pub mod messages;
 pub mod negotiation;
+pub mod outages;
 pub mod record;
 mod renewal;
 pub mod replica;

@@ -142,6 +142,8 @@ impl Replica {
                 held_until: self.held_until,
                 is_from_watch: true,
             },
+            is_leaving: false,
+            pause: None,
         }
     }
 

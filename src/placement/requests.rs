@@ -73,6 +73,12 @@ impl PendingRequests {
         requests.filter(|request| filter(request)).count()
     }
 
+    /// When the oldest pending request was first sent for which `filter` is true.
+    pub fn oldest_sent_at(&self, filter: impl Fn(&StoreRequest) -> bool) -> Option<u64> {
+        let mut pending = self.pending.values();
+        Some(pending.find(|it| filter(&it.request))?.timer.started_at)
+    }
+
     /// Number of pending heartbeats and probes.
     pub fn periodic_count(&self) -> usize {
         self.pending.values().filter(|it| it.is_periodic()).count()

@@ -16,10 +16,11 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::daemon::sockets::CONNECT_PATH;
 use crate::daemon::view::Status;
+use crate::placement::record::outages::OutageList;
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
-    LeaseDetails, Leases, NodeWindows, Nodes, PrimaryLease, RenewalList, Tables, TimelineResponse,
-    backup, batches, connect, leases, load, operations, status, tables,
+    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
+    TimelineResponse, backup, batches, connect, leases, load, operations, outages, status, tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -116,6 +117,14 @@ fn reading() -> Vec<RouteMethod> {
             .summary("renewals", "Delay and remaining lease time of the last renewals")
             .query::<status::RenewalParameters>()
             .returns::<RenewalList>(),
+        RouteMethod::get("/v1/outages", outages::list)
+            .summary("outages", "When partitions were not served, and why")
+            .details("Also those of earlier runs, of other drivers and of an imported history.")
+            .query::<outages::ListParameters>()
+            .returns::<OutageList>(),
+        RouteMethod::get("/v1/outages/{number}", outages::get)
+            .summary("outage", "Timeline and tables of an outage")
+            .returns::<OutageDetails>(),
         RouteMethod::get("/v1/peers", status::peers)
             .summary("exchange", "Connected node processes, and the traffic with them")
             .returns::<ExchangeStatus>(),
@@ -126,7 +135,7 @@ fn reading() -> Vec<RouteMethod> {
             .summary("events", "Event stream")
             .details(
                 "Server-sent events: `granted`, `elected`, `denied`, `expired`, `stored`, `write-unconfirmed`, \
-                 `driver-active`, `node-up`, `node-down`, `operation`, and `lagged` if the client has missed events. \
+                 `driver-active`, `node-up`, `node-down`, `operation`, `outage`, and `lagged` if the client has missed events. \
                  docs/HTTP.md describes the data of each event. The stream ends when the server shuts down.",
             )
             .media("Success", &["text/event-stream"]),

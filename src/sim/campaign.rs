@@ -269,6 +269,10 @@ impl Summary {
             *runs += u64::from(*count > 0);
         }
         self.measures.add(&result.measures);
+        self.measures.outages = match self.seeds {
+            1 => result.measures.outages.clone(),
+            _ => Vec::new(),
+        };
         let days = result.elapsed_us.max(1) as f64 / 86_400e6;
         let totals = RunTotals {
             bytes_per_day: (result.measures.written_bytes as f64 / days).round() as u64,

@@ -18,8 +18,10 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
+use crate::placement::outages::Outage;
 use crate::placement::record::{BATCH_KEY, delta_key};
 use crate::sim::observer::Observer;
+use crate::sim::outages::{OutageLog, OutageScore};
 use crate::sketch::statistics::KeySnapshot;
 
 /// The measured values of one run or of many.
@@ -38,6 +40,10 @@ pub struct RunMetrics {
     pub never_served: Distribution,
     /// The tables and zones with groups that were not served all the time, by kind and id.
     pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
+    /// The outages that the drivers have recorded. Empty for several runs.
+    pub outages: Vec<Outage>,
+    /// How well the recorded outages of all runs agree with what the nodes served.
+    pub outage_score: OutageScore,
     /// Time from the creation of a group until a node serves it, microseconds.
     pub first_served: Distribution,
     /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one,
@@ -126,6 +132,7 @@ impl RunMetrics {
             own.unserved_at_end = own.unserved_at_end.max(other.unserved_at_end);
             own.longest = own.longest.max(other.longest);
         }
+        self.outage_score.add(&other.outage_score);
         self.write_requests += other.write_requests;
         self.batches += other.batches;
         self.written_bytes += other.written_bytes;
@@ -150,6 +157,7 @@ pub struct MetricsCollector {
     /// Total time without a server of each group that was not served all the time, microseconds.
     unserved_per_group: BTreeMap<GroupId, Micros>,
     lease_gaps: LeaseGaps,
+    outages: OutageLog,
     /// The last holder of each group that is between two accepted leases.
     previous_holders: BTreeMap<GroupId, NodeName>,
     /// The last common expiration that has passed without a renewal.
@@ -175,6 +183,7 @@ impl MetricsCollector {
             .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
         self.metrics.without_majority = groups.count() as u64;
         self.metrics.traffic = cluster.message_counts();
+        (self.metrics.outages, self.metrics.outage_score) = self.outages.finish(cluster);
         self.metrics
     }
 
@@ -336,6 +345,7 @@ impl Observer for MetricsCollector {
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        self.outages.on_cluster_event(cluster, event);
         let metrics = &mut self.metrics;
         match event {
             ClusterEvent::Driver(_, event) => match event {

@@ -6,6 +6,7 @@
 //! | [`observer`] | [`Observer`]: receives every event of a simulation |
 //! | [`check`] | checks the invariants |
 //! | [`measure`] | measures unavailability, renewals, writes and load |
+//! | [`outages`] | compares the outages that drivers record with what nodes served |
 //! | [`transcript`] | prints the events |
 //! | [`campaign`] | runs many seeds on several threads |
 //! | [`expectations`] | compares measured values with the scenario's limits |
@@ -18,6 +19,7 @@ pub mod expectations;
 mod injected_bugs_tests;
 pub mod measure;
 pub mod observer;
+pub mod outages;
 pub mod shrink;
 mod simulation;
 pub mod transcript;

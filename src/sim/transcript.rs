@@ -341,14 +341,19 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::Probe => "probe".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
+        StoreRequest::WriteOutage { record, .. } => {
+            format!("store outage {}", record.outage.number)
+        }
+        StoreRequest::PruneOutages => "delete old outages".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
         StoreRequest::PruneSizes { .. } => "delete old size rows".to_owned(),
     };
     let text = format!("request from {}: {text}", Process::Driver(call.driver));
     match call.request {
-        StoreRequest::Heartbeat { .. } | StoreRequest::Probe | StoreRequest::PruneSizes { .. } => {
-            Entry::routine(Process::Store, text)
-        }
+        StoreRequest::Heartbeat { .. }
+        | StoreRequest::Probe
+        | StoreRequest::WriteOutage { .. }
+        | StoreRequest::PruneSizes { .. } => Entry::routine(Process::Store, text),
         _ => Entry::at(Process::Store, text),
     }
 }
@@ -510,7 +515,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             Entry::at(Process::Node(*index), text).with_groups(&[offer.group])
         }
         ClusterEvent::OperationExecuted(_)
-        | ClusterEvent::OutageEnded(_)
+        | ClusterEvent::AllServed(_)
         | ClusterEvent::Topology(..)
         | ClusterEvent::LeasesApplied(..)
         | ClusterEvent::TrackerEvents(..) => return None,
@@ -557,7 +562,15 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("load balancing: {leases} leases are moving to less loaded nodes")
         }
         DriverEvent::Halted(reason) => format!("halted: {reason}"),
-        DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => return None,
+        DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {
+            format!(
+                "recorded outage {}: {}",
+                record.outage.number, record.outage.cause
+            )
+        }
+        DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) | DriverEvent::Outage(_) => {
+            return None;
+        }
     })
 }
 

@@ -2,6 +2,7 @@
 
 mod expectations;
 mod metrics;
+mod outages;
 mod progress;
 mod report;
 mod stores;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::check::{expectations, metrics};
+use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
 };
@@ -125,8 +125,7 @@ pub(crate) fn to_text(
         summary.trace_hash,
     );
     if summary.seeds > 0 {
-        let outages = metrics::describe_outages(&summary.measures);
-        let _ = writeln!(text, "{outages}");
+        let _ = writeln!(text, "{}", metrics::describe_outages(&summary.measures));
         text.push_str(&describe_store_majority(info, summary));
         if !info.has_random_schedule && has_few_outages(summary) {
             text.push_str(if info.show_objects {
@@ -135,6 +134,7 @@ pub(crate) fn to_text(
                 REPEAT_HINT
             });
         }
+        text.push_str(&outages::to_text(summary));
         if info.show_objects {
             text.push_str(&metrics::describe_objects(&summary.measures));
         }
@@ -325,6 +325,8 @@ pub(crate) fn to_json(
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
         "measures": metrics::to_json(&summary.measures),
+        "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
+        "outage_score": outages::to_json(&summary.measures.outage_score),
         "expectations": info.expectations,
         "violation": found.map(|found| report_to_json(info, found)),
     })

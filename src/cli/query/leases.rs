@@ -12,14 +12,14 @@ use crate::cli::output::{
     stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
 };
 use crate::cli::query::range::{PastTime, parse_past_time};
-use crate::cli::query::{Client, Source, SourceArgs, read_error};
+use crate::cli::query::{Client, Source, SourceArgs, read_error, store_time};
 use crate::cluster::scenario::ProcessNames;
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::view::{LeaseInfo, Status};
 use crate::metastorage::store::Metastorage;
-use crate::model::ids::{GroupId, IdError, NodeName, ObjectId};
+use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::model::lease::LeaseState;
-use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, decode_time, sizes};
+use crate::placement::record::{self, sizes};
 use crate::server::api::{self, Batches, LeaseDetails, LeaseEntry};
 
 /// More leases are omitted on a terminal.
@@ -49,8 +49,8 @@ const PAGE_SIZE: &str = "10000";
     leasehold leases --store etcd://127.0.0.1:2379/prod")]
 pub(crate) struct Leases {
     /// Show only this table, zone or partition, for example table/7, zone/1 or table/7/3
-    #[arg(value_name = "GROUP", value_parser = parse_selection)]
-    selection: Option<Selection>,
+    #[arg(value_name = "GROUP")]
+    selection: Option<GroupSelection>,
     #[command(flatten)]
     source: SourceArgs,
     /// Show only leases of this node
@@ -91,7 +91,7 @@ impl Leases {
             Some(_) => describe_past_time(out, time, revision),
             None => describe_time(out, &source, time, revision),
         };
-        let Some(Selection::Group(group)) = self.selection else {
+        let Some(GroupSelection::Group(group)) = self.selection else {
             let mut listing = self.list(&source, revision)?;
             if let Some((_, time)) = at {
                 listing.time = time;
@@ -144,7 +144,7 @@ impl Leases {
         let mut listing = listing?;
         listing.leases.retain(|it| self.selects(it.lease.group));
         match self.selection {
-            Some(Selection::Object(object)) if listing.leases.is_empty() => {
+            Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
                 let on = holder.map(|it| format!(" on {it}")).unwrap_or_default();
                 Err(CommandError::Failed(format!("{object} has no lease{on}")))
             }
@@ -154,8 +154,8 @@ impl Leases {
 
     fn selects(&self, group: GroupId) -> bool {
         self.selection.is_none_or(|selection| match selection {
-            Selection::Object(object) => object == group.into(),
-            Selection::Group(selected) => selected == group,
+            GroupSelection::Object(object) => object == group.into(),
+            GroupSelection::Group(selected) => selected == group,
         })
     }
 
@@ -188,24 +188,9 @@ fn fetch_nodes(client: &Client) -> Result<Vec<NodeName>, CommandError> {
     Ok(status.nodes.into_iter().map(|node| node.name).collect())
 }
 
-/// All partitions of a table or zone, or one.
-#[derive(Clone, Copy, Debug)]
-enum Selection {
-    Object(ObjectId),
-    Group(GroupId),
-}
-
-fn parse_selection(text: &str) -> Result<Selection, IdError> {
-    let object = text.parse().map(Selection::Object);
-    object.or_else(|_| text.parse().map(Selection::Group))
-}
-
 /// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
 fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandError> {
-    let now = match source {
-        Source::Instance(client) => client.get::<Status>("/v1/status", &[])?.time,
-        Source::Store(store) => store_time(&**store, None)?,
-    };
+    let now = source.cluster_time()?;
     let time = at.resolve(now);
     if time > now {
         return Err(CommandError::Failed(format!(
@@ -259,14 +244,6 @@ fn read_one(
     let (revision_of_batch, lease) = lease.ok_or_else(none)?;
     let time = store_time(store, revision)?;
     Ok(LeaseDetails::new(revision_of_batch, time, lease))
-}
-
-/// Time of the last write or heartbeat, by the clock of the active driver. Milliseconds.
-fn store_time(store: &dyn Metastorage, revision: Option<u64>) -> Result<u64, CommandError> {
-    let heartbeat = store.get(HEARTBEAT_KEY, revision).map_err(ReadError::from);
-    let time = heartbeat.and_then(|entry| Ok(entry.as_ref().map(decode_time).transpose()?));
-    let time = time.map_err(read_error)?;
-    Ok(time.map_or(0, |time| time.physical()))
 }
 
 /// Reads the leases, now or at a revision.

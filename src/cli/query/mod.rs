@@ -4,6 +4,7 @@
 
 pub(crate) mod leases;
 pub(crate) mod load;
+pub(crate) mod outages;
 pub(crate) mod peers;
 pub(crate) mod range;
 pub(crate) mod records;
@@ -29,9 +30,10 @@ use crate::cli::output::CommandError;
 use crate::daemon::http_client::{BlockingHttpClient, BodyReader, HttpError, ServerUrl};
 use crate::daemon::recovery::{Instance, check_readable, store_path};
 use crate::daemon::tls::Tls;
+use crate::daemon::view::Status;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
-use crate::placement::record::ReadError;
+use crate::placement::record::{HEARTBEAT_KEY, ReadError, decode_time};
 
 /// The default of `leasehold run --data`.
 const DEFAULT_DATA: &str = "leasehold-data";
@@ -77,6 +79,24 @@ pub(crate) enum Source {
     Instance(Client),
     /// A data directory without a running instance, or an etcd.
     Store(Arc<dyn Metastorage>),
+}
+
+impl Source {
+    /// Cluster time; without an instance, the last stored one. Milliseconds since the Unix epoch.
+    pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
+        match self {
+            Self::Instance(client) => Ok(client.get::<Status>("/v1/status", &[])?.time),
+            Self::Store(store) => store_time(&**store, None),
+        }
+    }
+}
+
+/// Time of the last write or heartbeat, by the clock of the active driver. Milliseconds.
+fn store_time(store: &dyn Metastorage, revision: Option<u64>) -> Result<u64, CommandError> {
+    let heartbeat = store.get(HEARTBEAT_KEY, revision).map_err(ReadError::from);
+    let time = heartbeat.and_then(|entry| Ok(entry.as_ref().map(decode_time).transpose()?));
+    let time = time.map_err(read_error)?;
+    Ok(time.map_or(0, |time| time.physical()))
 }
 
 impl SourceArgs {

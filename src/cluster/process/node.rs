@@ -16,6 +16,7 @@ use crate::model::lease::{NodeReport, Request};
 use crate::model::topology::ReaderVersion;
 use crate::node::Node;
 use crate::placement::load_meter::LoadMeter;
+use crate::placement::outages::PauseDetector;
 use crate::placement::replica::{self, Replica};
 use crate::placement::tracker::tracker_events;
 use crate::sketch::statistics::KeySnapshot;
@@ -24,6 +25,9 @@ use crate::sketch::statistics::KeySnapshot;
 pub(crate) const fn local_time(now: Micros) -> u64 {
     now + (1 << 40)
 }
+
+/// Time between two reports of a node that watches the store.
+pub(crate) const REPORT_INTERVAL: Micros = 1_000 * MICROS_PER_MILLI;
 
 /// A node, up or down.
 #[derive(Debug)]
@@ -68,6 +72,7 @@ struct Watcher {
     replica: Replica,
     /// Counts the cost of client requests.
     meter: LoadMeter,
+    pauses: PauseDetector,
 }
 
 impl NodeProcess {
@@ -198,7 +203,11 @@ impl NodeProcess {
                 replica.set_start_time(HybridTimestamp::MIN.plus_millis(self.physical(now)));
             }
             let meter = LoadMeter::new(incarnation.clone(), scenario.load.sample_every);
-            RunningNode::Watching(Box::new(Watcher { replica, meter }))
+            RunningNode::Watching(Box::new(Watcher {
+                replica,
+                meter,
+                pauses: PauseDetector::default(),
+            }))
         });
         (self.down_since, self.leaving_since, self.last_seen_at) = (None, None, now);
         incarnation
@@ -267,11 +276,25 @@ impl NodeProcess {
     }
 
     /// The report of a node that watches the store, unless it is down or paused.
-    pub(crate) fn report(&self, now: Micros) -> Option<NodeReport> {
-        let (replica, physical) = self
-            .replica(now)
-            .filter(|_| !self.uses_push && !self.is_paused())?;
-        Some(replica.report(physical))
+    pub(crate) fn report(&mut self, now: Micros) -> Option<NodeReport> {
+        if self.is_paused() {
+            return None;
+        }
+        self.detect_pause(now);
+        let (physical, is_leaving) = (self.physical(now), self.leaving_since.is_some());
+        self.watcher().map(|watcher| NodeReport {
+            is_leaving,
+            pause: watcher.pauses.recent(now / MICROS_PER_MILLI),
+            ..watcher.replica.report(physical)
+        })
+    }
+
+    /// Records that a node which watches the store runs.
+    pub(crate) fn detect_pause(&mut self, now: Micros) {
+        if let Some(watcher) = self.watcher() {
+            let max_gap_ms = Some(REPORT_INTERVAL / MICROS_PER_MILLI);
+            watcher.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
+        }
     }
 
     /// Gives an input to the replica of a node that watches the store; returns its outputs.

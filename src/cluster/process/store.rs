@@ -108,7 +108,9 @@ impl StoreProcess {
         let is_write = is_batch
             || matches!(
                 call.request,
-                StoreRequest::Heartbeat { .. } | StoreRequest::TakeEpoch { .. }
+                StoreRequest::Heartbeat { .. }
+                    | StoreRequest::TakeEpoch { .. }
+                    | StoreRequest::WriteOutage { .. }
             );
         let store_us = ctx.scenario.network.store_us;
         if is_write && ctx.now < self.faults.full_until {

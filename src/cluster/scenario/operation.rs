@@ -546,6 +546,8 @@ pub struct Swarm {
     pub until: Duration,
     /// Maximum number of faults of one kind.
     pub max_per_kind: u32,
+    /// Whether each seed has one operation only, of any kind.
+    pub single: bool,
     /// Kinds that are never drawn.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<Action>,
@@ -565,6 +567,7 @@ impl Default for Swarm {
             from: Duration::from_secs(20),
             until: Duration::from_secs(9 * 60),
             max_per_kind: 4,
+            single: false,
             without: Vec::new(),
             always: Vec::new(),
             settings: true,

@@ -110,6 +110,7 @@ impl Scenario {
         }
         let percent = generator.rng.random_range(5..=45);
         let names = scenario.process_names();
+        let mut drawn = Vec::new();
         for action in Action::ALL {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
@@ -120,11 +121,17 @@ impl Scenario {
                     it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
                 })
                 .collect();
-            let is_included = swarm.always.contains(action) || is_drawn;
+            let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
             if is_included && !swarm.without.contains(action) {
-                scenario.operations.extend(operations);
+                drawn.extend(Some(operations).filter(|it| !it.is_empty()));
             }
         }
+        if swarm.single && !drawn.is_empty() {
+            let mut kind = drawn.swap_remove(generator.rng.random_range(0..drawn.len()));
+            kind.truncate(1);
+            drawn = vec![kind];
+        }
+        scenario.operations.extend(drawn.into_iter().flatten());
         scenario.operations.sort_by_key(|operation| operation.at);
         scenario
     }

@@ -70,6 +70,7 @@ pub const KEYS: &[Key] = &[
     key("swarm-from",            Time,        Never,          "swarm",    &["from"]),
     key("swarm-until",           Time,        Never,          "swarm",    &["until"]),
     key("swarm-max-per-kind",    Number,      Never,          "swarm",    &["max_per_kind"]),
+    key("swarm-single",          Plain,       Never,          "swarm",    &["single"]),
     key("swarm-without",         Plain,       Never,          "swarm",    &["without"]),
     key("swarm-always",          Plain,       Never,          "swarm",    &["always"]),
     key("swarm-settings",        Plain,       Never,          "swarm",    &["settings"]),

@@ -12,7 +12,7 @@ use crate::exchange::message::fields::{
 use crate::exchange::packet::{Version, VersionRange};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{Incarnation, NodeId};
-use crate::model::lease::{AppliedLeases, NodeReport};
+use crate::model::lease::{AppliedLeases, NodeReport, Pause};
 
 /// Maximum length of the reason in a `Close` message; the rest is ignored.
 const MAX_REASON_CHARS: usize = 500;
@@ -137,6 +137,8 @@ pub struct NodeStatus {
     pub ahead_of_machine_ms: i64,
     /// The same for the clock on which the node's leases expire. `None` if it has no valid batch.
     pub ahead_of_cluster_ms: Option<i64>,
+    /// As in [`NodeReport`]. An older release sends none.
+    pub pause: Option<Pause>,
 }
 
 impl NodeStatus {
@@ -148,6 +150,8 @@ impl NodeStatus {
             last_driver_time: self.last_driver_time,
             last_offer_time: self.last_offer_time,
             leases: self.leases,
+            is_leaving: false,
+            pause: self.pause,
         })
     }
 
@@ -175,6 +179,10 @@ impl NodeStatus {
         ] {
             put_u64(out, offset.cast_unsigned());
         }
+        if let Some(pause) = self.pause {
+            put_u64(out, pause.duration_ms);
+            put_u64(out, pause.ended_ms_ago);
+        }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -192,6 +200,13 @@ impl NodeStatus {
             ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
             ahead_of_cluster_ms: Some(reader.u64("offset to the cluster")?.cast_signed())
                 .filter(|offset| *offset != NO_OFFSET),
+            pause: match reader.rest() {
+                [] => None,
+                _ => Some(Pause {
+                    duration_ms: reader.u64("duration of the pause")?,
+                    ended_ms_ago: reader.u64("end of the pause")?,
+                }),
+            },
         })
     }
 }

@@ -9,6 +9,8 @@
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`] as JSON: the size of the batch written at that time |
+//! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
+//! | `outage/last` | the highest number of an outage, and the latest end |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
 //! gap. A new snapshot deletes the deltas before it.
@@ -24,6 +26,7 @@
 
 mod history;
 mod keys;
+pub mod outages;
 mod read;
 pub mod sizes;
 pub mod verify;

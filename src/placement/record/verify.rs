@@ -18,6 +18,7 @@ use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_PREFIX, decode_time,
     has_checksum, size_range,
 };
+use crate::placement::record::outages::{self, OUTAGE_PREFIX};
 use crate::placement::record::read::{ReadError, StoredState, read};
 use crate::placement::record::sizes::{DELTA_FORMAT, SizeRow};
 
@@ -116,8 +117,14 @@ impl Verifier<'_> {
         damaged: Option<Revision>,
     ) -> Result<Vec<CheckedBatch>, StoreError> {
         let mut batches = Vec::new();
-        for key in [EPOCH_KEY, HEARTBEAT_KEY, BATCH_KEY, DELTA_PREFIX] {
-            let entries = if key == DELTA_PREFIX {
+        for key in [
+            EPOCH_KEY,
+            HEARTBEAT_KEY,
+            BATCH_KEY,
+            DELTA_PREFIX,
+            OUTAGE_PREFIX,
+        ] {
+            let entries = if key.ends_with(b"/") {
                 self.store.range(&Range {
                     at,
                     ..Range::prefix(key)
@@ -223,6 +230,11 @@ impl Verifier<'_> {
         let key = &*entry.key;
         let revision = Some(entry.mod_revision);
         if !has_checksum(key) {
+            if key.starts_with(OUTAGE_PREFIX)
+                && let Err(error) = outages::check(entry)
+            {
+                self.add_finding(revision, Some(key), error.to_string());
+            }
             if (key == HEARTBEAT_KEY || key == EPOCH_KEY)
                 && let Err(error) = decode_time(entry)
             {

@@ -17,6 +17,7 @@ use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
     SIZE_PREFIX, decode_time, delta_key, encode_time, size_key,
 };
+use crate::placement::record::outages::{self, OUTAGE_PREFIX};
 use crate::placement::record::read::{StoredState, read_entries};
 use crate::placement::record::sizes::SizeRow;
 use crate::placement::storage_policy::required_version_for;
@@ -36,7 +37,7 @@ pub fn execute_request(
     let result = match request {
         StoreRequest::Read => {
             let transaction = Transaction {
-                success: read_contents(),
+                success: [read_contents(), outages::read_operations().into()].concat(),
                 ..Transaction::default()
             };
             (store.invoke(transaction))
@@ -79,6 +80,15 @@ pub fn execute_request(
         ),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, reader, epoch),
         StoreRequest::Write(write) => write_batch(store, reader, &write, encoded),
+        StoreRequest::WriteOutage {
+            epoch,
+            record,
+            last,
+        } => outages::write(store, epoch_conditions(epoch), record, last).map(|revision| {
+            let refused = || StoreReply::Unavailable("another driver is active".to_owned());
+            revision.map_or_else(refused, StoreReply::Committed)
+        }),
+        StoreRequest::PruneOutages => outages::prune(store).map(StoreReply::Committed),
         StoreRequest::Compact(revision) => {
             (store.compact(revision)).map(|()| StoreReply::Committed(revision))
         }
@@ -122,7 +132,11 @@ fn contents_reply(
 }
 
 fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordError> {
-    let [epoch, heartbeat, leases @ ..] = entries else {
+    let is_outage = |entry: &Option<Entry>| {
+        (entry.as_ref()).is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
+    };
+    let (outages, entries): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_outage);
+    let [epoch, heartbeat, leases @ ..] = &entries[..] else {
         return Err(RecordError::MissingReads(entries.len()));
     };
     let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
@@ -138,6 +152,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
             time: epoch.as_ref().map(decode_time).transpose()?,
         },
         missing_key,
+        outages: outages::decode_stored(&outages),
         revision: state.as_ref().map_or(0, |state| state.revision),
         required_version: state.as_ref().map(|state| state.required_version),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),

@@ -8,6 +8,7 @@ pub(super) mod connect;
 pub(super) mod leases;
 pub(super) mod load;
 pub(super) mod operations;
+pub(super) mod outages;
 pub(super) mod status;
 pub(super) mod tables;
 
@@ -24,6 +25,7 @@ use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
+use crate::placement::outages::{Outage, OutageRecord, Step};
 use crate::placement::record::SizeRow;
 use crate::placement::record::sizes::SizeSummary;
 use crate::sketch::key::Key;
@@ -38,6 +40,53 @@ pub struct Problem {
     pub status: u16,
     /// What is wrong, and what to do.
     pub detail: String,
+}
+
+/// `GET /v1/outages/{number}`
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct OutageDetails {
+    /// Times and cause.
+    #[serde(flatten)]
+    pub outage: Outage,
+    /// What the cause means, and what can't be known.
+    pub explanation: String,
+    /// The steps, ascending by time.
+    pub timeline: Vec<Step>,
+    /// The tables and zones with partitions that were not served, ascending.
+    pub tables: Vec<AffectedTable>,
+}
+
+/// A table or zone in an outage.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AffectedTable {
+    /// The table or zone.
+    pub table: ObjectId,
+    /// Number of its partitions that were not served.
+    pub partitions: u64,
+}
+
+impl OutageDetails {
+    /// The error for a number without an outage.
+    pub fn missing(number: u64) -> String {
+        format!("outage {number} is not stored: `leasehold outages` lists those that are")
+    }
+}
+
+impl From<OutageRecord> for OutageDetails {
+    fn from(record: OutageRecord) -> Self {
+        let mut tables = BTreeMap::<ObjectId, u64>::new();
+        for group in record.groups.iter() {
+            *tables.entry((*group).into()).or_default() += 1;
+        }
+        let tables = tables.into_iter();
+        Self {
+            explanation: record.explanation(),
+            outage: record.outage,
+            timeline: record.timeline,
+            tables: (tables.map(|(table, partitions)| AffectedTable { table, partitions }))
+                .collect(),
+        }
+    }
 }
 
 /// `GET /healthz`

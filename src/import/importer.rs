@@ -5,16 +5,18 @@ use std::fmt::Display;
 use std::io::{BufRead, Read};
 use std::sync::Arc;
 
-use crate::cli::import::dump::{self, DumpEntry, LEASES_KEY, Line};
-use crate::cli::import::history::History;
-use crate::cli::import::metadata;
-use crate::cli::import::summary::{DumpCounts, Summary};
-use crate::cli::input::{Payload, read_limited};
-use crate::cli::output::{self, CommandError, Context, count, counted};
+use thiserror::Error;
+
 use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
+use crate::counted::{count, counted};
 use crate::daemon::imported::{ImportedCluster, PackedAssignments};
 use crate::daemon::recovery::load_initial_state;
+use crate::import::dump::{self, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
+use crate::import::history::History;
+use crate::import::metadata;
+use crate::import::outages::DumpOutages;
+use crate::import::summary::{DumpCounts, Summary};
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Revision, StoreError};
 use crate::model::batch::{LeaseBatch, Row};
@@ -23,8 +25,8 @@ use crate::model::ids::{GroupId, GroupKind};
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
 
-/// Below the store's limit for a value. About 8,000,000 leases in a compact format.
-const MAX_BATCH_BYTES: u64 = 60 << 20;
+/// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
+pub const MAX_BATCH_BYTES: u64 = 60 << 20;
 
 /// A byte takes two digits.
 const MAX_LINE_BYTES: u64 = 2 * MAX_BATCH_BYTES;
@@ -34,7 +36,22 @@ const MAX_LINE_BYTES: u64 = 2 * MAX_BATCH_BYTES;
 const MAX_MISSING_REVISIONS: u64 = 1_000_000;
 
 /// Further warnings are only counted.
-const MAX_PRINTED_WARNINGS: u64 = 100;
+const MAX_REPORTED_WARNINGS: u64 = 100;
+
+/// Why an import has failed. `place` is the name of the input, with the line of a dump.
+#[derive(Debug, Error)]
+#[allow(missing_docs)] // Fields have the same meaning in all variants.
+pub enum ImportError {
+    /// The input can't be read, or is not usable.
+    #[error("{place}: {reason}")]
+    Input { place: String, reason: String },
+    /// A line of a dump is damaged. The others may be valid.
+    #[error("{place}: {reason}")]
+    DamagedLine { place: String, reason: String },
+    /// The store can't be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
 
 /// Why a line was not imported.
 enum LineError {
@@ -42,10 +59,14 @@ enum LineError {
     Store(StoreError),
 }
 
-/// An import in progress.
-pub(crate) struct Importer<'a> {
+/// An import in progress. Discard the store unless [`finish`](Self::finish) has succeeded.
+pub struct Importer<'a> {
     store: &'a SledStore,
+    on_warning: &'a dyn Fn(&str),
     history: History,
+    outages: DumpOutages,
+    /// Whether the current revision has only the key that each invoke stores.
+    is_failed_invoke: bool,
     /// Name of the current input.
     name: String,
     /// Stays empty for single batches.
@@ -64,9 +85,16 @@ pub(crate) struct Importer<'a> {
 }
 
 impl<'a> Importer<'a> {
-    pub fn new(store: &'a SledStore) -> Result<Self, StoreError> {
+    /// Begins an import. `on_warning` gets the first 100 warnings.
+    ///
+    /// # Errors
+    /// If the store is not empty.
+    pub fn new(store: &'a SledStore, on_warning: &'a dyn Fn(&str)) -> Result<Self, StoreError> {
         Ok(Self {
             store,
+            on_warning,
+            outages: DumpOutages::new(),
+            is_failed_invoke: false,
             history: History::new(store)?,
             name: String::new(),
             counts: DumpCounts::default(),
@@ -81,56 +109,57 @@ impl<'a> Importer<'a> {
         })
     }
 
-    /// Imports a single batch as the next revision.
-    pub fn read_batch(&mut self, name: String, input: impl Read) -> Result<(), CommandError> {
-        self.name.clone_from(&name);
-        let with_hint = |error: CommandError| {
-            CommandError::Failed(format!(
-                "{}. Expected a lease batch, or the output of `ldb --hex scan`, which starts with 0x",
-                error.message()
-            ))
-        };
-        let bytes = read_limited(input, MAX_BATCH_BYTES).context(&name);
-        let payload = Payload::new(name, bytes.map_err(with_hint)?, None)?;
-        let decoded = payload.decode(false).map_err(with_hint)?;
+    /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the result of decoding `payload`.
+    ///
+    /// # Errors
+    /// If the store can't be written.
+    pub fn add_single_batch(
+        &mut self,
+        name: String,
+        payload: &[u8],
+        decoded: Decoded,
+    ) -> Result<(), ImportError> {
+        self.name = name;
         self.revision += 1;
         let time = renewal_time(&decoded.batch).unwrap_or(self.history.time());
-        (self.add_batch(time, payload.payload(), decoded)).map_err(write_error)
+        Ok(self.add_batch(time, payload, decoded)?)
     }
 
-    /// Imports a whole dump. It must be the only input.
+    /// Imports a whole dump, as `ldb --hex scan` prints it. It must be the only input.
+    ///
+    /// # Errors
+    /// If the input can't be read, the store can't be written, or a line is damaged and `skip_damaged` is false.
     pub fn read_dump(
         &mut self,
         name: String,
         mut input: impl BufRead,
         skip_damaged: bool,
-    ) -> Result<(), CommandError> {
+    ) -> Result<(), ImportError> {
         self.name = name;
         let mut line = Vec::new();
         loop {
             line.clear();
             let read = (input.by_ref().take(MAX_LINE_BYTES + 1)).read_until(b'\n', &mut line);
-            if read.context(&self.name)? == 0 {
+            if read.map_err(|error| input_error(self.name.clone(), error))? == 0 {
                 break;
             }
             self.counts.lines += 1;
             if line.len() as u64 > MAX_LINE_BYTES {
                 let limit = MAX_LINE_BYTES >> 20;
                 let why = format!("the line is longer than {limit} MiB: remove it from the dump");
-                return Err(CommandError::with_context(self.place(), why));
+                return Err(input_error(self.place(), why));
             }
             match self.add_line(&line) {
                 Ok(()) => {}
-                Err(LineError::Store(error)) => return Err(write_error(error)),
+                Err(LineError::Store(error)) => return Err(error.into()),
                 Err(LineError::Damaged(why)) if skip_damaged => {
                     self.counts.damaged_lines += 1;
+                    self.outages.add_gap();
                     self.warn(why);
                 }
-                Err(LineError::Damaged(why)) => {
-                    let why = format!(
-                        "{why}. Make a new dump, or import the other lines with --skip-damaged"
-                    );
-                    return Err(CommandError::with_context(self.place(), why));
+                Err(LineError::Damaged(reason)) => {
+                    let place = self.place();
+                    return Err(ImportError::DamagedLine { place, reason });
                 }
             }
         }
@@ -142,7 +171,7 @@ impl<'a> Importer<'a> {
                  the newest leases may be missing"
             ));
         }
-        self.history.advance(last, self.time).map_err(write_error)
+        Ok(self.complete_revision(last)?)
     }
 
     fn add_line(&mut self, line: &[u8]) -> Result<(), LineError> {
@@ -160,6 +189,7 @@ impl<'a> Importer<'a> {
             self.start_revision(entry.revision)?;
         }
         self.time = entry.time;
+        self.is_failed_invoke &= entry.key.starts_with(INVOKE_PREFIX);
         if entry.key == LEASES_KEY {
             return self.add_leases(entry);
         }
@@ -187,8 +217,18 @@ impl<'a> Importer<'a> {
             }
             self.missing_revisions += gap;
         }
+        if gap > 0 {
+            self.outages.add_gap();
+        }
         self.revision = revision;
-        (self.history.advance(last, self.time)).map_err(LineError::Store)
+        self.complete_revision(last).map_err(LineError::Store)
+    }
+
+    fn complete_revision(&mut self, revision: Revision) -> Result<(), StoreError> {
+        if std::mem::replace(&mut self.is_failed_invoke, true) {
+            self.outages.add_failed_invoke(self.time.physical());
+        }
+        self.history.advance(revision, self.time)
     }
 
     fn add_leases(&mut self, entry: DumpEntry) -> Result<(), LineError> {
@@ -213,7 +253,13 @@ impl<'a> Importer<'a> {
                  way: compact-v1 was written with more than 8 node ids for at most 8 names",
             );
         }
-        (self.add_batch(entry.time, &payload, decoded)).map_err(LineError::Store)
+        let batch = decoded.batch.clone();
+        (self.add_batch(entry.time, &payload, decoded)).map_err(LineError::Store)?;
+        if let Some(interval) = self.history.lease_interval_ms() {
+            self.outages.set_lease_interval(interval);
+        }
+        (self.outages).add_batch(batch, self.history.time().physical(), &self.assignments);
+        Ok(())
     }
 
     fn add_batch(
@@ -236,6 +282,10 @@ impl<'a> Importer<'a> {
 
     fn set_assignment(&mut self, group: GroupId, value: Option<&[u8]>) {
         self.assignments.remove(&group);
+        match value {
+            Some(_) => self.outages.dropped.remove(&group),
+            None => self.outages.dropped.insert(group),
+        };
         match value.map(dump::decode_replicas) {
             Some(Ok(replicas)) if replicas.iter().any(|replica| replica.is_voter) => {
                 let known = self.replica_sets.get(&*replicas).cloned();
@@ -263,23 +313,26 @@ impl<'a> Importer<'a> {
 
     fn warn(&mut self, message: impl Display) {
         self.warnings += 1;
-        if self.warnings <= MAX_PRINTED_WARNINGS {
-            output::warn(format_args!("{}: {message}", self.place()));
+        if self.warnings <= MAX_REPORTED_WARNINGS {
+            (self.on_warning)(&format!("{}: {message}", self.place()));
         }
     }
 
-    /// Completes the history and stores the description of the cluster. `data` is the name of the
-    /// data directory.
-    pub fn finish(mut self, data: String) -> Result<Summary, CommandError> {
-        if self.warnings > MAX_PRINTED_WARNINGS {
-            let more = count(self.warnings - MAX_PRINTED_WARNINGS);
-            output::warn(format_args!("and {more} more"));
+    /// Completes the history and stores the outages and the description of the cluster.
+    ///
+    /// # Errors
+    /// If there was no batch, or the store can't be written.
+    pub fn finish(mut self) -> Result<Summary, ImportError> {
+        if self.warnings > MAX_REPORTED_WARNINGS {
+            let more = count(self.warnings - MAX_REPORTED_WARNINGS);
+            (self.on_warning)(&format!("and {more} more"));
         }
         let none = "the dump has no leases (key placementdriver.leases): dump metastorage/db of a \
                     node of the metastorage group. Ignite flushes it about once an hour";
-        let batches = self.history.finish().map_err(write_error)?;
-        let batches = batches.ok_or(none).context(&self.name)?;
+        let batches = self.history.finish()?;
+        let batches = batches.ok_or_else(|| input_error(self.name, none))?;
         let dump = (self.counts.lines > 0).then_some(self.counts);
+        let outages = self.outages.finish(self.store, &self.assignments)?;
         (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
         let (metadata, objects) = metadata::derive(&batches.leases, &self.assignments);
         metadata.write(self.store)?;
@@ -297,13 +350,15 @@ impl<'a> Importer<'a> {
         let unusable = check_simulation(self.store)
             .err()
             .map(|why| format!("the history can be read, but not simulated: {why}"));
-        for warning in gaps.into_iter().chain(unusable) {
+        let unknown = Some(self.outages.unknown_periods).filter(|it| *it > 0).map(|periods| {
+            format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "period"))
+        });
+        for warning in [gaps, unusable, unknown].into_iter().flatten() {
             self.warnings += 1;
-            output::warn(warning);
+            (self.on_warning)(&warning);
         }
         let count_of = |kind| objects.keys().filter(|(it, _)| *it == kind).count() as u64;
         Ok(Summary {
-            data,
             batches: batches.count,
             batch_bytes: batches.bytes,
             first_revision: batches.first.revision,
@@ -318,6 +373,7 @@ impl<'a> Importer<'a> {
             replicas: metadata.replicas.unwrap_or(0),
             assignments: self.assignments.len() as u64,
             lease_interval_ms: imported.lease_interval_ms,
+            outages: dump.is_some().then_some(outages),
             warnings: self.warnings,
             dump,
         })
@@ -333,10 +389,9 @@ fn check_simulation(store: &SledStore) -> Result<(), String> {
     }
 }
 
-fn write_error(error: StoreError) -> CommandError {
-    CommandError::Failed(format!(
-        "{error}. Nothing was imported: free some space, or choose another disk with --data"
-    ))
+fn input_error(place: String, reason: impl Display) -> ImportError {
+    let reason = reason.to_string();
+    ImportError::Input { place, reason }
 }
 
 /// A time at which all leases have started, and most accepted ones are just renewed for the default

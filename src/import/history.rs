@@ -57,6 +57,11 @@ impl History {
         self.time
     }
 
+    /// The lease interval that the renewals so far show.
+    pub fn lease_interval_ms(&self) -> Option<u64> {
+        self.batches.as_ref()?.lease_interval_ms()
+    }
+
     /// Stores a heartbeat for each revision up to this one, because a store has no gaps. Revisions
     /// in between get the previous time.
     pub fn advance(&mut self, revision: Revision, time: HybridTimestamp) -> Result<(), StoreError> {

@@ -11,12 +11,15 @@ use crate::model::topology::Replica;
 /// Ignite's key of the lease batch.
 pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
 
+/// Prefix of the key that each invoke stores, also one that fails.
+pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
+
 /// Number of bytes that [`is_dump`] needs.
-pub(crate) const DETECTION_BYTES: u64 = 4;
+pub const DETECTION_BYTES: u64 = 4;
 
 /// Whether an input with these first bytes is a dump. A naive batch can start with `0x` too, but
 /// not with digits after it.
-pub(crate) fn is_dump(start: &[u8]) -> bool {
+pub fn is_dump(start: &[u8]) -> bool {
     (start.strip_prefix(b"0x")).is_some_and(|rest| rest.iter().all(u8::is_ascii_hexdigit))
 }
 

@@ -1,0 +1,88 @@
+//! The table of outages that `outages` and `check` print.
+
+use std::time::Duration;
+
+use crate::cli::output::{Table, count, short_duration};
+use crate::placement::outages::Outage;
+
+/// Width of the column of nodes that fits 80 columns.
+const MAX_NODES_WIDTH: usize = 12;
+
+/// A duration in milliseconds: `45 ms`, `6.1 s`, `2m 7s`.
+pub(crate) fn duration(millis: u64) -> String {
+    match millis {
+        0..100 => format!("{millis} ms"),
+        100..60_000 => format!("{:.1} s", millis as f64 / 1e3),
+        _ => short_duration(Duration::from_secs(millis / 1_000)),
+    }
+}
+
+/// One line for each outage, and the meaning of its marks. `begin` is the title of the column of the begin, and how to
+/// write a time. An outage that has not ended counts until `now`.
+pub(crate) fn outage_table(
+    outages: &[Outage],
+    begin: (&str, &dyn Fn(u64) -> String),
+    now: u64,
+) -> String {
+    let table = Table::of(outages)
+        .right("#", |it| it.number.to_string())
+        .left(begin.0, |it| begin.1(it.from_ms))
+        .right("duration", |it| {
+            let mark = match (it.to_ms, it.at_least) {
+                (None, _) => ">",
+                (_, true) => "≥",
+                _ => "",
+            };
+            format!("{mark}{}", duration(it.duration_ms(now)))
+        })
+        .right("partitions", |it| count(it.partitions))
+        .left("cause", |it| it.cause.to_string())
+        .left("nodes", |it| match it.nodes.join(",") {
+            names if names.chars().count() <= MAX_NODES_WIDTH => names,
+            names if it.nodes.len() == 1 => {
+                let skipped = names.chars().count() + 1 - MAX_NODES_WIDTH;
+                format!("…{}", names.chars().skip(skipped).collect::<String>())
+            }
+            _ => format!("{} nodes", it.nodes.len()),
+        });
+    let mut text = table.text();
+    if outages.iter().any(|it| it.to_ms.is_none()) {
+        text.push_str(">: has not ended\n");
+    }
+    if outages.iter().any(|it| it.at_least && it.to_ms.is_some()) {
+        text.push_str(
+            "≥: at least. The batches show neither when a node failed nor the store's latency\n",
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::output::{assert_fits_80_columns, utc_seconds};
+    use crate::placement::outages::OutageCause;
+
+    #[test]
+    fn table_fits_80_columns() {
+        let outage = |to_ms, nodes: &[&str]| Outage {
+            number: 9_999,
+            from_ms: 1_774_000_000_000,
+            to_ms,
+            partitions: 10_000_000,
+            nodes: nodes.iter().map(|name| (*name).into()).collect(),
+            cause: OutageCause::StoreLostWrites,
+            at_least: true,
+        };
+        let outages = [
+            outage(None, &["ignite-node-with-a-long-name-7"]),
+            outage(Some(1_774_003_599_000), &["node1"; 1_000]),
+        ];
+        let text = outage_table(&outages, ("began (UTC)", &utc_seconds), 1_774_080_000_000);
+        assert_fits_80_columns(&text);
+        assert!(
+            text.contains("…long-name-7") && text.contains("≥59m 59s"),
+            "{text}"
+        );
+    }
+}

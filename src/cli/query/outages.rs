@@ -1,0 +1,198 @@
+//! `leasehold outages`: lists the recorded outages, or explains one.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::outage_table::{duration, outage_table};
+use crate::cli::output::{
+    self, CommandError, count, counted, utc, utc_seconds, wrapped_list, wrapped_text,
+};
+use crate::cli::query::range::TimeRangeArgs;
+use crate::cli::query::{Source, SourceArgs, read_error};
+use crate::model::ids::GroupSelection;
+use crate::placement::outages::Outage;
+use crate::placement::record::outages::{self, OutageFilter, OutageList};
+use crate::server::api::OutageDetails;
+
+/// Number of tables and zones that `--explain` names without `--json`.
+const MAX_TABLES: usize = 12;
+
+/// Show when partitions were not served, and why
+///
+/// Prints one line for each outage, also for those of earlier runs and of an imported history.
+/// Queries the instance that runs on the data directory. If there is none, reads the directory.
+///
+/// The active driver records an outage when a lease has expired, or when a node reports that it did
+/// not serve. So the outage of a crashed node appears a few seconds after its begin. The cause
+/// follows from what the driver has observed. A planned move of leases counts only if it takes more
+/// than a second. The newest 10,000 outages are kept, and at most 16 MiB.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    leasehold outages --since 1d\n  \
+    leasehold outages table/7 --node node2 --json\n  \
+    leasehold outages --explain 3")]
+pub(crate) struct Outages {
+    /// Show only outages of this table, zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "GROUP")]
+    group: Option<GroupSelection>,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    range: TimeRangeArgs,
+    /// Show only outages of leases of this node
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Show the timeline and the tables of the outage with this number
+    #[arg(long, value_name = "N", conflicts_with_all = ["group", "since", "until", "node"])]
+    explain: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Outages {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let source = self.source.open()?;
+        let now = source.cluster_time()?;
+        if let Some(number) = self.explain {
+            let details = read_details(&source, number)?;
+            return match self.json {
+                true => output::print_json(&json!(details)),
+                false => output::print(&explain(&details, now)),
+            };
+        }
+        let (since, until) = self.range.resolve(now)?;
+        let filter = OutageFilter {
+            since,
+            until,
+            node: self.node.as_deref().map(Into::into),
+            group: self.group,
+        };
+        let list = read_list(&source, &filter)?;
+        if self.json {
+            return output::print_json(&json!(list));
+        }
+        let is_filtered = !self.range.is_unlimited() || self.node.is_some() || self.group.is_some();
+        let mut text = match (&list.outages[..], is_filtered) {
+            ([], true) => "No recorded outage matches.\n".to_owned(),
+            ([], false) => "No outage is recorded.\n".to_owned(),
+            (outages, _) => {
+                let table = outage_table(outages, ("began (UTC)", &utc_seconds), now);
+                format!("{table}\n{}", summarize(outages, now))
+            }
+        };
+        if list.deleted > 0 {
+            let deleted = counted(list.deleted, "older outage");
+            let _ = writeln!(text, "No longer stored: {deleted}.");
+        }
+        output::print(&text)
+    }
+}
+
+fn read_list(source: &Source, filter: &OutageFilter) -> Result<OutageList, CommandError> {
+    let client = match source {
+        Source::Store(store) => return outages::list(&**store, filter, &[]).map_err(read_error),
+        Source::Instance(client) => client,
+    };
+    let query = [
+        ("since", Some(filter.since.to_string())),
+        ("until", filter.until.map(|until| until.to_string())),
+        ("node", filter.node.as_ref().map(ToString::to_string)),
+        ("group", filter.group.map(|group| group.to_string())),
+    ];
+    let given = (query.iter()).filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+    client.get("/v1/outages", &given.collect::<Vec<_>>())
+}
+
+fn read_details(source: &Source, number: u64) -> Result<OutageDetails, CommandError> {
+    match source {
+        Source::Instance(client) => client.get(&format!("/v1/outages/{number}"), &[]),
+        Source::Store(store) => {
+            let record = outages::get(&**store, number, &[]).map_err(read_error)?;
+            let missing = || CommandError::Failed(OutageDetails::missing(number));
+            record.map(OutageDetails::from).ok_or_else(missing)
+        }
+    }
+}
+
+/// The number of outages, their durations and their causes.
+fn summarize(outages: &[Outage], now: u64) -> String {
+    let Some(longest) = outages.iter().max_by_key(|it| it.duration_ms(now)) else {
+        return String::new();
+    };
+    let durations = outages.iter().map(|it| it.duration_ms(now));
+    let mut text = format!(
+        "{}, {} in total. `--explain {}` shows the longest, {}.\n",
+        counted(outages.len() as u64, "outage"),
+        duration(durations.fold(0, u64::saturating_add)),
+        longest.number,
+        duration(longest.duration_ms(now)),
+    );
+    let mut causes = BTreeMap::<_, u64>::new();
+    for outage in outages {
+        *causes.entry(outage.cause).or_default() += 1;
+    }
+    if causes.len() < outages.len() {
+        let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));
+        let _ = writeln!(text, "{}", wrapped_list(causes));
+    }
+    text
+}
+
+fn explain(details: &OutageDetails, now: u64) -> String {
+    let outage = &details.outage;
+    let length = duration(outage.duration_ms(now));
+    let mut text = format!(
+        "outage {}: {}, {}\n{} UTC, {}\n\n{}\n\n",
+        outage.number,
+        outage.cause,
+        counted(outage.partitions, "partition"),
+        utc(outage.from_ms),
+        match (outage.to_ms, outage.at_least) {
+            (None, _) => format!("for {length} so far"),
+            (_, true) => format!("for at least {length}"),
+            (_, false) => format!("for {length}"),
+        },
+        wrapped_text(&details.explanation),
+    );
+    for step in &details.timeline {
+        let sign = if step.time_ms < outage.from_ms {
+            '-'
+        } else {
+            '+'
+        };
+        let offset = step.time_ms.abs_diff(outage.from_ms) as f64 / 1e3;
+        let line = format!("{:>11}  {}", format!("{sign}{offset:.3} s"), step.text);
+        let _ = match &step.setting {
+            None => writeln!(text, "{line}"),
+            Some(setting) if line.chars().count() <= 52 && setting.len() <= 26 => {
+                writeln!(text, "{line:<52}  {setting}")
+            }
+            Some(setting) => writeln!(text, "{line}\n{:15}{setting}", ""),
+        };
+    }
+    if !outage.nodes.is_empty() {
+        let names = outage.nodes.iter().map(ToString::to_string);
+        let _ = writeln!(text, "\nleases of:\n{}", wrapped_list(names));
+    }
+    let mut tables: Vec<_> = details.tables.iter().collect();
+    tables.sort_by_key(|it| std::cmp::Reverse(it.partitions));
+    let (shown, others) = tables.split_at(tables.len().min(MAX_TABLES));
+    let shown = (shown.iter()).map(|it| format!("{} ({})", it.table, count(it.partitions)));
+    let _ = writeln!(
+        text,
+        "\ntables and zones (partitions):\n{}",
+        wrapped_list(shown)
+    );
+    if !others.is_empty() {
+        let _ = writeln!(
+            text,
+            "and {} more: --json has all",
+            count(others.len() as u64)
+        );
+    }
+    text
+}
