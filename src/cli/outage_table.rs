@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cli::output::{Table, count, short_duration};
-use crate::placement::outages::Outage;
+use crate::placement::outages::{Outage, OutageCause};
 
 /// Width of the column of nodes that fits 80 columns.
 const MAX_NODES_WIDTH: usize = 12;
@@ -50,8 +50,14 @@ pub(crate) fn outage_table(
         text.push_str(">: has not ended\n");
     }
     if outages.iter().any(|it| it.at_least && it.to_ms.is_some()) {
+        text.push_str("≥: at least. When a node failed, or how slow the store was, is not known\n");
+    }
+    if outages
+        .iter()
+        .any(|it| it.cause == OutageCause::NodeLost && !it.at_least)
+    {
         text.push_str(
-            "≥: at least. The batches show neither when a node failed nor the store's latency\n",
+            "node-lost: since its last report. If it was only cut off, it served longer\n",
         );
     }
     text
@@ -61,7 +67,6 @@ pub(crate) fn outage_table(
 mod tests {
     use super::*;
     use crate::cli::output::{assert_fits_80_columns, utc_seconds};
-    use crate::placement::outages::OutageCause;
 
     #[test]
     fn table_fits_80_columns() {

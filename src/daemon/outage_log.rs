@@ -48,6 +48,8 @@ impl OutageLog {
                 self.on_driver_down(self.active_driver);
                 self.active_driver = driver;
             }
+            // The numbers of lost outages are used again.
+            DriverEvent::StateLost(_) if self.open.is_empty() => self.last_begun = 0,
             DriverEvent::SteppedDown => self.on_driver_down(driver),
             DriverEvent::Outage(record)
                 if driver == self.active_driver || record.outage.to_ms.is_some() =>
@@ -89,11 +91,10 @@ impl OutageLog {
             true => OutageCause::Unknown,
             false => OutageCause::NoDriver,
         };
-        let mut detector = OutageDetector::new(scenario.timings);
-        detector.set_rules(scenario.rules());
-        // An active driver would have reported it by now.
-        let time = status.time.saturating_sub(2 * scenario.timings.tick_ms);
-        if let Some(mut record) = detector.preview(&leases.batch, time) {
+        let (timings, rules) = (scenario.timings, scenario.rules());
+        if let Some(mut record) =
+            OutageDetector::preview(timings, rules, &leases.batch, status.time)
+        {
             (record.outage.number, record.outage.cause) = (self.last_recorded + 1, cause);
             self.is_preview = true;
             self.show(&Arc::new(record));

@@ -89,13 +89,13 @@ impl DumpOutages {
         let (batch, written_at, timings) = (&last.batch, last.written_at, &self.timings);
         let previous = self.previous.replace((written_at, last.stored_at));
         let Some((previous_written_at, previous_stored_at)) = previous else {
-            return self.detector.load(batch, written_at, written_at);
+            return self.detector.load(batch, written_at);
         };
         let is_late =
             written_at + timings.max_skew_ms > previous_written_at + timings.lease_interval_ms;
         if last.follows_gap && is_late {
             self.unknown_periods += 1;
-            self.detector.load(batch, written_at, written_at);
+            self.detector.load(batch, written_at);
         }
         let due = previous_stored_at.max(previous_written_at + timings.renewal_interval_ms());
         self.detector

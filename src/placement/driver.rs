@@ -611,7 +611,9 @@ impl PlacementDriver {
         if let StoreRequest::WriteOutage { record, .. } = request {
             return self.on_outage_reply(id, record.clone(), &reply);
         }
-        self.is_refused = matches!(reply, StoreReply::Unavailable(_));
+        if !matches!(reply, StoreReply::Unknown(_)) {
+            self.is_refused = matches!(reply, StoreReply::Unavailable(_));
+        }
         match reply {
             StoreReply::Unreadable(reason) => {
                 self.read_failures += 1;
@@ -845,8 +847,7 @@ impl PlacementDriver {
         self.are_all_groups_reached = None;
         self.leases.revision = stored.revision;
         self.leases.load_stored(stored.delta_log, &self.view);
-        let written_at = stored.time.map_or(0, HybridTimestamp::physical);
-        (self.outages).load(self.leases.batch(), written_at, self.time_ms());
+        (self.outages).load(self.leases.batch(), self.time_ms());
         let is_skipped_by_bug = match stored.revision {
             0 => bug_enabled(Bug::NoWaitAfterDeletion),
             _ => bug_enabled(Bug::NoWaitAfterRestore),

@@ -11,7 +11,7 @@ use crate::cluster::event::ClusterEvent;
 use crate::cluster::scenario::Action;
 use crate::cluster::serving::UnservedPeriod;
 use crate::placement::messages::DriverEvent;
-use crate::placement::outages::{Outage, OutageCause};
+use crate::placement::outages::{Outage, OutageCause, OutageDetector};
 
 /// A period counts as long if a group was not served for more than this time, microseconds.
 const LONG_US: u64 = 1_000_000;
@@ -129,11 +129,35 @@ impl OutageLog {
         }
     }
 
-    /// The recorded outages, and their score. A period that has not ended is not judged: its outage may not be certain yet.
-    pub fn finish(self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
-        let recorded: Vec<_> = self.recorded.into_values().collect();
+    /// The recorded outages, and their score.
+    pub fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
+        let (scenario, now) = (cluster.scenario(), cluster.now() / MICROS_PER_MILLI);
+        let mut recorded: Vec<_> = self.recorded.into_values().collect();
+        // A running instance shows this too, if no driver is left to record it.
+        let is_unrecorded = cluster.serving().unserved_count() as u64 == cluster.group_count()
+            && recorded.iter().all(|outage| outage.to_ms.is_some());
+        if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
+            let (batch, number) = (&watched.update.batch, recorded.len() as u64 + 1);
+            let record = OutageDetector::preview(scenario.timings, scenario.rules(), batch, now);
+            recorded.extend(record.map(|it| Outage {
+                number,
+                ..it.outage
+            }));
+        }
+        // The last period is judged only if there was time to detect it.
+        let detection_ms = scenario.failures.detection_ms + 2 * scenario.timings.lease_interval_ms;
+        let present = cluster.serving().outage(cluster.now());
+        self.periods.extend(present.map(|period| {
+            match period.longest / MICROS_PER_MILLI > detection_ms {
+                true => period,
+                false => UnservedPeriod {
+                    longest: 0,
+                    ..period
+                },
+            }
+        }));
         // Drivers read the times on their own clocks.
-        let skew = cluster.scenario().timings.max_skew_ms;
+        let skew = scenario.timings.max_skew_ms;
         let overlap = |outage: &Outage, period: &UnservedPeriod| {
             let millis = |time: u64| time / MICROS_PER_MILLI;
             let to = outage.to_ms.unwrap_or(u64::MAX).saturating_add(skew);
@@ -154,10 +178,9 @@ impl OutageLog {
                 *score.causes.entry((action, cause)).or_default() += 1;
             }
         }
-        let present = cluster.serving().outage(cluster.now());
         let first_operation = self.operations.map_or(u64::MAX, |(_, time, _)| time);
         for outage in &recorded {
-            let mut periods = self.periods.iter().chain(&present);
+            let mut periods = self.periods.iter();
             score.spurious += u64::from(!periods.any(|it| overlap(outage, it).is_some()));
             let end = outage.to_ms.unwrap_or(u64::MAX - 1);
             score.without_operation += u64::from(end < first_operation);

@@ -26,6 +26,7 @@ mod import;
 mod manual;
 #[cfg(unix)]
 mod nodes;
+mod outages;
 #[cfg(target_os = "linux")]
 mod overload;
 mod plan;

@@ -23,6 +23,7 @@ mod faults {
 }
 mod ignite;
 mod operations_guide;
+mod outages;
 mod recorded_run;
 mod renewals;
 mod scenarios;

@@ -27,6 +27,7 @@ fn status() -> NodeStatus {
         served: 25,
         ahead_of_machine_ms: -2,
         ahead_of_cluster_ms: None,
+        pause: None,
     }
 }
 

@@ -188,6 +188,8 @@ impl Harness {
                 sent: at(self.time),
                 last_driver_time: None,
                 last_offer_time: Some(sent),
+                is_leaving: false,
+                pause: None,
                 leases: Default::default(),
             }));
         }
@@ -234,6 +236,8 @@ impl FakeStore {
             StoreRequest::Read => return StoreReply::Read(self.stored.clone()),
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
+            | StoreRequest::WriteOutage { .. }
+            | StoreRequest::PruneOutages
             | StoreRequest::Compact(_)
             | StoreRequest::PruneSizes { .. } => {
                 return StoreReply::Committed(self.revision);

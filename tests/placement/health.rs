@@ -16,6 +16,8 @@ fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
         sent: at(shown),
         last_driver_time: Some(at(harness.time)),
         last_offer_time: None,
+        is_leaving: false,
+        pause: None,
         leases: AppliedLeases {
             expiration: Some(at(shown + 2_500)),
             ..AppliedLeases::default()
@@ -213,6 +215,8 @@ fn node_that_confirms_only_its_first_offer_is_unreachable() {
         sent: at(harness.time),
         last_driver_time: None,
         last_offer_time: Some(harness.offers[0].1.sent),
+        is_leaving: false,
+        pause: None,
         leases: Default::default(),
     });
     for _ in 0..12 {

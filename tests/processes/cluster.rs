@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{env, thread};
 
+use leasehold::placement::outages::Outage;
+use leasehold::placement::record::outages::OutageList;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -167,6 +169,12 @@ impl Cluster {
             let status = get::<Value>(&self.address((Kind::Driver, *index)), "/v1/status");
             status.is_some_and(|status| status["drivers"][0] == "active")
         })
+    }
+
+    /// The recorded outages, as the first driver reads them.
+    pub fn outages(&self) -> Vec<Outage> {
+        let list = get::<OutageList>(&self.address((Kind::Driver, 0)), "/v1/outages");
+        list.map_or(Vec::new(), |list| list.outages)
     }
 
     pub fn do_all_answer(&self) -> bool {

@@ -20,11 +20,12 @@ mod observer;
 #[path = "../support/proxy.rs"]
 mod proxy;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use leasehold::placement::outages::OutageCause;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -72,14 +73,21 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
     cluster.save_snapshot();
 
     let (began, mut unserved) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
+    let mut causes = BTreeSet::new();
     let mut round = shuffled_faults(random);
     while let Some(fault) = round.pop() {
         println!("{:7.1} s  {fault:?}", began.elapsed().as_secs_f64());
         observer.take_longest_gap();
+        let earlier = cluster.outages();
         inject(fault, &mut cluster, &observer, random);
         wait_for_recovery(&cluster, &observer);
         let gap = observer.take_longest_gap().as_secs_f64();
         println!("{:11}unserved for {gap:.1} s", "");
+        for outage in cluster.outages().iter().filter(|it| !earlier.contains(it)) {
+            let seconds = outage.duration_ms(outage.from_ms) as f64 / 1e3;
+            println!("{:11}recorded: {}, {seconds:.1} s", "", outage.cause);
+            causes.insert(outage.cause);
+        }
         unserved.entry(fault).or_default().push(gap);
         if random.random_ratio(1, 8) {
             cluster.save_snapshot();
@@ -91,6 +99,9 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
         }
     }
 
+    let is_node_lost = |it| matches!(it, OutageCause::NodeLost | OutageCause::NodeRestarted);
+    let has_killed_node = unserved.contains_key(&Fault::Kill(Kind::Node));
+    assert!(!has_killed_node || causes.into_iter().any(is_node_lost));
     println!("\nseed {seed}, lease interval {LEASE_INTERVAL:?}; unserved time of a partition:");
     println!("{:20} count  longest   median", "fault");
     for (fault, mut gaps) in unserved {

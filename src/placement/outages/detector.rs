@@ -92,7 +92,7 @@ pub struct OutageDetector {
     /// Of the accepted leases that are in no outage: whether any has the common expiration, and the first own expiration.
     /// `None` if that must be found again.
     expirations: Option<(bool, Option<u64>)>,
-    /// If the store has lost all leases: their last expiration that a node has reported.
+    /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<u64>,
     open: Vec<OpenOutage>,
     last_number: u64,
@@ -302,23 +302,26 @@ impl OutageDetector {
         self.unstored.clear();
     }
 
-    /// Takes the leases that the driver has read from the store. They were written at `written_at` or before.
-    pub fn load(&mut self, batch: &LeaseBatch, written_at: u64, now: u64) {
-        let reported = self.evidence.reported_expiration();
-        self.lost_until = reported.filter(|until| batch.is_empty() && *until > now);
-        if reported > Some(written_at + 2 * self.evidence.timings.lease_interval_ms) {
-            self.record_lost_writes(now);
-        }
-        (self.batch, self.written_at, self.expirations) = (batch.clone(), written_at, None);
+    /// Takes leases that do not follow the previous ones: those that the driver has read from the store.
+    pub fn load(&mut self, batch: &LeaseBatch, now: u64) {
+        (self.batch, self.expirations) = (batch.clone(), None);
+        let stored = self.latest_expirations().into_values().max();
+        let timings = self.evidence.timings;
+        self.written_at =
+            (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
+        // Nodes that know later expirations have received batches that the store has lost.
+        let is_lost =
+            |reported: &u64| stored.map_or(batch.is_empty(), |stored| stored < now.min(*reported));
+        self.lost_until = self.evidence.reported_expiration().filter(is_lost);
         self.recheck();
     }
 
     /// Takes a batch that was written at `written_at`, and is known to be stored at `now`.
     pub fn on_batch(&mut self, batch: &LeaseBatch, written_at: u64, now: u64, groups: Groups<'_>) {
-        self.find_expired(now, groups);
         if let Some(until) = self.lost_until {
             self.interrupt_lost(until.min(now), groups);
         }
+        self.find_expired(now, groups);
         if !self.batch.shares_rows_with(batch) {
             // A lease can be replaced before it is known to have expired, if the store has lost its renewals.
             let replaced = pair_rows(&self.batch, batch).filter_map(|(old, new)| {
@@ -336,19 +339,27 @@ impl OutageDetector {
 
     /// Finds the outages that have begun or ended by now.
     pub fn update(&mut self, now: u64, groups: Groups<'_>) {
-        if let Some(until) = self.lost_until.filter(|until| *until <= now) {
-            self.interrupt_lost(until, groups);
+        match self.lost_until {
+            Some(until) if until <= now => self.interrupt_lost(until, groups),
+            Some(_) => {}
+            None => self.find_expired(now, groups),
         }
-        self.find_expired(now, groups);
         self.update_open(now, groups);
     }
 
-    /// The outage of the leases that have expired by now, for an owner that is not the active driver.
-    pub fn preview(mut self, batch: &LeaseBatch, now: u64) -> Option<OutageRecord> {
+    /// The outage of leases that have expired so long ago that an active driver would have reported it. It has no number.
+    pub fn preview(
+        timings: Timings,
+        rules: Rules,
+        batch: &LeaseBatch,
+        now: u64,
+    ) -> Option<OutageRecord> {
         let (assignments, state) = (&Assignments::new(), &|_| GroupState::Other);
-        self.batch = batch.clone();
-        self.find_expired(now, Groups { assignments, state });
-        let records = self.open.into_iter().map(|it| it.record);
+        let mut detector = Self::new(timings);
+        (detector.rules, detector.batch) = (rules, batch.clone());
+        let time = now.saturating_sub(2 * timings.tick_ms);
+        detector.find_expired(time, Groups { assignments, state });
+        let records = detector.open.into_iter().map(|it| it.record);
         records.max_by_key(|record| record.outage.partitions)
     }
 
@@ -443,14 +454,15 @@ impl OutageDetector {
         }
     }
 
-    /// Opens an outage of all groups, because the store has lost their leases.
+    /// Opens an outage of all groups, because the store has lost their renewals.
     fn interrupt_lost(&mut self, from: u64, groups: Groups<'_>) {
-        self.lost_until = None;
+        (self.lost_until, self.expirations) = (None, None);
+        let text = "the nodes' leases ended, and the store had lost their last renewals";
         let diagnosis = Diagnosis {
             cause: OutageCause::StoreLostWrites,
             from,
             at_least: false,
-            steps: Vec::new(),
+            steps: vec![self.evidence.step(from, StepKind::LeaseExpired, text, None)],
         };
         let mut outage = OpenOutage::new(&diagnosis, false);
         let all = groups.assignments.keys().copied();

@@ -140,10 +140,13 @@ impl Evidence {
         self.nodes.entry(id).or_default()
     }
 
-    /// The latest common expiration that any node has reported.
+    /// The latest expiration that any node has reported.
     pub fn reported_expiration(&self) -> Option<u64> {
         let applied = self.nodes.values().filter_map(|node| node.applied);
-        applied.map(|(_, expiration)| expiration).max()
+        // That of a batch without accepted leases is far in the future.
+        let max_ms = 2 * self.timings.lease_interval_ms;
+        let renewals = applied.filter(|(time, expiration)| *expiration < time + max_ms);
+        renewals.map(|(_, expiration)| expiration).max()
     }
 
     /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if this one is older.

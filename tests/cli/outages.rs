@@ -1,0 +1,201 @@
+//! `leasehold outages`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tempfile::tempdir;
+
+use crate::backup::{command, failure_of, output, stdout_of};
+use crate::support::{RunningProcess, eventually, wait_for_instance};
+
+const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
+
+fn json_of(folder: &Path, arguments: &str) -> Value {
+    let arguments: Vec<_> = arguments.split(' ').chain(["--json"]).collect();
+    serde_json::from_str(&stdout_of(folder, &arguments)).unwrap()
+}
+
+fn column(rows: &Value, name: &str) -> Value {
+    let rows = rows.as_array().unwrap().iter();
+    rows.map(|row| row[name].clone()).collect()
+}
+
+fn numbers(folder: &Path, arguments: &str) -> Value {
+    column(&json_of(folder, arguments)["outages"], "number")
+}
+
+#[test]
+fn night_has_three_outages_that_can_be_selected_and_explained() {
+    let folder = tempdir().unwrap();
+    let (path, night) = (folder.path(), format!("{DATA}/faults/night.toml"));
+    let run = [
+        "run",
+        &night,
+        "--speed=max",
+        "--for=45m",
+        "--listen=127.0.0.1:0",
+    ];
+    let (_, log) = output(path, &run);
+    assert!(log.contains("\n3 outages: "), "{log}");
+    for line in (1..=3).flat_map(|it| [format!("outage {it} began"), format!("outage {it} ended")])
+    {
+        assert_eq!(log.matches(&line).count(), 1, "{log}");
+    }
+    // The batches of the outages are compacted by now.
+    let outages = &json_of(path, "outages")["outages"];
+    let causes = json!(["node-lost", "store-away", "node-lost"]);
+    assert_eq!(column(outages, "cause"), causes);
+    assert_eq!(outages[0]["nodes"], json!(["node2"]));
+    assert_eq!(outages[1]["partitions"], 5_000);
+
+    assert_eq!(numbers(path, "outages --node node1"), json!([2, 3]));
+    assert_eq!(numbers(path, "outages --since 30m --until 22m"), json!([2]));
+    assert_eq!(numbers(path, "outages table/7"), json!([1, 2, 3]));
+    assert_eq!(numbers(path, "outages table/201/0"), json!([]));
+
+    let details = json_of(path, "outages --explain 1");
+    let steps = column(&details["timeline"], "step");
+    let steps: Vec<_> = steps.as_array().unwrap().iter().collect();
+    let end = [
+        "node-left",
+        "lease-expired",
+        "skew-over",
+        "offered",
+        "accepted",
+        "served",
+    ];
+    assert_eq!(steps[steps.len() - end.len()..], end);
+    let tables = details["tables"].as_array().unwrap().iter();
+    let partitions = tables.map(|table| table["partitions"].as_u64().unwrap());
+    assert_eq!(details["partitions"], partitions.sum::<u64>());
+    let text = stdout_of(path, &["outages", "--explain", "1"]) + &stdout_of(path, &["outages"]);
+    assert!(text.contains("max-skew = 500ms"), "{text}");
+    assert!(
+        text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
+    );
+
+    assert!(failure_of(path, &["outages", "--explain", "4"], 1).contains("not stored"));
+    failure_of(path, &["outages", "--since", "1m", "--until", "2m"], 2);
+    failure_of(path, &["outages", "table"], 2);
+    stdout_of(path, &["verify"]);
+}
+
+#[test]
+fn open_outage_survives_kill_and_ends_in_the_next_run() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let scenario =
+        "[cluster]\ntables = 4\nreplicas = 1\n[[operation]]\nat = '10s'\ndo = 'crash-node'";
+    fs::write(path.join("crash.toml"), scenario).unwrap();
+    let run = ["run", "crash.toml", "--speed=20", "--listen=127.0.0.1:0"];
+    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
+    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    // The outage is stored long before it gets this cause.
+    let open = eventually("the outage is listed", || {
+        let outage = json_of(path, "outages table/1")["outages"][0].take();
+        (outage["cause"] == "no-replica")
+            .then_some(outage)
+            .ok_or("not yet")
+    });
+    assert_eq!(open["to_ms"], Value::Null);
+    assert!(stdout_of(path, &["outages", "--explain", "1"]).contains("so far"));
+    drop(process);
+
+    stdout_of(
+        path,
+        &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
+    );
+    let outages = &json_of(path, "outages")["outages"];
+    assert_eq!(column(outages, "from_ms"), json!([open["from_ms"]]));
+    assert!(outages[0]["to_ms"].is_u64(), "{outages}");
+}
+
+#[test]
+fn outage_is_listed_while_no_driver_can_record_it() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let scenario =
+        "[cluster]\ntables = 4\n[[operation]]\nat = '10s'\ndo = 'restart-driver'\ndown = '9d'";
+    fs::write(path.join("down.toml"), scenario).unwrap();
+    let run = ["run", "down.toml", "--speed=50", "--listen=127.0.0.1:0"];
+    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
+    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    let outage = eventually("the outage is listed", || {
+        let outage = json_of(path, "outages")["outages"][0].take();
+        outage.is_object().then_some(outage).ok_or("not yet")
+    });
+    let found = ["cause", "partitions", "to_ms"].map(|name| outage[name].clone());
+    assert_eq!(found, [json!("no-driver"), json!(100), Value::Null]);
+}
+
+/// The periods in which any group was not served: begin, end and groups.
+fn true_incidents(truth: &Value) -> Vec<(u64, u64, BTreeSet<&str>)> {
+    let time = |period: &Value, name| period[name].as_u64().unwrap();
+    let mut periods: Vec<_> = truth["unserved"].as_array().unwrap().iter().collect();
+    periods.sort_by_key(|period| time(period, "from_ms"));
+    let mut incidents: Vec<(u64, u64, BTreeSet<&str>)> = Vec::new();
+    for period in periods {
+        let (from, to) = (time(period, "from_ms"), time(period, "to_ms"));
+        if incidents.last().is_none_or(|last| last.1 < from) {
+            incidents.push((from, to, BTreeSet::new()));
+        }
+        let last = incidents.last_mut().unwrap();
+        last.1 = last.1.max(to);
+        last.2.insert(period["group"].as_str().unwrap());
+    }
+    incidents
+}
+
+#[test]
+fn histories_of_ignite_have_their_true_outages() {
+    let histories = [
+        ("driver-change", "no-driver"),
+        ("driver-pause", "no-driver"),
+        ("graceful-rolling-restart", "node-lost"),
+        ("lost-offer", "offer-unanswered"),
+        ("node-crash", "node-lost"),
+        ("slow-store", "store-slow"),
+        ("steady", ""),
+        ("stop-prolongation", "lease-moved"),
+        ("table-creation", ""),
+    ];
+    for (name, cause) in histories {
+        let (folder, file) = (
+            tempdir().unwrap(),
+            format!("{DATA}/ignite/histories/{name}"),
+        );
+        let truth = fs::read(format!("{file}.truth.json")).unwrap();
+        let truth = serde_json::from_slice(&truth).unwrap();
+        let incidents = true_incidents(&truth);
+        fs::copy(format!("{file}.ldb.txt"), folder.path().join("dump")).unwrap();
+        let imported = json_of(folder.path(), "import dump");
+        assert_eq!(imported["outages"], incidents.len(), "{name}");
+        let outages = json_of(folder.path(), "outages");
+        for (outage, (from, to, groups)) in
+            outages["outages"].as_array().unwrap().iter().zip(incidents)
+        {
+            let time = |name| outage[name].as_u64().unwrap();
+            assert_eq!(outage["cause"], cause, "{name}");
+            assert_eq!(outage["partitions"], groups.len(), "{name}");
+            assert!(time("to_ms").abs_diff(to) < 1_000, "{name}: {outage}");
+            let is_begin_true = time("from_ms").abs_diff(from) < 100;
+            let is_lower_bound = outage["at_least"] == true && time("from_ms") > from;
+            assert!(is_begin_true || is_lower_bound, "{name}: {outage}");
+        }
+    }
+}
+
+#[test]
+fn missing_lines_of_a_dump_are_no_outage() {
+    let dump = fs::read_to_string(format!("{DATA}/ignite/histories/steady.ldb.txt")).unwrap();
+    let lines: Vec<_> = dump.split_inclusive('\n').collect();
+    let (start, end) = (&lines[..lines.len() - 20], &lines[lines.len() - 4..]);
+    let folder = tempdir().unwrap();
+    fs::write(folder.path().join("dump"), [start, end].concat().concat()).unwrap();
+    let (_, text) = output(folder.path(), &["import", "dump"]);
+    assert!(text.contains("1 period without a batch"), "{text}");
+    assert_eq!(numbers(folder.path(), "outages"), json!([]));
+}

@@ -1,0 +1,142 @@
+//! The outages that drivers record, compared with the injected faults and with what the nodes served.
+
+use std::sync::atomic::AtomicBool;
+
+use leasehold::cluster::scenario::Scenario;
+use leasehold::metastorage::memory::MemoryStore;
+use leasehold::placement::outages::OutageCause::{self, *};
+use leasehold::sim::campaign::Campaign;
+
+use crate::recorded_run::{RecordedRun, run_scenario, run_with_both_node_kinds};
+
+/// Asserts that a run has one outage, and that its cause, its partitions and its duration are the true ones.
+#[track_caller]
+fn assert_outage(run: &RecordedRun, cause: OutageCause) {
+    let measures = &run.result.measures;
+    let [outage] = &measures.outages[..] else {
+        panic!("{cause}: {:?}", measures.outages);
+    };
+    let affected = measures.object_outages.values().map(|it| it.affected);
+    let expected = (cause, affected.map(u64::from).sum::<u64>());
+    assert_eq!((outage.cause, outage.partitions), expected, "{outage:?}");
+    let true_ms = measures.unserved.max().unwrap() / 1_000;
+    let error_ms = (outage.to_ms.unwrap() - outage.from_ms).abs_diff(true_ms);
+    assert!(error_ms <= 1_000, "{outage:?} has lasted {true_ms} ms");
+}
+
+/// Runs 20 groups on 3 nodes for 2 minutes.
+fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
+    let cluster = format!("duration = '2m'\n[cluster]\ntables = 4\npartitions = 5\n{settings}\n");
+    let operations = operations.iter().map(|it| format!("[[operation]]\n{it}\n"));
+    run_scenario(&(cluster + &operations.collect::<String>()))
+}
+
+#[test]
+fn single_faults_are_listed_with_a_cause_that_fits() {
+    let campaign = Campaign {
+        scenario: &Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap(),
+        store_factory: MemoryStore::new_crashable,
+        jobs: 2,
+        stop: &AtomicBool::new(false),
+    };
+    let summary = campaign.run(0..1_000, |_| true).unwrap();
+    assert_eq!(summary.failed, None);
+    let score = summary.measures.outage_score;
+    let (listed, fitting) = score.fitting();
+    assert!(score.long_periods > 200, "{score:#?}");
+    assert!(100 * score.listed >= 99 * score.long_periods, "{score:#?}");
+    assert!(100 * fitting >= 95 * listed, "{score:#?}");
+    assert_eq!((score.without_operation, score.spurious), (0, 0));
+}
+
+#[test]
+fn faults_of_nodes_and_store_have_their_cause_and_duration() {
+    let cases = [
+        (NodeLost, "do = 'crash-node'\nnode = 'node1'"),
+        (
+            NodeRestarted,
+            "do = 'restart-node'\nnode = 'node1'\ndown = '300ms'",
+        ),
+        (NodeStopped, "do = 'stop-node'\nnode = 'node1'"),
+        (
+            NodePaused,
+            "do = 'pause-node'\nnode = 'node1'\nfor = '1100ms'",
+        ),
+        (StoreSlow, "do = 'stall-store'\nfor = '4500ms'"),
+        (StoreAway, "do = 'stall-store'\nfor = '20s'"),
+        (StoreAway, "do = 'fill-store'\nfor = '6s'"),
+        (
+            StoreLostWrites,
+            "do = 'delete-keys'\nprefix = 'lease/delta/'",
+        ),
+    ];
+    for (cause, operation) in cases {
+        for run in run_with_both_node_kinds(&[&format!("at = '31800ms'\n{operation}")]) {
+            assert_outage(&run, cause);
+        }
+    }
+}
+
+#[test]
+fn other_causes_are_told_apart() {
+    let crash = "at = '30s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '40s'";
+    assert_outage(&run_with("replicas = 1", &[crash]), NoReplica);
+    let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '6s'";
+    assert_outage(&run_with("", &[lag]), NodeStalled);
+    let cut = "at = '30s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'nodes'\nfor = '30s'";
+    assert_outage(&run_with("", &[crash, cut]), OfferUnanswered);
+    let step = "at = '30s'\ndo = 'step-clock'\ntarget = 'node1'\nstep = '20s'";
+    let run = run_with("[clocks]\nclock-bound = '1m'", &[step]);
+    assert_eq!(run.result.measures.outages[0].cause, WrongClock);
+    for operation in [
+        "'restart-driver'\ndown = '20s'",
+        "'pause-driver'\nfor = '20s'",
+    ] {
+        let operation = format!("at = '30s'\ndo = {operation}");
+        assert_outage(&run_with("", &[&operation]), NoDriver);
+    }
+}
+
+#[test]
+fn next_driver_continues_an_open_outage() {
+    let crash = "at = '30s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '40s'";
+    let takeover = "at = '50s'\ndo = 'restart-driver'\ndown = '1m'";
+    let run = run_with("replicas = 1\ndrivers = 2", &[crash, takeover]);
+    assert_outage(&run, NoReplica);
+}
+
+#[test]
+fn driver_that_starts_while_the_store_is_away_records_that() {
+    let stall = "at = '30s'\ndo = 'stall-store'\nfor = '40s'";
+    let restart = "at = '40s'\ndo = 'restart-driver'\ndown = '1s'";
+    assert_outage(&run_with("", &[stall, restart]), StoreAway);
+}
+
+#[test]
+fn incident_during_a_long_outage_is_listed_by_itself() {
+    let crash = "at = '30s'\ndo = 'crash-node'\nnode = 'node1'";
+    let stall = "at = '60s'\ndo = 'stall-store'\nfor = '20s'";
+    let outages = run_with("replicas = 1", &[crash, stall])
+        .result
+        .measures
+        .outages;
+    let found: Vec<_> = outages
+        .iter()
+        .map(|it| (it.cause, it.to_ms.is_some()))
+        .collect();
+    assert_eq!(found, [(NoReplica, false), (StoreAway, true)]);
+    assert_eq!(outages[0].partitions + outages[1].partitions, 20);
+}
+
+#[test]
+fn changes_of_tables_planned_moves_and_takeovers_are_no_outages() {
+    let operations = [
+        "at = '20s'\ndo = 'create-tables'",
+        "at = '30s'\ndo = 'drop-tables'",
+        "at = '40s'\ndo = 'resign'\ncount = 3",
+        "at = '50s'\ndo = 'pause-driver'\nfor = '20s'",
+    ];
+    for run in run_with_both_node_kinds(&operations) {
+        assert_eq!(run.result.measures.outages, []);
+    }
+}
