@@ -1,14 +1,35 @@
 // @ts-check
 // The charts of stored sizes and of the margin of renewals.
 
-import { chart, drawLabels, drawLevel, ink, range, rem, showValues, valueAt } from './chart.js';
-import { cluster } from './cluster.js';
+import { chart, drawLabels, drawLevel, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
 import { element } from './dom.js';
 import { bytes, clock, duration, ratio } from './format.js';
+import { isZoomed, shown } from './range.js';
 import { lowestMargin } from './time-left.js';
 import { batches, renewals } from './time-series.js';
 
 /** @typedef {{ bytes: Record<string, number | null>, entropy: number }} Formats */
+
+/** A logarithmic scale: whole powers of ten, from at most 10 bytes to above the naive format. */
+export const BYTES_SCALE = {
+  distr: 3,
+  range: (/** @type {any} */ _, /** @type {number} */ low, /** @type {number} */ high) => [
+    10 ** Math.floor(Math.log10(Math.min(low || 10, 10))),
+    10 ** Math.ceil(Math.log10(Math.max(high || 0, 1e4) * 1.2)),
+  ],
+};
+
+export const BYTES_AXIS = {
+  splits: (/** @type {any} */ u) => {
+    const powers = [];
+    for (let power = 10; power <= u.scales.y.max; power *= 100) {
+      if (power >= u.scales.y.min) powers.push(power);
+    }
+    return powers;
+  },
+  filter: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits,
+  values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(bytes),
+};
 
 /** Size of the newest batch in each format. @type {Formats | null} */
 let formats = null;
@@ -34,28 +55,13 @@ function startSizeChart() {
       dots('--ground', '--accent', 0.62),
       { stroke: ink('--soft'), width: 1.5, points: { show: false } },
     ],
-    y: {
-      distr: 3,
-      // Whole powers of ten, from at most 10 bytes to above the naive format.
-      range: (/** @type {any} */ _, /** @type {number} */ low, /** @type {number} */ high) => [
-        10 ** Math.floor(Math.log10(Math.min(low || 10, 10))),
-        10 ** Math.ceil(Math.log10(Math.max(high || 0, 1e4) * 1.2)),
-      ],
-    },
-    axis: {
-      splits: (/** @type {any} */ u) => {
-        const powers = [];
-        for (let power = 10; power <= u.scales.y.max; power *= 100) {
-          if (power >= u.scales.y.min) powers.push(power);
-        }
-        return powers;
-      },
-      filter: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits,
-      values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(bytes),
-    },
+    y: BYTES_SCALE,
+    axis: BYTES_AXIS,
+    outages: 'all',
     draw: drawFormats,
-    onCursor: (row) => {
+    onCursor: (pointed) => {
       const [times, deltas, snapshots, naive] = batches.columns;
+      const row = pointed ?? edgeRow(times);
       const delta = valueAt(deltas, row);
       const stored = delta ?? valueAt(snapshots, row);
       const naiveBytes = valueAt(naive, row);
@@ -99,7 +105,7 @@ function startMarginChart() {
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((it) => `${it} s`),
     },
     draw: (u) => {
-      const [margin, delay] = [valueAt(margins, null), valueAt(delays, null)];
+      const [margin, delay] = [valueAt(margins, edgeRow(times)), valueAt(delays, edgeRow(times))];
       if (margin === null || delay === null) return;
       drawLevel(u, 0, '--bad');
       drawLabels(u, [
@@ -110,7 +116,7 @@ function startMarginChart() {
     onCursor: (row) => {
       const [margin, delay] = [valueAt(margins, row), valueAt(delays, row)];
       if (margin === null || delay === null) return;
-      const least = lowestMargin(range()[0] * 1e3);
+      const least = lowestMargin(shown.from, isZoomed() ? shown.to : Infinity);
       element('margins-now').dataset.bad = String(row === null && least.margin <= 0);
       const values = `margin ${duration(margin * 1e3)}, ${duration(delay * 1e3)} late`;
       showValues('margins-now', times, row, row === null ? describeSafety(least) : values);
@@ -120,6 +126,7 @@ function startMarginChart() {
 
 /** @param {{ margin: number, time: number }} least */
 function describeSafety({ margin, time }) {
+  if (margin === Infinity) return 'No renewals';
   if (margin > 0) return `Safe: at least ${duration(margin)}`;
   return `Not safe at ${clock(time)}: ${duration(-margin)} too late`;
 }

@@ -1,56 +1,37 @@
 // @ts-check
-// The common parts of all charts: the time axis, the cursor, marks for faults, and labels at the ends of the
-// lines instead of a legend.
+// The common parts of all charts: the time axis, the cursor, marks for faults and outages, and labels at the
+// ends of the lines instead of a legend.
 
-import { cluster, clusterTime } from './cluster.js';
+import { handlePointer } from './chart-pointer.js';
 import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
-import { clock } from './format.js';
-import { notify, onChange } from './redraw.js';
+import { clock, tick } from './format.js';
+import { endOf, outagesIn, updateOutageList } from './outages.js';
+import { isZoomed, recentRange, shown, updateRange } from './range.js';
+import { onChange } from './redraw.js';
 import { setTerm } from './terms.js';
-import { batches } from './time-series.js';
 
 /** @typedef {{ value: number, text: string, ink: string, strong?: boolean, term?: string }} Label */
 
 /** @type {any} index.html loads uPlot as a script. */
 export const uPlot = /** @type {any} */ (window).uPlot;
 
-/** Shortest period that the charts show, seconds. */
-const MIN_PERIOD = 30;
-/** The selected period, seconds. 0 if none is selected. */
-let period = 0;
-/** Right edge of all charts, seconds. */
-let end = 0;
+/** More outages in a chart get no bands, which would cover it. */
+const MAX_BANDS = 20;
+
 /** Functions that draw the charts. @type {(() => void)[]} */
 const charts = [];
 
-/** Draws all charts after changes, and handles the selection of a period. */
+/** Draws all charts and the list of outages after changes, for the same range. */
 export function startCharts() {
-  const topics = ['status', 'batches', 'events', 'formats', 'period', 'theme', 'selection'];
+  const topics = ['status', 'batches', 'events', 'formats', 'range', 'history', 'theme', 'selection'];
   const draw = () => {
-    end = clusterTime() / 1e3;
+    updateRange();
+    updateOutageList();
     for (const update of charts) update();
   };
   onChange(topics, draw, 250);
-  const form = /** @type {HTMLFormElement} */ (element('period'));
-  form.onchange = () => {
-    period = Number(new FormData(form).get('period'));
-    notify('period');
-  };
-}
-
-/** Times at the left and the right edge, seconds. */
-export function range() {
-  // By default 5 minutes, or an hour if cluster time passes fast.
-  const isFast = cluster.status?.speed === 'max' || (cluster.speed ?? 1) > 10;
-  const shown = period || (isFast ? 3600 : 300);
-  const option = /** @type {HTMLInputElement} */ (element(`period-${shown}`));
-  if (!option.checked) option.checked = true;
-  if (period) return [end - shown, end];
-  // The data of a young cluster fills the width.
-  const age = end - (batches.columns[0][0] ?? 0);
-  return [end - Math.max(MIN_PERIOD, Math.min(shown, 1.05 * age)), end];
 }
 
 /** Length in pixels. @param {number} length in rem */
@@ -67,6 +48,10 @@ export const ink = (name) => () => colour(name);
 /** A row of a column, or its last one. @param {(number | null)[]} column @param {number | null} row */
 export const valueAt = (column, row) => column[row ?? column.length - 1] ?? null;
 
+/** The row at the right edge of a zoomed chart, or `null` for the last one. @param {(number | null)[]} times */
+export const edgeRow = (times) =>
+  isZoomed() && shown.isRecent ? Math.max(0, times.findLastIndex((time) => (time ?? 0) * 1e3 <= shown.to)) : null;
+
 /**
  * Describes the values at the cursor, or the last ones.
  * @param {string} id @param {(number | null)[]} times @param {number | null} row @param {string} text
@@ -81,11 +66,14 @@ export function showValues(id, times, row, text) {
  * Creates a chart in an element and keeps it up to date.
  * @param {object} options
  * @param {string} options.id of the element
+ * @param {() => import('./range.js').Range} [options.range] of the time axis. Default: `recentRange`
  * @param {() => (number | null)[][]} options.data columns, the first one is the time
  * @param {() => object[]} options.series of uPlot, without that of the time
  * @param {object} options.y vertical scale
  * @param {object} [options.axis] vertical axis
  * @param {boolean} [options.times] whether the time axis has labels
+ * @param {'few' | 'all' | 'own'} [options.outages] `few`: marks outages only as bands (default). `all`: marks many
+ *   at the upper edge. `own`: `draw` draws them, and adds them to `u.marks`
  * @param {() => object[]} [options.bands] filled areas between two lines
  * @param {(u: any) => void} [options.draw] draws on top
  * @param {(row: number | null) => void} [options.onCursor] describes a row, or the last one
@@ -101,6 +89,7 @@ export function chart(options) {
     const series = options.series();
     lines = series.length;
     plot = new uPlot(plotOptions(options, series, size()), options.data(), box);
+    handlePointer(plot);
   };
   const update = () => {
     if (box.clientWidth === 0) return;
@@ -110,6 +99,7 @@ export function chart(options) {
   };
   let fontSize = 0;
   new ResizeObserver(() => {
+    if (box.clientWidth === 0) return;
     // The font size depends on the window. uPlot measures the axes only when it is created.
     if (fontSize !== rem(1)) build();
     else plot?.setSize(size());
@@ -126,27 +116,66 @@ function plotOptions(options, series, size) {
     ...axis,
     size: options.times ? rem(1.7) : 0,
     gap: rem(0.4),
-    space: rem(7),
+    space: rem(5),
     values: (/** @type {any} */ _, /** @type {number[]} */ times) =>
-      times.map((time) => (options.times ? clock(time * 1e3) : '')),
+      times.map((time) => (options.times ? tick(time * 1e3, times.some((it) => it % 60 !== 0)) : '')),
   };
   // Space for the labels at the right.
   const labelWidth = rem(9);
+  const range = () => {
+    const { from, to } = (options.range ?? recentRange)();
+    return [from / 1e3, to / 1e3];
+  };
+  const drawMarks = (/** @type {any} */ u) => {
+    u.marks = [];
+    if (options.outages !== 'own') drawOutages(u, options.outages === 'all');
+    // The page has only the faults of the last hour.
+    if (!options.range) drawFaults(u);
+  };
   return {
     ...size,
     padding: [rem(0.5), labelWidth, rem(options.times ? 0 : 0.3), 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'time' } },
+    // The drag of uPlot does not work with touch.
+    cursor: { y: false, bind: { mousedown: () => null, dblclick: () => null }, drag: { x: false, click: () => {} }, points: { show: false }, sync: { key: 'time' } },
     scales: { x: { range }, y: options.y },
     axes: [timeAxis, { ...axis, size: rem(4), gap: rem(0.4), ...options.axis }],
     series: [{}, ...series],
     bands: options.bands?.() ?? [],
     hooks: {
-      drawClear: [drawFaults],
+      drawClear: [drawMarks],
       draw: options.draw ? [options.draw] : [],
       setCursor: [(/** @type {any} */ u) => options.onCursor?.(u.cursor.idx ?? null)],
     },
   };
+}
+
+/**
+ * Draws a band for the time of each outage, and a stronger mark at its upper end.
+ * @param {any} u @param {boolean} marksMany whether the marks remain if there are too many bands
+ */
+function drawOutages(u, marksMany) {
+  const { ctx, bbox } = u;
+  const outages = outagesIn({ from: u.scales.x.min * 1e3, to: u.scales.x.max * 1e3 });
+  if (outages.length > MAX_BANDS && !marksMany) return;
+  const positionOf = (/** @type {number} */ time) =>
+    Math.round(Math.max(bbox.left, Math.min(u.valToPos(time / 1e3, 'x', true), bbox.left + bbox.width)));
+  const [top, edge] = [bbox.top, Math.round(rem(0.4) * uPlot.pxRatio)];
+  const height = outages.length > MAX_BANDS ? edge : bbox.height;
+  ctx.save();
+  let covered = 0;
+  for (const outage of outages) {
+    const left = positionOf(outage.from_ms);
+    const right = Math.max(positionOf(endOf(outage)), left + Math.ceil(uPlot.pxRatio));
+    if (right <= covered) continue;
+    covered = right;
+    ctx.fillStyle = colour('--bad-pale');
+    ctx.fillRect(left, top, right - left, height);
+    ctx.fillStyle = colour('--mark');
+    ctx.fillRect(left, top, right - left, edge);
+    u.marks.push({ outage, left, right, top, bottom: top + height });
+  }
+  ctx.restore();
 }
 
 /** Draws a vertical line at each fault. @param {any} u */

@@ -2,12 +2,12 @@
 // The events that the charts and the list show.
 
 import { isDriver } from './cluster.js';
-import { count, plural, seconds } from './format.js';
+import { count, plural } from './format.js';
 
 /**
- * `label` is a shorter text. `count` is the number of partitions, leases or events. `from` is the begin of an outage.
+ * `label` is a shorter text. `count` is the number of partitions, leases or events. Outages are in history.js.
  * @typedef {'fault' | 'operation' | 'unconfirmed' | 'down' | 'up' | 'driver' | 'outage' | 'changed' | 'missed'} Kind
- * @typedef {{ time: number, kind: Kind, text: string, label?: string, count?: number, from?: number }} Entry
+ * @typedef {{ time: number, kind: Kind, text: string, label?: string, count?: number }} Entry
  */
 
 const MAX_ENTRIES = 1_500;
@@ -52,11 +52,6 @@ function entryOf(event) {
       return { time, kind: 'up', text: `${event.name} up` };
     case 'node-down':
       return { time, kind: 'down', text: `${event.name} ${isDriver() ? 'not reporting' : 'down'}` };
-    case 'outage': {
-      const { from, to, groups, longest_ms: longest } = event;
-      const label = `${count(groups)} for ${seconds(longest)}`;
-      return { time: to, kind: 'outage', text: describeOutage(event), label, count: groups, from };
-    }
     case 'stored': {
       // A new lease is granted, then accepted and published. One entry is enough.
       if (!event.cause.includes('publish')) return null;
@@ -69,7 +64,3 @@ function entryOf(event) {
       return null;
   }
 }
-
-/** @param {import('./cluster.js').Outage} outage that has ended */
-export const describeOutage = ({ groups, longest_ms: longest }) =>
-  `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${seconds(longest)}`;

@@ -2,7 +2,7 @@
 // Traffic with node processes, and their connections. Hidden while all nodes are simulated.
 
 import { poll } from './api.js';
-import { chart, drawLabels, ink, rem, showValues, valueAt } from './chart.js';
+import { chart, drawLabels, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
 import { cluster } from './cluster.js';
 import { create, element, setText, updateList } from './dom.js';
 import { bytes, count, duration, plural } from './format.js';
@@ -49,7 +49,7 @@ export function startExchange() {
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(bytes),
     },
     times: true,
-    draw: (u) => drawLabels(u, ratesAt(null)),
+    draw: (u) => drawLabels(u, ratesAt(edgeRow(rates.columns[0]))),
     onCursor: (row) => showValues('rates-now', rates.columns[0], row, ratesAt(row).map(({ text }) => `${text}/s`).join(', ')),
   });
   onChange(['exchange'], updatePeers);

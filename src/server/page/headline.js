@@ -3,7 +3,6 @@
 
 import { cluster, clusterTime, isDriver, isOutage } from './cluster.js';
 import { element, setText } from './dom.js';
-import { describeOutage } from './events.js';
 import { bytes, clock, count, date, duration, plural, ratio, seconds, sentence } from './format.js';
 import { onChange } from './redraw.js';
 import { timeLeftNow } from './time-left.js';
@@ -97,6 +96,10 @@ function summarize() {
   const details = `${plural(status.nodes.length, 'node')}, ${plural(status.tables, 'table')}${last}`;
   return { level: 'good', title: all, details };
 }
+
+/** @param {import('./cluster.js').Outage} outage that has ended */
+const describeOutage = ({ groups, longest_ms: longest }) =>
+  `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${seconds(longest)}`;
 
 /** Whether partitions are not served only because they change their holder, as after a release. */
 function isPlannedMove() {

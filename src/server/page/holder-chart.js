@@ -2,8 +2,8 @@
 // The chart of leases by holder. Up to 8 holders are stacked, and the gap at the top is partitions without a
 // holder. For more holders it shows the range from the lowest to the highest number.
 
-import { chart, drawLabels, ink, range, rem, showValues, uPlot, valueAt } from './chart.js';
-import { cluster, isOutage, servedBy } from './cluster.js';
+import { chart, drawLabels, edgeRow, ink, rem, showValues, uPlot, valueAt } from './chart.js';
+import { cluster, clusterTime, isOutage, servedBy } from './cluster.js';
 import { holderColour } from './colours.js';
 import { element } from './dom.js';
 import { compact, count, shortName } from './format.js';
@@ -20,7 +20,7 @@ export function startHolderChart() {
     data: () => {
       // Extends the last row to the right edge.
       const last = holders.columns.slice(1).map((column) => valueAt(column, null) ?? 0);
-      if (holders.length > 0) addHolders(range()[1] * 1e3, last);
+      if (holders.length > 0) addHolders(clusterTime(), last);
       return isStacked() ? stackedData() : rangeData();
     },
     series: () => {
@@ -82,8 +82,18 @@ function rangeData() {
 
 const pointedNode = () => cluster.status?.nodes.findIndex((node) => node.name === map.node) ?? -1;
 
-function stackedLabels() {
+/** The status, with the numbers at the right edge if the chart is zoomed. */
+function statusAtEdge() {
   const { status } = cluster;
+  const [times, all, ...leases] = holders.columns;
+  const row = edgeRow(times);
+  if (!status || row === null) return status;
+  const nodes = status.nodes.map((node, i) => ({ ...node, state: /** @type {const} */ ('up'), leases: leases[i]?.[row] ?? 0 }));
+  return { ...status, nodes, groups: all[row] ?? 0, served: nodes.reduce((sum, it) => sum + it.leases, 0), unknown: 0 };
+}
+
+function stackedLabels() {
+  const status = statusAtEdge();
   if (!status) return [];
   let below = 0;
   const labels = status.nodes.map((node, i) => {
@@ -94,13 +104,14 @@ function stackedLabels() {
   const missing = status.groups - status.served - status.unknown;
   if (status.unknown > 0) labels.push({ value: below + status.unknown / 2, text: `unknown ${count(status.unknown)}`, ink: '--unknown' });
   const text = `not served ${missing < 1e6 ? count(missing) : compact(missing)}`;
-  if (isOutage() && missing > 0) labels.push({ value: status.groups - missing / 2, text, ink: '--no-holder' });
+  if ((isOutage() || status !== cluster.status) && missing > 0) labels.push({ value: status.groups - missing / 2, text, ink: '--no-holder' });
   return labels;
 }
 
 function rangeLabels() {
-  const nodes = [...(cluster.status?.nodes ?? [])].sort((a, b) => b.leases - a.leases);
-  const pointed = cluster.status?.nodes[pointedNode()];
+  const all = statusAtEdge()?.nodes ?? [];
+  const nodes = [...all].sort((a, b) => b.leases - a.leases);
+  const pointed = all[pointedNode()];
   const extremes = [nodes[0], nodes[nodes.length - 1]].filter((it) => it && it !== pointed);
   return [...extremes, ...(pointed ? [pointed] : [])].map((node) => ({
     value: node.leases,

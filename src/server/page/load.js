@@ -2,7 +2,7 @@
 // The load of the nodes, and the hottest tables. Hidden while there are no requests.
 
 import { poll } from './api.js';
-import { chart, drawLabels, ink, rem, showValues, valueAt } from './chart.js';
+import { chart, drawLabels, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
 import { holderColour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { count, shortName } from './format.js';
@@ -45,7 +45,7 @@ export function startLoad() {
     },
     axis: { space: rem(2), values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((it) => `${it}×`) },
     times: true,
-    draw: (u) => drawLabels(u, valuesAt(null).map((it, i) => ({ value: it.value, text: text(it), ink: holderColour(i) }))),
+    draw: (u) => drawLabels(u, valuesAt(edgeRow(loads.columns[0])).map((it, i) => ({ value: it.value, text: text(it), ink: holderColour(i) }))),
     onCursor: (row) => showValues('loads-now', loads.columns[0], row, valuesAt(row).map(text).join(', ')),
   });
   onChange(['load'], updateTables);

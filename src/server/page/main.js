@@ -4,16 +4,20 @@
 
 import { getJson, poll } from './api.js';
 import { setFormats, startBatchCharts } from './batch-charts.js';
+import { startBucketCharts } from './bucket-charts.js';
 import { startCharts } from './chart.js';
 import { cluster, isDriver, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
 import { startHeadline } from './headline.js';
+import { addOutage, expireHistory, startHistory } from './history.js';
 import { startHolderChart } from './holder-chart.js';
 import { startLoad } from './load.js';
 import { startMap } from './map.js';
 import { startNodes } from './nodes.js';
+import { startOutages } from './outages.js';
 import { applyEvent, partitions, reload, removeHolder } from './partitions.js';
+import { startRange } from './range.js';
 import { notify } from './redraw.js';
 import { startSelection } from './selection.js';
 import { startSettings } from './settings.js';
@@ -47,7 +51,7 @@ async function refreshStatus() {
     const hasNewNodes = cluster.status !== null && names(status) !== names(cluster.status);
     updateStatus(status);
     // The map and the charts know a node by its place in the list.
-    if (hasNewNodes) loadHistory();
+    if (hasNewNodes) loadRecent();
     addHolders(status.time, [status.groups, ...status.nodes.map(servedBy)]);
     notify('clock');
     if (status.groups !== partitions.holders.length || changes > MAX_STREAMED_CHANGES) reload();
@@ -70,11 +74,12 @@ function debounce(action, delay) {
 }
 
 const refreshStatusSoon = debounce(refreshStatus, 100);
-const loadHistorySoon = debounce(loadHistory, 3_000);
+const loadRecentSoon = debounce(loadRecent, 3_000);
 
-/** Loads all partitions, and what has happened before. */
-async function loadHistory() {
+/** Loads all partitions, and the last hour. */
+async function loadRecent() {
   reload();
+  expireHistory();
   try {
     const [{ rows }, last, timeline, scenario] = await Promise.all([
       getJson('v1/batches?last=3000'),
@@ -112,10 +117,13 @@ function onEvent(event) {
       if (event.renewal) renewals.push(renewalRow(event.renewal));
       notify('batches');
       break;
+    case 'outage':
+      addOutage(event);
+      break;
     case 'lagged':
       batches.hasGaps = true;
       reload();
-      loadHistorySoon();
+      loadRecentSoon();
       break;
     case 'node-down':
       // A node process that is down for a driver may still serve.
@@ -131,8 +139,12 @@ function onEvent(event) {
 startTheme();
 startTerms();
 startHeadline();
+startRange();
+startHistory();
+startOutages();
 startCharts();
 startBatchCharts();
+startBucketCharts();
 startHolderChart();
 startTimeline();
 startMap();
@@ -155,7 +167,7 @@ followEvents({
   onOpen() {
     cluster.connection = { state: 'live', since: Date.now(), retryAt: 0, reason: '' };
     notify('connection');
-    loadHistory();
+    loadRecent();
   },
   onClose(retryAt, reason) {
     const since = cluster.connection.state === 'lost' ? cluster.connection.since : Date.now();

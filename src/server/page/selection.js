@@ -4,7 +4,7 @@
 import { getJson, RequestError } from './api.js';
 import { cluster, clusterTime } from './cluster.js';
 import { sendCommand } from './commands.js';
-import { create, element, setText } from './dom.js';
+import { element, setText } from './dom.js';
 import { clock, count, duration } from './format.js';
 import { map } from './map.js';
 import { partitionAt, positionOf } from './map-layout.js';

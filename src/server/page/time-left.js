@@ -11,15 +11,16 @@ export function timeLeftNow() {
 }
 
 /**
- * The lowest margin since a time, and when. A renewal that is missing counts too. Milliseconds.
- * @param {number} start @returns {{ margin: number, time: number }}
+ * The lowest margin between two times, and when. A renewal that is missing counts too. Milliseconds.
+ * @param {number} start @param {number} end @returns {{ margin: number, time: number }}
  */
-export function lowestMargin(start) {
+export function lowestMargin(start, end) {
   const { lease_interval_ms: interval, max_skew_ms: skew } = cluster.timings;
-  let least = { margin: timeLeftNow() - skew, time: clusterTime() };
+  let least = { margin: Infinity, time: 0 };
   const compare = (/** @type {number} */ margin, /** @type {number} */ time) => {
-    if (time >= start && margin < least.margin) least = { margin, time };
+    if (time >= start && time <= end && margin < least.margin) least = { margin, time };
   };
+  compare(timeLeftNow() - skew, clusterTime());
   const [times, margins] = renewals.columns;
   times.forEach((time, i) => compare((margins[i] ?? 0) * 1e3, (time ?? 0) * 1e3));
   if (batches.hasGaps) return least;

@@ -1,15 +1,17 @@
 // @ts-check
 // Events on a time axis, and as a list.
 
-import { chart, font, range, rem, uPlot } from './chart.js';
+import { chart, font, rem, uPlot } from './chart.js';
 import { isDriver } from './cluster.js';
 import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
-import { clock } from './format.js';
+import { clock, count, seconds } from './format.js';
+import { endOf, lengthOf, outagesIn } from './outages.js';
+import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
-/** @typedef {import('./events.js').Entry} Entry */
+/** @typedef {import('./events.js').Entry & { outage?: import('./history.js').Outage }} Entry */
 
 /** Titles of the lines, and the kinds of events on them. @type {[string, Entry['kind'][]][]} */
 const LINES = [
@@ -25,14 +27,21 @@ export function startTimeline() {
   chart({
     id: 'timeline',
     // uPlot draws only the time axis.
-    data: () => [range(), [null, null]],
+    data: () => [[shown.from / 1e3, shown.to / 1e3], [null, null]],
     series: () => [{ points: { show: false } }],
     y: { range: () => [0, LINES.length] },
     axis: { splits: () => [], grid: { show: false } },
     times: true,
+    outages: 'own',
     draw: drawLines,
   });
   onChange(['events'], updateEventList, 400);
+}
+
+/** @param {import('./history.js').Outage} outage @returns {Entry} */
+function outageEntry(outage) {
+  const text = `${count(outage.partitions)} for ${seconds(lengthOf(outage))}`;
+  return { time: Math.min(endOf(outage), shown.to), kind: 'outage', text, count: outage.partitions, outage };
 }
 
 /** @param {any} u */
@@ -42,6 +51,8 @@ function drawLines(u) {
   const height = bbox.height / LINES.length;
   // Marks further left would cover the titles.
   const start = u.posToVal(rem(0.6), 'x') * 1e3;
+  /** @type {Entry[]} */
+  const all = [...events.filter((it) => it.time <= shown.to), ...outagesIn(shown).map(outageEntry).sort((a, b) => a.time - b.time)];
   ctx.save();
   ctx.font = font(400, scale);
   ctx.textBaseline = 'middle';
@@ -53,20 +64,21 @@ function drawLines(u) {
     ctx.fillStyle = colour('--line');
     ctx.fillRect(bbox.left, y, bbox.width, scale);
     ctx.textAlign = 'left';
-    const entries = events.filter((it) => it.time >= start && kinds.includes(it.kind));
+    const entries = all.filter((it) => it.time >= start && kinds.includes(it.kind));
     const positionOf = (/** @type {number} */ time) => Math.max(bbox.left, u.valToPos(time / 1e3, 'x', true));
     // Right end of the last text or mark.
     let used = bbox.left;
     entries.forEach((it, i) => {
       const x = positionOf(it.time);
       const size = drawMark(ctx, it, x, y, Math.min(height * 0.42, rem(0.55) * scale));
-      const from = positionOf(it.from ?? it.time);
+      const from = positionOf(it.outage?.from_ms ?? it.time);
       ctx.fillRect(from, y - 1.5 * scale, x - from, 3 * scale);
+      if (it.outage) u.marks.push({ outage: it.outage, left: from, right: x + size, top: y - size, bottom: y + size });
       const text = it.label ?? it.text;
       const gap = size + rem(0.2) * scale;
       const width = ctx.measureText(text).width + gap;
       const following = entries[i + 1];
-      const next = following ? positionOf(following.from ?? following.time) : ctx.canvas.width + size;
+      const next = following ? positionOf(following.outage?.from_ms ?? following.time) : ctx.canvas.width + size;
       ctx.fillStyle = colour('--ink');
       // Right of the mark if there is space, else left of it, else only in the list.
       if (x + width < next - size) {

@@ -1,0 +1,114 @@
+// @ts-check
+// The range of time that the charts and the list of outages show: a period that ends now, or a zoomed range.
+
+import { cluster, clusterTime } from './cluster.js';
+import { element, setText } from './dom.js';
+import { timeRange } from './format.js';
+import { notify } from './redraw.js';
+import { batches } from './time-series.js';
+
+/** @typedef {{ from: number, to: number }} Range milliseconds of cluster time */
+
+/** The page has single batches, renewals, holders and events for this time. Before it, the charts show buckets. */
+const RECENT = 3_600_000;
+/** Shortest range, milliseconds. */
+const MIN_LENGTH = 30_000;
+/** Shortest range of buckets, milliseconds. Old buckets are 10 minutes wide. */
+const MIN_BUCKETS_LENGTH = 1_800_000;
+
+/** The selected period, milliseconds. 0 if none is selected, `Infinity` for everything. */
+let period = 0;
+/** @type {Range | null} */
+let zoomed = null;
+/** The part of the selected period for which the server has data. @type {Range | null} */
+let stored = null;
+/** Number of selections so far. */
+let selections = 0;
+
+/** What the charts show. `isRecent`: single batches instead of buckets. */
+export const shown = { from: 0, to: 0, isRecent: true };
+
+export const isZoomed = () => zoomed !== null;
+
+export function startRange() {
+  for (const option of element('period').querySelectorAll('input')) {
+    // A click on the checked option ends the zoom too.
+    option.onclick = () => select(Number(option.value) * 1e3, null);
+  }
+  element('reset-zoom').onclick = () => {
+    select(period, null);
+    checkedOption().focus();
+  };
+  /** The new edges, as fractions of the shown range. */
+  const steps = { earlier: [-0.5, 0.5], later: [0.5, 1.5], 'zoom-in': [0.25, 0.75], 'zoom-out': [-0.5, 1.5] };
+  for (const [id, [left, right]] of Object.entries(steps)) {
+    element(id).onclick = () => {
+      const { from, to } = zoomed ?? shown;
+      zoom(from + left * (to - from), from + right * (to - from));
+    };
+  }
+}
+
+/** Shows a fixed range. Widens it if it is too short, and moves it out of the future. @param {number} from @param {number} to */
+export function zoom(from, to) {
+  const now = clusterTime();
+  const length = Math.max(to - from, isRecent(from) ? MIN_LENGTH : MIN_BUCKETS_LENGTH);
+  const end = Math.ceil(Math.min(now, (from + to + length) / 2));
+  select(period, { from: Math.max(0, Math.floor(end - length)), to: end });
+}
+
+/** @param {number} newPeriod @param {Range | null} range */
+function select(newPeriod, range) {
+  [period, zoomed, stored] = [newPeriod, range, null];
+  selections++;
+  notify('range');
+}
+
+/** By default 5 minutes, or an hour if cluster time passes fast. */
+const periodLength = () => period || (cluster.status?.speed === 'max' || (cluster.speed ?? 1) > 10 ? RECENT : 300_000);
+
+const checkedOption = () => /** @type {HTMLInputElement} */ (element(`period-${periodLength() / 1e3}`));
+
+/** The margin keeps a range that was zoomed from the last hour recent for a while. @param {number} time */
+const isRecent = (time) => time >= clusterTime() - 1.1 * RECENT;
+
+/** The selected range at this moment. `number` changes with each selection. */
+export function selection() {
+  const now = Math.ceil(clusterTime());
+  return { number: selections, ...(zoomed ?? { from: Math.max(0, now - periodLength()), to: now }) };
+}
+
+/** Sets the part of the selection that was loaded. @param {Range} range */
+export const setStoredRange = (range) => (stored = range);
+
+/** The range of charts that have no buckets: the shown one, or else the last hour. @returns {Range} */
+export const recentRange = () => (shown.isRecent ? shown : { from: clusterTime() - RECENT, to: clusterTime() });
+
+/** @returns {Range} */
+function currentRange() {
+  if (zoomed) return zoomed;
+  const now = clusterTime();
+  // The data of a young cluster fills the width.
+  const since = (/** @type {number} */ first) => now - Math.max(MIN_LENGTH, 1.05 * (now - first));
+  if (period > RECENT) {
+    if (!stored) return shown;
+    // Buckets move only with a response. In a fast cluster they would leave the chart before the next one.
+    return isRecent(stored.from) ? { from: since(stored.from), to: now } : stored;
+  }
+  const first = period ? 0 : (batches.columns[0][0] ?? 0) * 1e3;
+  return { from: Math.max(now - periodLength(), since(first)), to: now };
+}
+
+/** Moves `shown` to the present time, and updates the controls. */
+export function updateRange() {
+  const { from, to } = currentRange();
+  Object.assign(shown, { from, to, isRecent: isRecent(from) });
+  element('history').dataset.recent = String(shown.isRecent);
+  element('reset-zoom').hidden = !zoomed;
+  checkedOption().checked = true;
+  const isAll = !zoomed && period === Infinity;
+  for (const [id, isDisabled] of Object.entries({ earlier: isAll, 'zoom-out': isAll, later: !zoomed })) {
+    element(id).toggleAttribute('disabled', isDisabled);
+  }
+  setText(element('range'), zoomed || !shown.isRecent ? timeRange(from, to) : 'Drag in a chart to zoom');
+}
