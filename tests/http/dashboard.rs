@@ -60,6 +60,34 @@ fn assert_fits_on_a_phone(browser: &Browser) {
     browser.wait(&format!("{clipped} === 0"));
 }
 
+/// Opens the timeline of an outage of node2, selects a period and zooms.
+fn assert_history_can_be_explored(browser: &Browser) {
+    let click = |selector: &str| {
+        browser.value(&format!("document.querySelector('{selector}').click()"));
+    };
+    click("#outages li:last-child button");
+    browser.wait(&format!("{}.endsWith('node2 lost')", text("outage-title")));
+    browser.wait(&format!("{}.includes('detection')", text("outage-steps")));
+    browser.wait(&format!("{}.includes('table/')", text("outage-tables")));
+    click("#outage-close");
+
+    click("#period-Infinity");
+    browser.wait(&format!("/^\\d/.test({})", text("range")));
+    browser.drag("#sizes .u-over", 100);
+    browser.wait(&is_visible("reset-zoom"));
+    // A range that begins more than an hour ago shows buckets.
+    for _ in 0..8 {
+        click("#zoom-out");
+    }
+    browser.wait(&is_visible("daily"));
+    browser.wait(&format!("{} === 'at most 1,000'", text("leases-now")));
+    browser.wait(&format!("parseFloat({}) > 0", text("purposes-total")));
+    browser.wait(&format!("{}.includes('node2 lost')", text("outages")));
+    click("#reset-zoom");
+    browser.wait(&is_visible("sizes"));
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
 /// Counts the frames in which the map is blank, from now on.
 const COUNT_BLANK_FRAMES: &str = "(window.blankFrames = 0, (function check() {
     const pixel = document.getElementById('map').getContext('2d').getImageData(0, 0, 1, 1);
@@ -93,18 +121,16 @@ fn page_follows_the_cluster_and_injects_faults() {
     assert_eq!(level, "bad");
     // The other nodes take over.
     browser.wait(&format!("{} === 'node2 is down'", text("headline")));
-    let events = text("events");
-    browser.wait(&format!(
-        "{events}.includes(' partitions were not served for ')"
-    ));
+    // The outage is listed, and has ended.
+    let outages = text("outages");
+    let is_listed = format!("{outages}.includes('node2 lost') && !{outages}.includes('so far')");
+    browser.wait(&is_listed);
     assert_eq!(browser.value("blankFrames"), 0);
 
-    // After a reload the page still has the events.
+    // After a reload the page still has the events and the outage.
     browser.visit(&cluster.url);
-    browser.wait(&format!("{events}.includes('crash-node node2')"));
-    browser.wait(&format!(
-        "{events}.includes(' partitions were not served for ')"
-    ));
+    browser.wait(&format!("{}.includes('crash-node node2')", text("events")));
+    browser.wait(&is_listed);
 
     // The same button starts the node again. The keyboard can reach it.
     browser.value("document.activeElement.blur()");
@@ -143,6 +169,8 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.wait(&format!("!{}", is_visible("explanation")));
     let safety = browser.value(&text("margins-now"));
     assert!(safety.as_str().unwrap().starts_with("Safe: "), "{safety}");
+
+    assert_history_can_be_explored(&browser);
 
     // Without node processes and requests, these sections are hidden.
     assert_eq!(browser.value(&is_visible("exchange")), false);

@@ -85,6 +85,20 @@ impl Browser {
         post(&url, &json!({"actions": [keyboard]}));
     }
 
+    /// Drags the mouse from the middle of an element to the right. `distance` is in pixels.
+    pub fn drag(&self, selector: &str, distance: u32) {
+        let origin = self.value(&format!("document.querySelector('{selector}')"));
+        let actions = json!([
+            {"type": "pointerMove", "origin": origin, "x": 0, "y": 0},
+            {"type": "pointerDown", "button": 0},
+            {"type": "pointerMove", "origin": "pointer", "x": distance, "y": 0},
+            {"type": "pointerUp", "button": 0},
+        ]);
+        let mouse = json!({"type": "pointer", "id": "mouse", "actions": actions});
+        let url = format!("{}/actions", self.session);
+        post(&url, &json!({"actions": [mouse]}));
+    }
+
     /// Emulates the screen of a phone.
     pub fn emulate_phone(&self, width: u32) {
         let screen = json!({"width": width, "height": 800, "deviceScaleFactor": 2, "mobile": true});

@@ -15,7 +15,7 @@ export const BYTES_SCALE = {
   distr: 3,
   range: (/** @type {any} */ _, /** @type {number} */ low, /** @type {number} */ high) => [
     10 ** Math.floor(Math.log10(Math.min(low || 10, 10))),
-    10 ** Math.ceil(Math.log10(Math.max(high || 0, 1e4) * 1.2)),
+    10 ** Math.ceil(Math.log10(Math.max(high || 0, 1e4) * 2)),
   ],
 };
 

@@ -40,7 +40,7 @@ export function startBucketCharts() {
     { title: 'largest', ink: '--accent-light', value: (it) => it.largest_bytes, width: 1 },
     { title: 'mean', ink: '--accent', value: (it) => it.stored_bytes / it.batches, strong: true },
   ]);
-  const fromZero = { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ high) => [0, 1.1 * (high || 1)] };
+  const fromZero = { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ high) => [0, 1.1 * (high || 100)] };
   const axis = (/** @type {(n: number) => string} */ format) => ({
     space: rem(2),
     values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(format),

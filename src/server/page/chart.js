@@ -19,6 +19,12 @@ export const uPlot = /** @type {any} */ (window).uPlot;
 
 /** More outages in a chart get no bands, which would cover it. */
 const MAX_BANDS = 20;
+/** Distances between the ticks of a time axis, seconds. */
+const TIME_STEPS = [
+  ...[1, 60].flatMap((unit) => [1, 2, 5, 10, 15, 30].map((n) => n * unit)),
+  ...[1, 2, 3, 6, 12].map((hours) => hours * 3600),
+  ...[1, 2, 4, 7, 14, 30, 60, 90, 180, 365, 3650, 18250].map((days) => days * 86400),
+];
 
 /** Functions that draw the charts. @type {(() => void)[]} */
 const charts = [];
@@ -116,7 +122,8 @@ function plotOptions(options, series, size) {
     ...axis,
     size: options.times ? rem(1.7) : 0,
     gap: rem(0.4),
-    space: rem(5),
+    space: rem(4.6),
+    incrs: TIME_STEPS,
     values: (/** @type {any} */ _, /** @type {number[]} */ times) =>
       times.map((time) => (options.times ? tick(time * 1e3, times.some((it) => it % 60 !== 0)) : '')),
   };
@@ -163,13 +170,13 @@ function drawOutages(u, marksMany) {
   const [top, edge] = [bbox.top, Math.round(rem(0.4) * uPlot.pxRatio)];
   const height = outages.length > MAX_BANDS ? edge : bbox.height;
   ctx.save();
-  let covered = 0;
+  const thinnest = Math.ceil(uPlot.pxRatio);
   for (const outage of outages) {
     const left = positionOf(outage.from_ms);
-    const right = Math.max(positionOf(endOf(outage)), left + Math.ceil(uPlot.pxRatio));
-    if (right <= covered) continue;
-    covered = right;
-    ctx.fillStyle = colour('--bad-pale');
+    const right = Math.max(positionOf(endOf(outage)), left + thinnest);
+    // Thousands of outages share some hundred pixels.
+    if (left === u.marks.at(-1)?.left && right === u.marks.at(-1)?.right) continue;
+    ctx.fillStyle = colour(right - left > 2 * thinnest ? '--bad-pale' : '--mark');
     ctx.fillRect(left, top, right - left, height);
     ctx.fillStyle = colour('--mark');
     ctx.fillRect(left, top, right - left, edge);

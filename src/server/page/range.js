@@ -110,5 +110,5 @@ export function updateRange() {
   for (const [id, isDisabled] of Object.entries({ earlier: isAll, 'zoom-out': isAll, later: !zoomed })) {
     element(id).toggleAttribute('disabled', isDisabled);
   }
-  setText(element('range'), zoomed || !shown.isRecent ? timeRange(from, to) : 'Drag in a chart to zoom');
+  setText(element('range'), zoomed || period > RECENT ? timeRange(from, to) : 'Drag in a chart to zoom');
 }

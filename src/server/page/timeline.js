@@ -52,7 +52,7 @@ function drawLines(u) {
   // Marks further left would cover the titles.
   const start = u.posToVal(rem(0.6), 'x') * 1e3;
   /** @type {Entry[]} */
-  const all = [...events.filter((it) => it.time <= shown.to), ...outagesIn(shown).map(outageEntry).sort((a, b) => a.time - b.time)];
+  const all = [...events.filter((it) => it.time <= shown.to), ...outagesIn(shown).map(outageEntry)];
   ctx.save();
   ctx.font = font(400, scale);
   ctx.textBaseline = 'middle';
@@ -81,7 +81,7 @@ function drawLines(u) {
       const next = following ? positionOf(following.outage?.from_ms ?? following.time) : ctx.canvas.width + size;
       ctx.fillStyle = colour('--ink');
       // Right of the mark if there is space, else left of it, else only in the list.
-      if (x + width < next - size) {
+      if (x + width < next - size && x + gap >= used) {
         ctx.fillText(text, x + gap, y);
         used = x + width;
       } else {
