@@ -21,6 +21,8 @@ export function handlePointer(u) {
   /** Where the pointer went down. @type {number | null} */
   let start = null;
   let isDrag = false;
+  /** The outage where the pointer went up. A click has only rounded coordinates. @type {Mark['outage'] | null} */
+  let clicked = null;
   const position = (/** @type {PointerEvent} */ event) => Math.max(0, Math.min(event.offsetX, over.clientWidth));
   const highlight = (/** @type {number} */ left, /** @type {number} */ width) =>
     u.setSelect({ left, width, top: 0, height: over.clientHeight }, false);
@@ -39,7 +41,8 @@ export function handlePointer(u) {
     isDrag = width >= MIN_DRAG;
     highlight(Math.min(start, position(event)), isDrag ? width : 0);
   };
-  over.onpointerup = () => {
+  over.onpointerup = (event) => {
+    clicked = isDrag ? null : outageUnder(u, event);
     const { left, width } = u.select;
     if (start !== null && isDrag) zoom(u.posToVal(left, 'x') * 1e3, u.posToVal(left + width, 'x') * 1e3);
   };
@@ -47,13 +50,12 @@ export function handlePointer(u) {
     start = null;
     highlight(0, 0);
   };
-  over.onclick = (event) => {
-    const outage = isDrag ? null : outageUnder(u, event);
-    if (outage) openOutage(outage.number);
+  over.onclick = () => {
+    if (clicked) openOutage(clicked.number);
   };
 }
 
-/** The outage with the nearest mark within reach. @param {any} u @param {MouseEvent & { pointerType?: string }} event */
+/** The outage with the nearest mark within reach. @param {any} u @param {PointerEvent} event */
 function outageUnder(u, event) {
   const scale = devicePixelRatio;
   const [x, y] = [u.bbox.left + event.offsetX * scale, u.bbox.top + event.offsetY * scale];
