@@ -32,6 +32,7 @@ built_in! {
     "day"
     "swarm"
     "one-fault"
+    "incidents"
     "balance"
     "beyond-skew"
     "clock-step"

@@ -95,7 +95,7 @@ fn open_outage_survives_kill_and_ends_in_the_next_run() {
     wait_for_instance(&path.join("leasehold-data"), &mut process.0);
     // The outage is stored long before it gets this cause.
     let open = eventually("the outage is listed", || {
-        let outage = json_of(path, "outages table/1")["outages"][0].take();
+        let outage = json_of(path, "outages table/1")["outages"][0].clone();
         (outage["cause"] == "no-replica")
             .then_some(outage)
             .ok_or("not yet")
@@ -124,7 +124,7 @@ fn outage_is_listed_while_no_driver_can_record_it() {
     let mut process = RunningProcess(command(path, &run).spawn().unwrap());
     wait_for_instance(&path.join("leasehold-data"), &mut process.0);
     let outage = eventually("the outage is listed", || {
-        let outage = json_of(path, "outages")["outages"][0].take();
+        let outage = json_of(path, "outages")["outages"][0].clone();
         outage.is_object().then_some(outage).ok_or("not yet")
     });
     let found = ["cause", "partitions", "to_ms"].map(|name| outage[name].clone());

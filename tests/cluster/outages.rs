@@ -33,8 +33,11 @@ fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
 
 #[test]
 fn single_faults_are_listed_with_a_cause_that_fits() {
+    let mut scenario = Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap();
+    // `leasehold check` fixes the settings that the file has.
+    scenario.swarm.as_mut().unwrap().fixed = vec!["network-delay", "store-latency"];
     let campaign = Campaign {
-        scenario: &Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap(),
+        scenario: &scenario,
         store_factory: MemoryStore::new_crashable,
         jobs: 2,
         stop: &AtomicBool::new(false),
@@ -81,13 +84,13 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
 fn other_causes_are_told_apart() {
     let crash = "at = '30s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '40s'";
     assert_outage(&run_with("replicas = 1", &[crash]), NoReplica);
-    let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '6s'";
+    let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '4800ms'";
     assert_outage(&run_with("", &[lag]), NodeStalled);
     let cut = "at = '30s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'nodes'\nfor = '30s'";
     assert_outage(&run_with("", &[crash, cut]), OfferUnanswered);
     let step = "at = '30s'\ndo = 'step-clock'\ntarget = 'node1'\nstep = '20s'";
     let run = run_with("[clocks]\nclock-bound = '1m'", &[step]);
-    assert_eq!(run.result.measures.outages[0].cause, WrongClock);
+    assert_outage(&run, WrongClock);
     for operation in [
         "'restart-driver'\ndown = '20s'",
         "'pause-driver'\nfor = '20s'",

@@ -29,6 +29,7 @@ const CAUSES = {
   'wrong-clock': 'wrong clock',
   'store-slow': 'store slow',
   'store-away': 'store unavailable',
+  'store-lost-writes': 'store lost writes',
   'no-driver': 'no active driver',
   'offer-unanswered': 'offer not answered',
   'no-replica': 'no replica up',
