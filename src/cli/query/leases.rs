@@ -1,7 +1,6 @@
 //! `leasehold leases`: prints leases, or follows their changes with `--watch`.
 
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Deserialize;
@@ -12,6 +11,7 @@ use crate::cli::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
     stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
 };
+use crate::cli::query::range::{PastTime, parse_past_time};
 use crate::cli::query::{Client, Source, SourceArgs, read_error};
 use crate::cluster::scenario::ProcessNames;
 use crate::daemon::metadata::ClusterMetadata;
@@ -200,36 +200,13 @@ fn parse_selection(text: &str) -> Result<Selection, IdError> {
     object.or_else(|_| text.parse().map(Selection::Group))
 }
 
-/// A cluster time until now.
-#[derive(Clone, Copy, Debug)]
-enum PastTime {
-    /// Time before now, milliseconds.
-    Ago(u64),
-    /// Milliseconds since the Unix epoch.
-    At(u64),
-}
-
-fn parse_past_time(text: &str) -> Result<PastTime, String> {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    if let Ok(ago) = humantime::parse_duration(text) {
-        return Ok(PastTime::Ago(millis(ago)));
-    }
-    let time = humantime::parse_rfc3339_weak(text.trim_end_matches(" UTC")).ok();
-    let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let time = time.ok_or("expected a duration like 10m, or a time like 2026-12-23T06:22:28")?;
-    Ok(PastTime::At(millis(time)))
-}
-
 /// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
 fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandError> {
     let now = match source {
         Source::Instance(client) => client.get::<Status>("/v1/status", &[])?.time,
         Source::Store(store) => store_time(&**store, None)?,
     };
-    let time = match at {
-        PastTime::Ago(duration) => now.saturating_sub(duration),
-        PastTime::At(time) => time,
-    };
+    let time = at.resolve(now);
     if time > now {
         return Err(CommandError::Failed(format!(
             "{} UTC is in the future: the cluster time is {} UTC",

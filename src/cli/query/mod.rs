@@ -5,6 +5,7 @@
 pub(crate) mod leases;
 pub(crate) mod load;
 pub(crate) mod peers;
+pub(crate) mod range;
 pub(crate) mod records;
 pub(crate) mod sizes;
 pub(crate) mod verify;
