@@ -250,6 +250,7 @@ fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
         StoreReply::Unencodable(_) => [7, 0],
         StoreReply::Written { revision, .. } => [8, *revision],
         StoreReply::TooNew { epoch, .. } => [9, *epoch],
+        StoreReply::Expired(revision) => [10, revision.unwrap_or(0)],
     });
 }
 

@@ -98,7 +98,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record<'_>, RecordFormatError> {
 }
 
 /// The code of a format in the header. Codes are never reused.
-const fn format_code(format: Format) -> u8 {
+pub(crate) const fn format_code(format: Format) -> u8 {
     match format {
         Format::Naive => 1,
         Format::CompactV1TablesOnly => 2,

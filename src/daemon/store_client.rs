@@ -65,8 +65,8 @@ impl OpenStore {
 /// even if the store hangs.
 const MAX_PENDING_CALLS: usize = 32;
 
-/// Maximum number of pending deletions. A driver sends new ones every 30 s, even if the store is slower.
-const MAX_PENDING_DELETIONS: usize = 2;
+/// Maximum number of pending deletions. A driver sends new ones every minute, even if the store is slower.
+const MAX_PENDING_DELETIONS: usize = 3;
 
 /// How long the watch waits before it checks whether the process ends.
 const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -132,7 +132,7 @@ pub struct CompletedCall {
     pub reply: StoreReply,
     /// The batch, if the request was to write one.
     pub write: Option<WriteStats>,
-    /// Whether the request only deletes. Deletions succeed on a full disk.
+    /// Whether the request only removes old history. Its result says nothing about whether the store accepts writes.
     pub is_deletion: bool,
     /// How long the store took.
     pub store_time: Duration,
@@ -299,7 +299,9 @@ impl StoreClient {
             StoreRequest::Compact(_) if self.history_pins.is_pinned() => {
                 Some("history is being read")
             }
-            StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. }
+            StoreRequest::Compact(_)
+            | StoreRequest::FindExpired(_)
+            | StoreRequest::MergeSizes { .. }
                 if deletions >= MAX_PENDING_DELETIONS =>
             {
                 Some("earlier deletions are pending")
@@ -403,7 +405,7 @@ impl StoreClient {
         let batch = self.unmatched_batches.remove(&revision)?;
         let row = *row?;
         let write = WriteStats {
-            is_renewal: row.cause.starts_with("renewal"),
+            is_renewal: row.is_renewal(),
             row,
             encode_time: Duration::ZERO,
             store_time: Duration::ZERO,
@@ -489,7 +491,10 @@ impl StoreClient {
 fn is_deletion(request: &StoreRequest) -> bool {
     matches!(
         request,
-        StoreRequest::Compact(_) | StoreRequest::PruneSizes { .. } | StoreRequest::Probe
+        StoreRequest::Compact(_)
+            | StoreRequest::FindExpired(_)
+            | StoreRequest::MergeSizes { .. }
+            | StoreRequest::Probe
     )
 }
 

@@ -103,7 +103,6 @@ pub struct PlacementDriver {
     reader_version: ReaderVersion,
     /// What a reader must support to read the stored leases.
     required_version: Option<ReaderVersion>,
-    retention_config: RetentionConfig,
     retention: Retention,
 }
 
@@ -161,7 +160,6 @@ impl PlacementDriver {
             snapshot_requested: false,
             reader_version,
             required_version: None,
-            retention_config,
             retention: Retention::new(retention_config),
         }
     }
@@ -433,15 +431,20 @@ impl PlacementDriver {
     }
 
     fn delete_expired_history(&mut self, epoch: Revision, time: HybridTimestamp) {
-        let Some(expired) = self.retention.take_expired(time) else {
+        let Some(expired) = self.retention.take_expired(time.physical()) else {
             return;
         };
-        let compact = expired.batches.map(StoreRequest::Compact);
-        let prune = (expired.sizes).map(|before| StoreRequest::PruneSizes { epoch, before });
-        for request in compact.into_iter().chain(prune) {
-            let id = self.requests.next_id();
-            self.outputs.push(Output::Store(id, request));
+        let find = expired.batches.map(StoreRequest::FindExpired);
+        let merge = (expired.sizes).map(|before| StoreRequest::MergeSizes { epoch, before });
+        for request in find.into_iter().chain(merge) {
+            self.send_once(request);
         }
+    }
+
+    /// Sends a request that is not repeated if its reply is lost.
+    fn send_once(&mut self, request: StoreRequest) {
+        let id = self.requests.next_id();
+        self.outputs.push(Output::Store(id, request));
     }
 
     // Batches
@@ -575,6 +578,11 @@ impl PlacementDriver {
     }
 
     fn on_reply(&mut self, id: RequestId, reply: StoreReply) {
+        if let StoreReply::Expired(Some(revision)) = reply
+            && self.role().is_active()
+        {
+            return self.send_once(StoreRequest::Compact(revision));
+        }
         let Some(request) = self.requests.get(id) else {
             if let Some((refused, time)) = self.refused_takeover
                 && refused == id
@@ -719,6 +727,7 @@ impl PlacementDriver {
             StoreReply::Committed(_)
             | StoreReply::Read(_)
             | StoreReply::TooNew { .. }
+            | StoreReply::Expired(_)
             | StoreReply::Unreadable(_) => {}
         }
     }
@@ -734,7 +743,6 @@ impl PlacementDriver {
         self.unstored_since = None;
         self.on_epoch_confirmed();
         (self.leases.revision, self.batch_time) = (revision, write.time);
-        self.retention.record_batch(write.time, revision);
         for (group, change) in &plan.changes {
             // The negotiation continues if only the expiration of its lease has changed.
             let negotiated = change.as_ref().zip(self.negotiations.get(group));
@@ -840,6 +848,7 @@ impl PlacementDriver {
                     sent: row.start(),
                 },
                 declined_by: Vec::new(),
+                is_first_lease: false,
                 answer: None,
             };
             let negotiation = self.negotiations.entry(row.group());
@@ -973,7 +982,6 @@ impl PlacementDriver {
             }
             self.leadership.activate(epoch);
             self.lost_leases.epoch_confirmed_at = self.now;
-            self.retention = Retention::new(self.retention_config);
             self.write_failures = 0;
             self.retry_at = 0;
             self.emit(DriverEvent::Active { epoch });

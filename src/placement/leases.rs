@@ -34,6 +34,8 @@ pub(crate) struct LeaseTable {
     pub ungranted: BTreeSet<GroupId>,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
     pub without_candidate: BTreeSet<GroupId>,
+    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new table.
+    pub removed: BTreeSet<GroupId>,
 }
 
 impl LeaseTable {
@@ -67,6 +69,12 @@ impl LeaseTable {
         }
         self.delta_log = delta_log;
         self.naive_bytes = naive_bytes;
+        for group in changed {
+            match self.batch().get(*group).is_none() && view.assignments.contains_key(group) {
+                true => self.removed.insert(*group),
+                false => self.removed.remove(group),
+            };
+        }
         if self.batch().common_expiration() == common {
             self.recheck(changed, view);
         } else {
@@ -95,6 +103,9 @@ impl LeaseTable {
             let row = self.batch().get(*group);
             let is_dirty = row.is_some_and(|row| !self.is_steady(row, view));
             let assignment = view.assignments.get(group).filter(|_| row.is_none());
+            if assignment.is_none() {
+                self.removed.remove(group);
+            }
             let has_candidate = assignment.map(|assignment| has_candidate(assignment, view));
             for (set, is_member) in [
                 (&mut self.dirty, is_dirty),

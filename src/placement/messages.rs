@@ -111,12 +111,14 @@ pub enum StoreRequest {
     DeleteRemains(Epoch),
     /// Delete the store's history up to a revision.
     Compact(Revision),
-    /// Delete old size rows.
-    PruneSizes {
+    /// Find the batch that was stored last before this time, milliseconds since the Unix epoch.
+    FindExpired(u64),
+    /// Merge old size rows into buckets.
+    MergeSizes {
         /// The driver's epoch. It must be unchanged.
         epoch: Revision,
-        /// Delete the rows written before this time.
-        before: HybridTimestamp,
+        /// Rows of this time and later are kept, milliseconds since the Unix epoch.
+        before: u64,
     },
 }
 
@@ -181,6 +183,8 @@ pub struct Cause {
     pub denied: u32,
     /// Number of removed leases.
     pub removed: u32,
+    /// Number of the granted, published and removed leases that belong to new or dropped tables.
+    pub for_tables: u32,
     /// Whether a node or driver could not read the stored format.
     pub fallback: bool,
     /// Whether an administrator requested a snapshot.
@@ -190,31 +194,47 @@ pub struct Cause {
 }
 
 impl Cause {
+    /// Names of the reasons. Size rows store them as bits in this order.
+    pub(crate) const NAMES: [&str; 8] = [
+        "renewal",
+        "grant",
+        "publish",
+        "deny",
+        "remove",
+        "fallback",
+        "snapshot",
+        "confirmation",
+    ];
+
     /// Number of leases that change other than by being prolonged.
     pub const fn changed(&self) -> u32 {
         self.granted + self.published + self.denied + self.removed
     }
+
+    /// Joins the [names](Self::NAMES) that apply.
+    pub(crate) fn describe(applies: [bool; 8]) -> String {
+        let names = Self::NAMES.into_iter().zip(applies);
+        let names: Vec<_> = (names.filter_map(|(name, applies)| applies.then_some(name))).collect();
+        match names.is_empty() {
+            true => "none".to_owned(),
+            false => names.join("+"),
+        }
+    }
 }
 
 impl fmt::Display for Cause {
-    /// Size rows store this text, such as `renewal+grant`.
+    /// The `cause` of a size row, such as `renewal+grant`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = [
-            (self.renewal, "renewal"),
-            (self.granted > 0, "grant"),
-            (self.published > 0, "publish"),
-            (self.denied > 0, "deny"),
-            (self.removed > 0, "remove"),
-            (self.fallback, "fallback"),
-            (self.snapshot, "snapshot"),
-            (self.confirmation, "confirmation"),
-        ];
-        let names = names.into_iter().filter(|(applies, _)| *applies);
-        let names: Vec<_> = names.map(|(_, name)| name).collect();
-        if names.is_empty() {
-            return f.write_str("none");
-        }
-        f.write_str(&names.join("+"))
+        f.write_str(&Self::describe([
+            self.renewal,
+            self.granted > 0,
+            self.published > 0,
+            self.denied > 0,
+            self.removed > 0,
+            self.fallback,
+            self.snapshot,
+            self.confirmation,
+        ]))
     }
 }
 
@@ -234,6 +254,8 @@ pub enum StoreReply {
     },
     /// A condition did not hold, and nothing was changed. Contains the store's contents.
     Conflict(StoreContents),
+    /// Result of [`StoreRequest::FindExpired`]: the revision before that batch, if there is one.
+    Expired(Option<Revision>),
     /// Result of a read.
     Read(StoreContents),
     /// The change may or may not have been committed. Contains the reason.

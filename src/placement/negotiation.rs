@@ -27,6 +27,8 @@ pub struct Negotiation {
     /// Nodes that have declined since the group last had an accepted lease. A second offer to one
     /// of them is forced, so that two nodes can't redirect to each other for ever.
     pub declined_by: Vec<NodeName>,
+    /// Whether the group is new, and has had no accepted lease yet.
+    pub is_first_lease: bool,
     /// The holder's answer; `None` until it arrives.
     pub answer: Option<GrantDecision>,
 }

@@ -94,7 +94,11 @@ impl RenewalPlanner<'_> {
                     break;
                 }
                 let assignment = self.view.assignments.get(group);
-                self.plan_grant(&mut plan, *group, assignment, Predecessor::default());
+                let predecessor = Predecessor {
+                    is_first_lease: !self.leases.removed.contains(group),
+                    ..Predecessor::default()
+                };
+                self.plan_grant(&mut plan, *group, assignment, predecessor);
             }
         }
         self.plan_stops(&mut plan);
@@ -194,6 +198,7 @@ impl RenewalPlanner<'_> {
                 is_named_successor: !lease.prolongable,
             }),
             declined_by: Vec::new(),
+            is_first_lease: false,
         };
         self.plan_grant(plan, lease.group, assignment, predecessor);
     }
@@ -205,6 +210,7 @@ impl RenewalPlanner<'_> {
         let negotiation = self.negotiations.get(&group);
         let negotiation = negotiation.filter(|negotiation| negotiation.offer.start == lease.start);
         let answer = negotiation.and_then(|negotiation| negotiation.answer.as_ref());
+        let is_first_lease = negotiation.is_some_and(|negotiation| negotiation.is_first_lease);
         let health = &self.view.health;
         let has_reachable_successor = health.is_unreachable(lease.holder_id)
             && (self.choose_holder(group, assignment, None))
@@ -223,6 +229,7 @@ impl RenewalPlanner<'_> {
             }
             Some(GrantDecision::Accepted) if is_valid => {
                 plan.cause.published += 1;
+                plan.cause.for_tables += u32::from(is_first_lease);
                 let published = Lease {
                     accepted: true,
                     expiration: self.renewed_expiration(),
@@ -251,6 +258,7 @@ impl RenewalPlanner<'_> {
                 is_named_successor: !lease.prolongable,
             }),
             declined_by: negotiation.map_or(Vec::new(), |it| it.declined_by.clone()),
+            is_first_lease,
         };
         self.plan_grant(plan, group, assignment, predecessor);
     }
@@ -269,6 +277,7 @@ impl RenewalPlanner<'_> {
             plan.without_candidate += usize::from(assignment.is_some());
             if previous.is_some() {
                 plan.cause.removed += 1;
+                plan.cause.for_tables += u32::from(assignment.is_none());
                 plan.changes.insert(group, None);
             }
             return;
@@ -293,6 +302,7 @@ impl RenewalPlanner<'_> {
             sent: self.time,
         };
         plan.cause.granted += 1;
+        plan.cause.for_tables += u32::from(predecessor.is_first_lease);
         let lease = Lease {
             accepted: false,
             ..Lease::new(group, &holder, start, expiration)
@@ -302,6 +312,7 @@ impl RenewalPlanner<'_> {
             holder,
             offer,
             declined_by: predecessor.declined_by,
+            is_first_lease: predecessor.is_first_lease,
             answer: None,
         });
     }
@@ -366,6 +377,8 @@ struct Predecessor {
     proposal: Option<Proposal>,
     /// Nodes that have declined since the last accepted lease.
     declined_by: Vec<NodeName>,
+    /// Whether the group is new, and has had no accepted lease yet.
+    is_first_lease: bool,
 }
 
 impl RenewalPlan {

@@ -5,11 +5,7 @@
 //! driver stores the leases in an older format first and offers leases to that node then. etcd
 //! chooses its cluster version in the same way: it is the lowest version of all members.
 
-use std::collections::VecDeque;
-
 use crate::codec::Format;
-use crate::metastorage::store::Revision;
-use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
 
 /// How batches are stored.
@@ -78,80 +74,59 @@ pub fn required_version_for(format: Format) -> ReaderVersion {
 pub struct RetentionConfig {
     /// Batches that a later one has replaced.
     pub batches_ms: u64,
-    /// Size rows.
+    /// Single size rows, before they are merged. They are kept at least as long as their batches.
     pub sizes_ms: u64,
 }
 
 impl Default for RetentionConfig {
-    /// 10 minutes for batches, 30 days for size rows.
+    /// 10 minutes for batches, 1 day for size rows.
     fn default() -> Self {
         Self {
             batches_ms: 10 * 60 * 1000,
-            sizes_ms: 30 * 24 * 60 * 60 * 1000,
+            sizes_ms: 24 * 60 * 60 * 1000,
         }
     }
 }
 
 /// Interval at which expired history is deleted, milliseconds.
-const CHECK_INTERVAL_MS: u64 = 30_000;
+const CHECK_INTERVAL_MS: u64 = 60_000;
 
-/// Finds expired history. It remembers the time of some revisions, about 64 for the retention time.
+/// Decides when history expires. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]
 pub(crate) struct Retention {
     config: RetentionConfig,
-    /// Time and revision of some stored batches, ascending.
-    marks: VecDeque<(u64, Revision)>,
     next_check: u64,
 }
 
-/// History that can be deleted.
+/// History that has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ExpiredHistory {
-    /// All batches up to this revision.
-    pub batches: Option<Revision>,
-    /// All size rows written before this time.
-    pub sizes: Option<HybridTimestamp>,
+    /// The batches that were replaced before this time.
+    pub batches: Option<u64>,
+    /// The size rows written before this time.
+    pub sizes: Option<u64>,
 }
 
 impl Retention {
-    /// Batches stored before this call are kept until a full retention time has passed.
-    pub fn new(config: RetentionConfig) -> Self {
+    pub const fn new(config: RetentionConfig) -> Self {
         Self {
             config,
-            marks: VecDeque::new(),
             next_check: 0,
         }
     }
 
-    /// Records a stored batch.
-    pub fn record_batch(&mut self, time: HybridTimestamp, revision: Revision) {
-        let spacing = (self.config.batches_ms / 64).min(CHECK_INTERVAL_MS);
-        let time = time.physical();
-        if (self.marks.back()).is_none_or(|(last, _)| time >= last + spacing) {
-            self.marks.push_back((time, revision));
-        }
-    }
-
-    /// Returns the history that has expired, once every 30 seconds.
-    pub fn take_expired(&mut self, time: HybridTimestamp) -> Option<ExpiredHistory> {
-        let time = time.physical();
+    /// Returns the history that has expired, once a minute.
+    pub fn take_expired(&mut self, time: u64) -> Option<ExpiredHistory> {
         if time < self.next_check {
             return None;
         }
         self.next_check = time + CHECK_INTERVAL_MS;
-        let horizon = time.saturating_sub(self.config.batches_ms);
-        let mut batches = None;
-        // The batch of a mark was the current one until the next mark at the latest.
-        while let (Some((_, revision)), Some((replaced_at, _))) =
-            (self.marks.front(), self.marks.get(1))
-            && *replaced_at <= horizon
-        {
-            batches = Some(*revision);
-            self.marks.pop_front();
-        }
-        let sizes = time.checked_sub(self.config.sizes_ms);
-        let sizes = sizes.and_then(|before| HybridTimestamp::new(before, 0).ok());
-        Some(ExpiredHistory { batches, sizes })
+        // The revision of a batch is found by its size row, also to delete it at the next check.
+        let rows_ms = self.config.batches_ms.saturating_add(CHECK_INTERVAL_MS);
+        Some(ExpiredHistory {
+            batches: time.checked_sub(self.config.batches_ms),
+            sizes: time.checked_sub(self.config.sizes_ms.max(rows_ms)),
+        })
     }
 }
 
@@ -183,27 +158,17 @@ mod tests {
     }
 
     #[test]
-    fn history_is_kept_for_the_retention_time() {
-        let at = |seconds: u64| HybridTimestamp::new(1_000_000 + seconds * 1000, 0).unwrap();
-        let mut retention = Retention::new(RetentionConfig {
-            batches_ms: 60_000,
-            sizes_ms: 100_000,
-        });
-        let mut deleted = 0;
-        for second in 0..300 {
-            retention.record_batch(at(second), second + 1);
-            if let Some(expired) = retention.take_expired(at(second)) {
-                deleted = expired.batches.unwrap_or(deleted);
-                // Revision n was replaced at second n.
-                let age = second.saturating_sub(deleted);
-                assert!(
-                    deleted == 0 || age >= 59,
-                    "{deleted} was replaced {age} s ago"
-                );
-                let sizes = expired.sizes.map(HybridTimestamp::physical);
-                assert_eq!(sizes, Some(at(second).physical() - 100_000));
-            }
+    fn size_rows_are_kept_longer_than_their_batches() {
+        for (sizes_ms, expected) in [(500_000, 500_000), (0, 840_000)] {
+            let mut retention = Retention::new(RetentionConfig {
+                batches_ms: 100_000,
+                sizes_ms,
+            });
+            let expired = retention.take_expired(1_000_000).unwrap();
+            assert_eq!(expired.batches, Some(900_000));
+            assert_eq!(expired.sizes, Some(expected));
+            assert_eq!(retention.take_expired(1_059_999), None);
+            assert!(retention.take_expired(1_060_000).is_some());
         }
-        assert!(deleted > 200, "{deleted}");
     }
 }

@@ -115,14 +115,17 @@ impl StorageForecast {
             true => 24.0 * hour.batches as f64,
             false => renewals_per_day(trial),
         };
-        let overhead = SizeRow::of_renewal(leases).overhead_bytes() as f64;
+        let overhead = SizeRow::bookkeeping_of_renewal(leases) as f64;
         let heartbeats = (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64 * DAY_MS
             / trial.scenario.timings.heartbeat_ms as f64;
         let (overhead, heartbeats) = match rules.stores_size_rows {
             true => (overhead, heartbeats),
             false => (0.0, 0.0),
         };
-        let (retain, retain_sizes) = (days(store.retain), days(store.retain_sizes));
+        let (retain, retain_sizes) = (
+            days(store.retain),
+            days(store.retain_sizes.max(store.retain)),
+        );
         let overhead_after =
             |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
         let tables = trial.state.objects.len() as u64;
@@ -144,8 +147,7 @@ impl StorageForecast {
             let crossing = |limit: u64, size: &dyn Fn(RecordSizes, f64) -> f64| {
                 let (present, limit) = (size(now, f64::INFINITY), limit as f64);
                 if present > limit {
-                    let after_days =
-                        first_day(retain.max(retain_sizes), |days| size(now, days) > limit);
+                    let after_days = first_day(retain_sizes, |days| size(now, days) > limit);
                     return Crossing {
                         tables: None,
                         after_days: Some(after_days),

@@ -16,10 +16,11 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::daemon::sockets::CONNECT_PATH;
 use crate::daemon::view::Status;
+use crate::placement::record::sizes::SizeReport;
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, PrimaryLease, RenewalList, Tables, TimelineResponse,
-    backup, batches, connect, leases, load, operations, status, tables,
+    backup, batches, connect, leases, load, operations, sizes, status, tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -141,8 +142,13 @@ fn reading() -> Vec<RouteMethod> {
             .summary("backup", "Backup of all keys at one revision")
             .details("The format is that of docs/FORMATS.md. An interrupted backup lacks its end marker.")
             .media("Success", &["application/octet-stream"]),
+        RouteMethod::get("/v1/sizes", sizes::report)
+            .summary("sizes", "Sizes of the stored batches over time, in buckets")
+            .query::<sizes::Parameters>()
+            .returns::<SizeReport>(),
         RouteMethod::get("/v1/batches", batches::list)
             .summary("batches", "Sizes of the stored batches")
+            .details("Rows that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
             .query::<batches::ListParameters>()
             .returns::<Batches>(),
         RouteMethod::get("/v1/batches/{revision}", batches::get_batch)

@@ -83,7 +83,9 @@ impl<W: FnMut(&str)> Observer for Transcript<W> {
     fn on_reply(&mut self, cluster: &Cluster, _store: &dyn Metastorage, reply: &StoreReply) {
         let text = format!("reply: {}", describe_reply(reply));
         let entry = match reply {
-            StoreReply::Committed(_) | StoreReply::Read(_) => Entry::routine(Process::Store, text),
+            StoreReply::Committed(_) | StoreReply::Read(_) | StoreReply::Expired(_) => {
+                Entry::routine(Process::Store, text)
+            }
             _ => Entry::at(Process::Store, text),
         };
         self.write(cluster, cluster.now(), &entry);
@@ -262,7 +264,9 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
         Input::Reply(_, reply) => {
             let text = format!("received reply: {}", describe_reply(reply));
             match reply {
-                StoreReply::Unknown(_) | StoreReply::Committed(_) => Entry::routine(driver, text),
+                StoreReply::Unknown(_) | StoreReply::Committed(_) | StoreReply::Expired(_) => {
+                    Entry::routine(driver, text)
+                }
                 _ => Entry::at(driver, text),
             }
         }
@@ -342,13 +346,15 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
-        StoreRequest::PruneSizes { .. } => "delete old size rows".to_owned(),
+        StoreRequest::FindExpired(_) => "find expired history".to_owned(),
+        StoreRequest::MergeSizes { .. } => "merge old size rows".to_owned(),
     };
     let text = format!("request from {}: {text}", Process::Driver(call.driver));
     match call.request {
-        StoreRequest::Heartbeat { .. } | StoreRequest::Probe | StoreRequest::PruneSizes { .. } => {
-            Entry::routine(Process::Store, text)
-        }
+        StoreRequest::Heartbeat { .. }
+        | StoreRequest::Probe
+        | StoreRequest::FindExpired(_)
+        | StoreRequest::MergeSizes { .. } => Entry::routine(Process::Store, text),
         _ => Entry::at(Process::Store, text),
     }
 }
@@ -391,6 +397,10 @@ fn describe_reply(reply: &StoreReply) -> String {
         StoreReply::TooNew {
             required_version, ..
         } => format!("stored leases require a release that reads {required_version}"),
+        StoreReply::Expired(None) => "no history has expired".to_owned(),
+        StoreReply::Expired(Some(revision)) => {
+            format!("history up to revision {revision} has expired")
+        }
         StoreReply::Unencodable(reason) => format!("batch not stored: {reason}"),
     }
 }

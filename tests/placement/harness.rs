@@ -235,9 +235,10 @@ impl FakeStore {
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
             | StoreRequest::Compact(_)
-            | StoreRequest::PruneSizes { .. } => {
+            | StoreRequest::MergeSizes { .. } => {
                 return StoreReply::Committed(self.revision);
             }
+            StoreRequest::FindExpired(_) => return StoreReply::Expired(None),
             StoreRequest::TakeEpoch {
                 expected_epoch,
                 heartbeat,

@@ -564,7 +564,7 @@ impl RenewalComparison {
             snapshot_every,
             writes_per_day: comparison.writes_per_day,
             bookkeeping_bytes: match comparison.rules.stores_size_rows {
-                true => SizeRow::of_renewal(batch).overhead_bytes(),
+                true => SizeRow::bookkeeping_of_renewal(batch),
                 false => 0,
             },
             series: changes

@@ -1,6 +1,6 @@
 //! Stores imported batches as a driver with the layout `full` would have stored them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codec::record::encode_record;
 use crate::codec::{Decoded, naive_size};
@@ -9,7 +9,8 @@ use crate::metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::pair_rows;
 use crate::model::hlc::HybridTimestamp;
-use crate::placement::messages::Cause;
+use crate::model::ids::GroupId;
+use crate::placement::messages::{Cause, RecordKind};
 use crate::placement::record::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 
 /// The estimated lease interval is a multiple of this.
@@ -23,6 +24,8 @@ pub(crate) struct History {
     /// The last heartbeat.
     time: HybridTimestamp,
     batches: Option<ImportedBatches>,
+    /// Groups whose first lease is not accepted yet.
+    new_groups: BTreeSet<GroupId>,
 }
 
 /// What is known of at least one stored batch.
@@ -45,6 +48,7 @@ impl History {
             revision: 0,
             time: HybridTimestamp::MIN,
             batches: None,
+            new_groups: BTreeSet::new(),
         })
     }
 
@@ -86,18 +90,11 @@ impl History {
         let record = record.map_err(|error| StoreError::Invalid(error.to_string()))?;
         // The cause of the first batch is unknown.
         let previous = self.batches.as_ref().map_or(&batch, |it| &it.leases);
-        let (cause, prolonged_until) = find_cause(previous, &batch);
-        let row = SizeRow {
-            revision: 0,
-            time: self.time.physical(),
-            cause: cause.to_string(),
-            leases: batch.len() as u64,
-            changed: cause.changed().into(),
-            format: format.name().to_owned(),
-            stored_bytes: record.len() as u64,
-            naive_bytes: naive_size(&batch) as u64,
-        };
-        let row_json = serde_json::to_vec(&row).unwrap_or_default();
+        let (cause, prolonged_until) = find_cause(previous, &batch, &mut self.new_groups);
+        let naive_bytes = naive_size(&batch) as u64;
+        let (kind, bytes) = ((RecordKind::Full, format), record.len() as u64);
+        let row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        let row_value = row.encode();
         let row = SizeRow { revision, ..row };
         let batches = self.batches.get_or_insert_with(|| ImportedBatches {
             count: 0,
@@ -119,7 +116,7 @@ impl History {
             version: batches.count,
             ..new_entry(revision, BATCH_KEY.into(), record.into())
         };
-        let size_row = new_entry(revision, size_key(self.time), row_json.into());
+        let size_row = new_entry(revision, size_key(self.time), row_value.into());
         (self.writer).append(revision, vec![snapshot, size_row, self.heartbeat()])
     }
 
@@ -162,7 +159,11 @@ const fn new_entry(revision: Revision, key: Bytes, value: Bytes) -> Entry {
 }
 
 /// Why a batch was written, and the latest expiration of the leases that it prolongs.
-fn find_cause(old: &LeaseBatch, new: &LeaseBatch) -> (Cause, Option<HybridTimestamp>) {
+fn find_cause(
+    old: &LeaseBatch,
+    new: &LeaseBatch,
+    new_groups: &mut BTreeSet<GroupId>,
+) -> (Cause, Option<HybridTimestamp>) {
     let (mut cause, mut prolonged_until) = (Cause::default(), None);
     for pair in pair_rows(old, new) {
         match pair {
@@ -179,6 +180,21 @@ fn find_cause(old: &LeaseBatch, new: &LeaseBatch) -> (Cause, Option<HybridTimest
             (_, Some(_)) => cause.granted += 1,
             (_, None) => cause.removed += 1,
         }
+        // A dump has no tables: a group that appears or disappears counts as that of a new or dropped one.
+        cause.for_tables += u32::from(match pair {
+            (None, Some(after)) if !after.is_accepted() => new_groups.insert(after.group()),
+            (Some(before), None) => {
+                new_groups.remove(&before.group());
+                true
+            }
+            (Some(before), Some(after)) if after.is_accepted() => {
+                new_groups.remove(&before.group())
+            }
+            (Some(before), Some(after)) => {
+                before.start() != after.start() && new_groups.contains(&after.group())
+            }
+            (None, _) => true,
+        });
     }
     cause.renewal = prolonged_until.is_some();
     (cause, prolonged_until)

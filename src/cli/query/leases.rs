@@ -19,8 +19,9 @@ use crate::daemon::view::{LeaseInfo, Status};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, IdError, NodeName, ObjectId};
 use crate::model::lease::LeaseState;
-use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, decode_time, sizes};
-use crate::server::api::{self, Batches, LeaseDetails, LeaseEntry};
+use crate::placement::record::sizes::BucketWidth;
+use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, decode_time};
+use crate::server::api::{self, LeaseDetails, LeaseEntry};
 
 /// More leases are omitted on a terminal.
 const MAX_TERMINAL_ROWS: usize = 100;
@@ -215,19 +216,17 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandErr
         )));
     }
     let until = time.saturating_add(1);
-    let rows = match source {
-        Source::Instance(client) => {
-            let query = [("last", "1"), ("until", &until.to_string())];
-            client.get::<Batches>("/v1/batches", &query)?.rows
-        }
-        Source::Store(store) => {
-            sizes::read(&**store, 0, Some(until), Some(1)).map_err(read_error)?
-        }
-    };
-    let row = rows.last().ok_or_else(|| {
-        CommandError::Failed(format!("no leases had been stored at {} UTC", utc(time)))
-    })?;
-    Ok((row.revision, time))
+    if let Some(row) = source.last_size_row(until)? {
+        return Ok((row.revision, time));
+    }
+    let earlier = source.size_report(0, Some(until), BucketWidth::ForCount(1))?;
+    Err(CommandError::Failed(match earlier.merged {
+        None => format!("no leases had been stored at {} UTC", utc(time)),
+        Some(_) => format!(
+            "the history of {} UTC is deleted. `leasehold run --retain` sets how long it is kept",
+            utc(time)
+        ),
+    }))
 }
 
 fn fetch_one(

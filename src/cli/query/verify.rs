@@ -106,9 +106,13 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
             "Not all size rows were read: reading ended at a damaged one."
         )?;
     }
+    let buckets = match report.size_buckets {
+        0 => String::new(),
+        buckets => format!(", {}", counted(buckets, "size bucket")),
+    };
     writeln!(
         out,
-        "{} and {} read{}",
+        "{}{buckets} and {} read{}",
         counted(report.batches, "batch"),
         counted(report.size_rows, "size row"),
         if report.damaged == 0 {

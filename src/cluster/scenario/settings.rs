@@ -197,7 +197,7 @@ pub struct StoreSettings {
     /// How long replaced batches are kept, in cluster time.
     #[serde(with = "duration")]
     pub retain: Duration,
-    /// How long size rows are kept, in cluster time.
+    /// How long size rows are kept before they are merged, in cluster time. At least as long as their batches.
     #[serde(with = "duration")]
     pub retain_sizes: Duration,
 }
@@ -213,7 +213,7 @@ impl Default for StoreSettings {
             layout: Layout::Delta,
             snapshot_every,
             retain: Duration::from_secs(10 * 60),
-            retain_sizes: Duration::from_secs(30 * 24 * 60 * 60),
+            retain_sizes: Duration::from_secs(24 * 60 * 60),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::metastorage::etcd::members::RetryPolicy;
 use crate::metastorage::etcd::namespace::to_signed;
 use crate::metastorage::store::{Entry, Range, Revision, StoreError};
 
-/// Number of keys in a page. Almost all keys are size rows of 200 bytes.
+/// Number of keys in a page. Almost all keys are size rows or their buckets, below 200 bytes.
 const PAGE_KEYS: usize = 2_000;
 
 impl EtcdClient {

@@ -5,9 +5,9 @@ use thiserror::Error;
 use crate::codec::format::EncodeError;
 use crate::codec::record::RecordFormatError;
 use crate::metastorage::store::{Bytes, Entry, Range, Revision};
-use crate::model::hlc::HybridTimestamp;
+use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 
-/// Prefix of all keys but those of size rows.
+/// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
 /// Key of the snapshot.
 pub const BATCH_KEY: &[u8] = b"lease/batch";
@@ -23,6 +23,13 @@ pub const REACH_KEY: &[u8] = b"lease/reach";
 pub const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size rows.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
+/// Prefix of the keys of the buckets that old size rows are merged into.
+pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
+
+/// Length of a [`delta_key`].
+pub(super) const DELTA_KEY_BYTES: usize = DELTA_PREFIX.len() + 8;
+/// Length of a [`size_key`].
+pub(super) const SIZE_KEY_BYTES: usize = SIZE_PREFIX.len() + 16;
 
 /// Whether the value of a key contains a checksum: snapshots and deltas do.
 pub fn has_checksum(key: &[u8]) -> bool {
@@ -37,8 +44,38 @@ pub fn delta_key(index: u64) -> Bytes {
 
 /// Returns the key of the size row of a batch written at this time.
 pub fn size_key(time: HybridTimestamp) -> Bytes {
-    let digits = format!("{:016x}", time.packed());
-    [SIZE_PREFIX, digits.as_bytes()].concat().into()
+    time_key(SIZE_PREFIX, time).into()
+}
+
+/// Returns the key of the bucket that begins at this time, milliseconds since the Unix epoch.
+pub(super) fn size_bucket_key(start: u64) -> Bytes {
+    time_key(SIZE_BUCKET_PREFIX, first_timestamp(start)).into()
+}
+
+fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
+    [prefix, format!("{:016x}", time.packed()).as_bytes()].concat()
+}
+
+/// The first timestamp of a millisecond.
+fn first_timestamp(time: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time.min(MAX_PHYSICAL), 0).unwrap_or(HybridTimestamp::MIN)
+}
+
+/// Returns the time in the key of a size row or a bucket, milliseconds since the Unix epoch.
+pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
+    let time = HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?);
+    Some(time.ok()?.physical())
+}
+
+/// Returns the range of the size rows or buckets from `since` until before `until`, milliseconds since the Unix epoch.
+pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range {
+    let mut range = Range::prefix(prefix);
+    range.start = time_key(prefix, first_timestamp(since));
+    if let Some(until) = until {
+        range.end = Some(time_key(prefix, first_timestamp(until)));
+    }
+    range
 }
 
 /// Returns the range of all size rows written at `since` or later, oldest first.

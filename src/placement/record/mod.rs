@@ -8,7 +8,8 @@
 //! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
-//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`] as JSON: the size of the batch written at that time |
+//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
+//! | `size-buckets/` + the same | [`SizeSums`](sizes::SizeSums) of the old size rows of the 10 minutes from that time |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
 //! gap. A new snapshot deletes the deltas before it.
@@ -19,7 +20,7 @@
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`watch`] decodes the events of the store's watch.
-//! * [`sizes`] reads and sums up size rows.
+//! * [`sizes`] reads, sums up and merges size rows.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
 mod history;
@@ -32,7 +33,8 @@ mod write;
 
 pub use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, REACH_KEY, RecordError,
-    SIZE_PREFIX, decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
+    SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_time, delta_key, encode_time, has_checksum, size_key,
+    size_range,
 };
 pub use crate::placement::record::read::{
     LastRecord, MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record,

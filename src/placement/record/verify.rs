@@ -12,20 +12,16 @@ use crate::codec::naive_size;
 use crate::codec::record::decode_record;
 use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use crate::model::batch::LeaseBatch;
-use crate::model::hlc::HybridTimestamp;
 use crate::placement::record::history::HistoryChecker;
 use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_PREFIX, decode_time,
-    has_checksum, size_range,
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_BUCKET_PREFIX,
+    SIZE_PREFIX, decode_time, has_checksum,
 };
 use crate::placement::record::read::{ReadError, StoredState, read};
-use crate::placement::record::sizes::{DELTA_FORMAT, SizeRow};
+use crate::placement::record::sizes::{DELTA_FORMAT, SizeRow, decode_bucket, for_each_entry};
 
 /// Maximum number of findings in a report. Further ones are only counted.
 const MAX_LISTED_FINDINGS: usize = 1_000;
-
-/// Number of size rows read at once.
-const SIZE_ROWS_PER_PAGE: usize = 1_000;
 
 /// Result of a verification.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -42,6 +38,8 @@ pub struct VerifyReport {
     pub unchecked: u64,
     /// Number of size rows read.
     pub size_rows: u64,
+    /// Number of buckets of merged size rows read.
+    pub size_buckets: u64,
     /// Whether further size rows were not read, because reading ended at a damaged one.
     pub has_unread_size_rows: bool,
     /// Number of findings.
@@ -80,7 +78,7 @@ pub fn verify(store: &dyn Metastorage, max_skew: u64) -> Result<VerifyReport, St
     let compacted_batches = verifier.check_compacted()?;
     verifier.check_history()?;
     verifier.check_latest()?;
-    verifier.check_size_rows(compacted_batches)?;
+    verifier.check_sizes(compacted_batches)?;
     Ok(verifier.report)
 }
 
@@ -310,71 +308,85 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Checks all size rows, most of which are older than the history.
-    fn check_size_rows(&mut self, mut batches: Vec<CheckedBatch>) -> Result<(), StoreError> {
-        let mut range = size_range(None);
-        range.limit = Some(SIZE_ROWS_PER_PAGE);
+    /// Checks all size rows, most of which are older than the history, and the buckets of merged ones.
+    fn check_sizes(&mut self, mut batches: Vec<CheckedBatch>) -> Result<(), StoreError> {
+        let mut merged_until = None;
+        self.check_each(SIZE_BUCKET_PREFIX, |verifier, entry| {
+            verifier.report.size_buckets += 1;
+            match decode_bucket(entry) {
+                Ok(sums) => merged_until = Some(sums.last_time()),
+                Err(error) => verifier.add_invalid(entry, error.to_string()),
+            }
+        })?;
         let mut last_revision = 0;
         let mut first_revision = None;
-        loop {
-            let page = match self.store.range(&range) {
-                Ok(page) => page,
-                Err(StoreError::Damaged(what)) => {
-                    self.add_finding(None, Some(SIZE_PREFIX), what);
-                    self.report.has_unread_size_rows = true;
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            };
-            for entry in &page {
-                self.report.size_rows += 1;
-                self.check_size_row(entry, last_revision);
-                last_revision = entry.mod_revision;
-                first_revision = first_revision.or(Some(last_revision));
-                let is_same = |batch: &CheckedBatch| batch.entry.mod_revision == last_revision;
-                if let Some(position) = batches.iter().position(is_same) {
-                    let batch = batches.remove(position);
-                    self.check_batch_size(&batch, entry);
-                }
+        self.check_each(SIZE_PREFIX, |verifier, entry| {
+            verifier.report.size_rows += 1;
+            verifier.check_size_row(entry, last_revision, merged_until);
+            last_revision = entry.mod_revision;
+            first_revision = first_revision.or(Some(last_revision));
+            let is_same = |batch: &CheckedBatch| batch.entry.mod_revision == last_revision;
+            if let Some(position) = batches.iter().position(is_same) {
+                let batch = batches.remove(position);
+                verifier.check_batch_size(&batch, entry);
             }
-            match page.last().filter(|_| page.len() == SIZE_ROWS_PER_PAGE) {
-                Some(last) => range.start = [&*last.key, &[0]].concat(),
-                None => break,
-            }
+        })?;
+        if self.report.has_unread_size_rows {
+            return Ok(());
         }
-        // Older rows than the first one may have been pruned.
+        // Older rows than the first one may have been merged or deleted.
         for batch in batches {
-            if first_revision.is_none_or(|first| first < batch.entry.mod_revision) {
+            let revision = batch.entry.mod_revision;
+            if first_revision.map_or(merged_until.is_none(), |first| first < revision) {
                 self.add_missing_size_row(&batch.entry);
             }
         }
         Ok(())
     }
 
-    fn check_size_row(&mut self, entry: &Entry, last_revision: Revision) {
-        let revision = Some(entry.mod_revision);
+    /// Checks the size rows or the buckets, up to the first damaged page.
+    fn check_each(
+        &mut self,
+        prefix: &[u8],
+        mut check: impl FnMut(&mut Self, &Entry),
+    ) -> Result<(), StoreError> {
+        let result = for_each_entry(self.store, Range::prefix(prefix), |entry| {
+            check(self, entry);
+            Ok(())
+        });
+        let Err(StoreError::Damaged(what)) = result else {
+            return result;
+        };
+        self.add_finding(None, Some(prefix), what);
+        self.report.has_unread_size_rows = true;
+        Ok(())
+    }
+
+    fn check_size_row(
+        &mut self,
+        entry: &Entry,
+        last_revision: Revision,
+        merged_until: Option<u64>,
+    ) {
         let row = match SizeRow::from_entry(entry) {
             Ok(row) => row,
-            Err(error) => return self.add_finding(revision, Some(&entry.key), error.to_string()),
+            Err(error) => return self.add_invalid(entry, error.to_string()),
         };
-        let digits = entry.key.strip_prefix(SIZE_PREFIX).unwrap_or_default();
-        let digits = std::str::from_utf8(digits).unwrap_or_default();
-        let packed = u64::from_str_radix(digits, 16).ok();
-        let time = packed.and_then(|packed| HybridTimestamp::from_packed(packed).ok());
-        if time.map(HybridTimestamp::physical) != Some(row.time) {
-            let what = format!(
-                "the size row has time = {}, but its key has another time",
-                row.time
-            );
-            self.add_finding(revision, Some(&entry.key), what);
+        if Some(row.time) < merged_until {
+            let what = "the size row is older than merged ones, so it may count twice";
+            self.add_invalid(entry, what.to_owned());
         }
         if entry.mod_revision <= last_revision {
             let what = format!(
                 "the size row has a later time than that of revision {last_revision}, but not a later \
                  revision"
             );
-            self.add_finding(revision, Some(&entry.key), what);
+            self.add_invalid(entry, what);
         }
+    }
+
+    fn add_invalid(&mut self, entry: &Entry, what: String) {
+        self.add_finding(Some(entry.mod_revision), Some(&entry.key), what);
     }
 
     fn add_missing_size_row(&mut self, batch: &Entry) {
@@ -417,6 +429,7 @@ mod tests {
     use crate::codec::{Format, encode, naive_size, record::encode_record};
     use crate::metastorage::memory::MemoryStore;
     use crate::metastorage::store::{Op, Transaction};
+    use crate::model::hlc::HybridTimestamp;
     use crate::placement::record::keys::size_key;
 
     const FORMAT: Format = Format::CompactV2;
@@ -434,6 +447,9 @@ mod tests {
             cause: "renewal".to_owned(),
             leases: 0,
             changed: 0,
+            changed_for_tables: 0,
+            is_snapshot: false,
+            bookkeeping_bytes: 0,
             format: FORMAT.to_string(),
             stored_bytes: record().len() as u64,
             naive_bytes: naive_size(&LeaseBatch::default()) as u64,
@@ -442,7 +458,7 @@ mod tests {
 
     fn put_row(row: &SizeRow) -> Op {
         let time = HybridTimestamp::new(row.time, 0).unwrap();
-        Op::Put(size_key(time), serde_json::to_vec(row).unwrap().into())
+        Op::Put(size_key(time), row.encode().into())
     }
 
     fn put_batch(record: &[u8]) -> Op {

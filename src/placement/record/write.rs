@@ -5,24 +5,20 @@ use crate::codec::record::encode_record;
 use crate::codec::{self, Format};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::{
-    Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
+    Condition, Entry, Metastorage, Op, Revision, StoreError, Transaction,
 };
 use crate::model::batch::LeaseBatch;
-use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
 use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
-    SIZE_PREFIX, decode_time, delta_key, encode_time, size_key,
+    decode_time, delta_key, encode_time, size_key,
 };
-use crate::placement::record::read::{StoredState, read_entries};
-use crate::placement::record::sizes::SizeRow;
+use crate::placement::record::read::{ReadError, StoredState, read_entries};
+use crate::placement::record::sizes::{self, SizeRow};
 use crate::placement::storage_policy::required_version_for;
-
-/// Maximum number of size rows deleted in one transaction.
-const MAX_PRUNED_ROWS: usize = 1000;
 
 /// Executes a driver's request. `reader` is what the driver's release can read. `encoded` is the
 /// record of a batch write, if the caller has encoded it already to measure the time. May block.
@@ -82,8 +78,9 @@ pub fn execute_request(
         StoreRequest::Compact(revision) => {
             (store.compact(revision)).map(|()| StoreReply::Committed(revision))
         }
-        StoreRequest::PruneSizes { epoch, before } => {
-            prune_sizes(store, unchanged(EPOCH_KEY, epoch), before)
+        StoreRequest::FindExpired(before) => find_expired(store, before),
+        StoreRequest::MergeSizes { epoch, before } => {
+            merge_sizes(store, unchanged(EPOCH_KEY, epoch), before)
         }
     };
     result.unwrap_or_else(|error| match error {
@@ -205,16 +202,11 @@ fn write_batch(
     write: &BatchWrite,
     encoded: Option<EncodedBatch>,
 ) -> Result<StoreReply, StoreError> {
-    let encoded = encoded.map_or_else(|| encode(write), Ok);
-    let transaction = encoded.and_then(|encoded| {
-        let transaction = write_transaction(write, &encoded)?;
-        Ok((encoded, transaction))
-    });
-    let (encoded, transaction) = match transaction {
-        Ok(both) => both,
+    let encoded = match encoded.map_or_else(|| encode(write), Ok) {
+        Ok(encoded) => encoded,
         Err(error) => return Ok(StoreReply::Unencodable(error.to_string())),
     };
-    match store.invoke(transaction) {
+    match store.invoke(write_transaction(write, &encoded)) {
         Ok(outcome) if outcome.succeeded => Ok(StoreReply::Written {
             revision: outcome.revision,
             required_version: encoded.required_version(),
@@ -230,13 +222,8 @@ fn write_batch(
 }
 
 /// Returns the transaction that stores a batch, its size row and a heartbeat.
-fn write_transaction(
-    write: &BatchWrite,
-    encoded: &EncodedBatch,
-) -> Result<Transaction, RecordError> {
-    let size_row = SizeRow::of(write, encoded.format, encoded.bytes());
-    let size_row = serde_json::to_vec(&size_row)
-        .map_err(|error| RecordError::invalid("size row", 0, error))?;
+fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction {
+    let size_row = SizeRow::of(write, encoded.format, encoded.bytes()).encode();
     let record = encoded.record.as_slice().into();
     let last_delta = write.delta_log.delta_index();
     let next_delta = delta_key(last_delta + 1);
@@ -265,11 +252,11 @@ fn write_transaction(
     }
     conditions.push(Condition::Absent(next_delta));
     conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
-    Ok(Transaction {
+    Transaction {
         conditions,
         success: operations,
         failure: read_contents(),
-    })
+    }
 }
 
 /// Whether an injected bug leaves out a condition of [`write_transaction`].
@@ -286,21 +273,27 @@ fn is_skipped_by_bug(condition: &Condition, record_kind: RecordKind) -> bool {
     }
 }
 
-fn prune_sizes(
+fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, StoreError> {
+    let row = match sizes::read_last(store, before) {
+        Ok(row) => row,
+        Err(ReadError::Store(error)) => return Err(error),
+        // The next request finds a later row.
+        Err(_) => None,
+    };
+    let revision = row.map(|row| row.revision.saturating_sub(1));
+    Ok(StoreReply::Expired(revision))
+}
+
+fn merge_sizes(
     store: &dyn Metastorage,
     is_own_epoch: Condition,
-    before: HybridTimestamp,
+    before: u64,
 ) -> Result<StoreReply, StoreError> {
-    let mut range = Range::prefix(SIZE_PREFIX);
-    range.end = Some(size_key(before).to_vec());
-    range.limit = Some(MAX_PRUNED_ROWS);
-    let rows = store.range(&range)?.into_iter();
-    let outcome = store.invoke(Transaction {
-        conditions: vec![is_own_epoch],
-        success: rows.map(|row| Op::Delete(row.key)).collect(),
-        failure: Vec::new(),
-    })?;
-    Ok(StoreReply::Committed(outcome.revision))
+    let Some(mut transaction) = sizes::merge_transaction(store, before)? else {
+        return store.revision().map(StoreReply::Committed);
+    };
+    transaction.conditions.push(is_own_epoch);
+    Ok(StoreReply::Committed(store.invoke(transaction)?.revision))
 }
 
 /// The record of a batch write.
@@ -411,7 +404,7 @@ fn describe_too_large(
     let others = others.filter(|format| is_delta || *format != encoded.format);
     let sizes = others.filter_map(|format| {
         let bytes = encode_full(&batch, format).ok()?.len() as u64;
-        let is_below_limit = bytes + row.overhead_bytes() <= limit;
+        let is_below_limit = bytes + row.bookkeeping_bytes <= limit;
         is_below_limit.then(|| format!("{bytes} bytes in {format} (--format {format})"))
     });
     let sizes: Vec<_> = sizes.collect();

@@ -8,6 +8,7 @@ pub(super) mod connect;
 pub(super) mod leases;
 pub(super) mod load;
 pub(super) mod operations;
+pub(super) mod sizes;
 pub(super) mod status;
 pub(super) mod tables;
 
