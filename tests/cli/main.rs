@@ -31,6 +31,7 @@ mod overload;
 mod plan;
 mod queries;
 mod run;
+mod sizes;
 #[cfg(feature = "etcd")]
 mod store_bench;
 mod store_bench_sled;

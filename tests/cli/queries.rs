@@ -30,30 +30,30 @@ fn command(arguments: &[&str]) -> Command {
     command
 }
 
-fn run(arguments: &[&str]) -> Output {
+pub fn run(arguments: &[&str]) -> Output {
     command(arguments).output().unwrap()
 }
 
 /// Runs a command on a data directory.
-fn run_on(data: &Path, arguments: &[&str]) -> Output {
+pub fn run_on(data: &Path, arguments: &[&str]) -> Output {
     let data = data.to_str().unwrap();
     run(&[arguments, &["--data", data]].concat())
 }
 
 /// The output of a successful command.
-fn text(output: &Output) -> String {
+pub fn text(output: &Output) -> String {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{error}");
     assert_eq!(error, "");
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-fn json(output: &Output) -> Value {
+pub fn json(output: &Output) -> Value {
     serde_json::from_str(&text(output)).unwrap()
 }
 
 /// The standard error of a command with an exit code.
-fn failure(output: &Output, code: i32) -> String {
+pub fn failure(output: &Output, code: i32) -> String {
     let error = String::from_utf8(output.stderr.clone()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{error}");
     error
@@ -73,9 +73,12 @@ fn sizes_are_read_from_a_directory() {
     let rows = all["rows"].as_array().unwrap();
     assert!(rows.len() > 40);
     let fields = [
+        "bookkeeping_bytes",
         "cause",
         "changed",
+        "changed_for_tables",
         "format",
+        "is_snapshot",
         "leases",
         "naive_bytes",
         "revision",

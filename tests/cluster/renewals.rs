@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::cluster::scenario::Scenario;
 use leasehold::metastorage::memory::MemoryStore;
+use leasehold::placement::record::sizes::{self, SizeSummary};
 use leasehold::placement::record::{SizeRow, size_range};
 use leasehold::sim::Simulation;
 
@@ -48,8 +49,49 @@ fn compaction_removes_old_batches_and_keeps_their_size_rows() {
     let retained = rows.iter().filter(|row| row.mod_revision > compacted);
     let retained = retained.count();
     assert!(
-        (24..=40).contains(&retained),
-        "{retained} batches in 60 to 90 s"
+        (24..=50).contains(&retained),
+        "{retained} batches in 60 to 120 s"
     );
     assert!(rows.len() >= 238);
+}
+
+#[test]
+fn history_is_compacted_although_no_driver_stays_active_for_the_retention_time() {
+    let (simulation, _) = simulate_ten_minutes(
+        "operation = [{ at = '40s', every = '40s', do = 'restart-driver' }]\n\
+         [cluster]\ntables = 4\n[store]\nretain = '3m'",
+    );
+    let store = simulation.store();
+    let compacted = store.compacted_revision().unwrap();
+    let rows = sizes::read(store, 0, None, None).unwrap();
+    let oldest = rows.iter().find(|row| row.revision > compacted).unwrap();
+    let kept_ms = rows.last().unwrap().time - oldest.time;
+    assert!((177_000..250_000).contains(&kept_ms), "{kept_ms}");
+}
+
+#[test]
+fn size_rows_tell_changes_of_tables_from_changes_of_holders() {
+    let summary = |operations: &str, replicas: u32| {
+        let (simulation, _) = simulate_ten_minutes(&format!(
+            "operation = [{operations}]\n[cluster]\ntables = 8\nreplicas = {replicas}"
+        ));
+        let rows = sizes::read(simulation.store(), 0, None, None).unwrap();
+        let (start, later) = rows.split_at(10);
+        assert!(
+            start
+                .iter()
+                .all(|row| row.changed == row.changed_for_tables)
+        );
+        let parts = SizeSummary::of(later).bytes_by_purpose;
+        (parts.tables > 0, parts.holder_changes > 0)
+    };
+    for action in ["create-tables", "drop-tables"] {
+        let operation = format!("{{ at = '1m', do = '{action}', count = 1 }}");
+        assert_eq!(summary(&operation, 3), (true, false), "{action}");
+    }
+    // With one replica the leases are removed, and granted again later.
+    for replicas in [1, 3] {
+        let operation = "{ at = '1m', do = 'stop-node', node = 'node2', down = '30s' }";
+        assert_eq!(summary(operation, replicas), (false, true), "{replicas}");
+    }
 }

@@ -44,6 +44,9 @@ fn at_most_two_pins_exist_at_a_time() {
     assert!(pins.is_pinned());
     let third = pins.pin();
     assert!(third.is_some());
+    let short = pins.pin_briefly();
     drop((second, third));
+    assert!(pins.is_pinned());
+    drop(short);
     assert!(!pins.is_pinned());
 }

@@ -9,10 +9,15 @@ use leasehold::codec::{
 };
 use leasehold::exchange::block::{self, Block, Column, Texts, Values};
 use leasehold::exchange::packet::{PacketReader, encode_packet};
+use leasehold::metastorage::store::Entry;
 use leasehold::model::batch::{LeaseBatch, Row};
 use leasehold::model::digest::Digest;
+use leasehold::model::hlc::HybridTimestamp;
 use leasehold::model::ids::GroupId;
 use leasehold::model::workload::Workload;
+use leasehold::placement::messages::{Cause, RecordKind};
+use leasehold::placement::record::sizes::{SizeSummary, SizeSums};
+use leasehold::placement::record::{SizeRow, size_key};
 use leasehold::sketch::encoding::Encoding;
 use leasehold::sketch::statistics::{KeyStatistics, StatisticsMode};
 
@@ -40,6 +45,20 @@ pub fn decoders() -> Vec<Decoder> {
         min_accepted: 100,
     };
     vec![
+        Decoder {
+            name: "size row",
+            samples: size_rows().iter().map(SizeRow::encode).collect(),
+            reencode: reencode_size_row,
+            correct_checksum: None,
+            min_accepted: 100,
+        },
+        Decoder {
+            name: "size bucket",
+            samples: vec![SizeSums::of(&size_rows()).encode()],
+            reencode: reencode_size_bucket,
+            correct_checksum: None,
+            min_accepted: 100,
+        },
         batch("naive", Format::Naive, |bytes| {
             reencode_batch(Format::Naive, bytes)
         }),
@@ -335,4 +354,45 @@ fn encode_block(block: &Block) -> Vec<u8> {
     let mut out = Vec::new();
     block::encode(block, &mut out).unwrap();
     out
+}
+
+fn size_rows() -> [SizeRow; 3] {
+    let cause = Cause {
+        renewal: true,
+        granted: 300,
+        for_tables: 200,
+        ..Cause::default()
+    };
+    let time = HybridTimestamp::new(1_774_000_000_000, 0).unwrap();
+    [RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta].map(|kind| {
+        SizeRow::new(
+            time,
+            cause,
+            (kind, Format::Columnar),
+            25_000,
+            5_250,
+            4_425_004,
+        )
+    })
+}
+
+fn reencode_size_row(bytes: &[u8]) -> Option<Vec<u8>> {
+    let entry = Entry {
+        key: size_key(HybridTimestamp::MIN),
+        value: bytes.into(),
+        create_revision: 1,
+        mod_revision: 1,
+        version: 1,
+    };
+    let row = SizeRow::from_entry(&entry).ok()?;
+    SizeSummary::of(&[row.clone(), row.clone()]);
+    Some(row.encode())
+}
+
+fn reencode_size_bucket(bytes: &[u8]) -> Option<Vec<u8>> {
+    let sums = SizeSums::decode(bytes).ok()?;
+    let mut twice = sums;
+    twice.append(&sums);
+    assert!(SizeSummary::from(&twice).rows > 0);
+    Some(sums.encode())
 }

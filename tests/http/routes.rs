@@ -44,6 +44,37 @@ fn batches_are_listed_oldest_first_with_a_summary() {
 }
 
 #[test]
+fn sizes_are_summed_up_in_buckets_also_during_backups() {
+    let server = serve_simulation(180);
+    let url = &server.url;
+    let pins = server.view.history_pins();
+    let _backups = [pins.pin().unwrap(), pins.pin().unwrap()];
+    let summary = &get(url, "/v1/batches?since=0")["summary"];
+    for (query, by_ms) in [("", 5_000), ("max_buckets=5", 60_000), ("by=7000", 7_000)] {
+        let report = get(url, &format!("/v1/sizes?{query}"));
+        assert_eq!(
+            (&report["by_ms"], &report["summary"]),
+            (&json!(by_ms), summary)
+        );
+    }
+    let first = summary["first_time"].as_u64().unwrap();
+    let one = get(url, &format!("/v1/sizes?since={first}&until={}", first + 1));
+    assert_eq!(one["buckets"][0]["batches"], 1);
+    assert_errors(
+        url,
+        &[
+            ("/v1/sizes?by=0", 400, "at least 1s"),
+            ("/v1/sizes?max_buckets=0", 400, "max_buckets"),
+            (
+                "/v1/sizes?since=2&until=1",
+                400,
+                "`since` must not be after",
+            ),
+        ],
+    );
+}
+
+#[test]
 fn leases_are_listed_in_pages() {
     let server = serve_simulation(180);
     let url = &server.url;

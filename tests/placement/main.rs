@@ -16,4 +16,5 @@ mod leadership;
 mod lease_lifecycle;
 mod negotiation;
 mod replica;
+mod sizes;
 mod store_outcomes;

@@ -220,13 +220,12 @@ fn unreadable_leases_are_not_overwritten() {
 }
 
 #[test]
-fn only_the_active_driver_prunes_old_size_rows() {
+fn only_the_active_driver_merges_old_size_rows() {
     let (store, epoch) = store_with_deltas();
     let rows = || store.range(&size_range(None)).unwrap();
-    let newest = SizeRow::from_entry(&rows()[2]).unwrap();
-    for (epoch, left) in [(epoch + 100, 3), (epoch, 1)] {
-        let before = ts(newest.time);
-        execute(&store, StoreRequest::PruneSizes { epoch, before });
+    for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
+        let before = u64::MAX;
+        execute(&store, StoreRequest::MergeSizes { epoch, before });
         assert_eq!(rows().len(), left);
     }
 }
