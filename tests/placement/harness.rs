@@ -239,9 +239,10 @@ impl FakeStore {
             | StoreRequest::WriteOutage { .. }
             | StoreRequest::PruneOutages
             | StoreRequest::Compact(_)
-            | StoreRequest::PruneSizes { .. } => {
+            | StoreRequest::MergeSizes { .. } => {
                 return StoreReply::Committed(self.revision);
             }
+            StoreRequest::FindExpired(_) => return StoreReply::Expired(None),
             StoreRequest::TakeEpoch {
                 expected_epoch,
                 heartbeat,

@@ -9,6 +9,7 @@ pub(super) mod leases;
 pub(super) mod load;
 pub(super) mod operations;
 pub(super) mod outages;
+pub(super) mod sizes;
 pub(super) mod status;
 pub(super) mod tables;
 
