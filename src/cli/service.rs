@@ -280,8 +280,10 @@ impl ServiceContext {
             let shown = view.clone();
             let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
                 let status = shown.status();
-                bar.set_message(live::lease_line(&status));
-                bar.set_prefix(live::size_line(&status));
+                if shown.sync_store().is_ok() {
+                    bar.set_message(live::lease_line(&status));
+                    bar.set_prefix(live::size_line(&status));
+                }
             }));
             tokio::select! {
                 _ = &mut end => {}

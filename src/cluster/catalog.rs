@@ -20,6 +20,8 @@ pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 pub struct Catalog {
     seed: u64,
     objects: Objects,
+    /// Sum of the partitions of all objects.
+    group_count: u64,
     last_table: i32,
     /// All replica sets. Groups share them.
     sets: Vec<Arc<[Replica]>>,
@@ -68,6 +70,7 @@ impl Catalog {
         Self {
             seed,
             objects: BTreeMap::new(),
+            group_count: 0,
             last_table: 0,
             drawn_sets: sets.len(),
             sets,
@@ -78,7 +81,8 @@ impl Catalog {
 
     /// Creates a table or zone. Returns its groups.
     pub fn create(&mut self, kind: GroupKind, object: i32, partitions: u32) -> Vec<GroupId> {
-        self.objects.insert((kind, object), partitions);
+        let replaced = self.objects.insert((kind, object), partitions).unwrap_or(0);
+        self.group_count = self.group_count + u64::from(partitions) - u64::from(replaced);
         if kind == GroupKind::Table {
             self.reserve_table_ids(object);
         }
@@ -149,6 +153,7 @@ impl Catalog {
     /// Drops a table or zone. Returns its groups, or none if it does not exist.
     pub fn drop(&mut self, kind: GroupKind, object: i32) -> Vec<GroupId> {
         let partitions = self.objects.remove(&(kind, object)).unwrap_or(0);
+        self.group_count -= u64::from(partitions);
         let dropped: Vec<_> = groups(kind, object, partitions).collect();
         for group in &dropped {
             self.moved.remove(group);
@@ -196,7 +201,7 @@ impl Catalog {
 
     /// Number of groups.
     pub fn group_count(&self) -> u64 {
-        self.objects.values().map(|count| u64::from(*count)).sum()
+        self.group_count
     }
 
     /// The replicas of all groups.

@@ -131,8 +131,7 @@ impl EventLoop {
             // The store hangs: a write in this thread would hang, too.
             false => result,
         };
-        self.view.on_end(&mut *self.machine, result.as_ref().err());
-        result
+        self.view.on_end(&mut *self.machine, result)
     }
 
     fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {

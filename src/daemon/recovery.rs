@@ -52,10 +52,10 @@ pub enum StoreKind {
 }
 
 /// Shortest interval at which sled cleans up.
-const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(1);
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
-/// if cluster time passes faster.
+/// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).
 ///
 /// # Errors
 /// If the store can't be opened, is in use, or holds leases that this build can't read.
@@ -80,6 +80,7 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
         Speed::Max => Duration::ZERO,
         Speed::Times(factor) => options.cleanup_interval.div_f64(factor.max(1.0)),
     };
+    options.defer_sync = speed == Speed::Max;
     options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
     let sled = match SledStore::open(store_path(data), options) {
         Ok(sled) => Arc::new(sled),

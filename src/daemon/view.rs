@@ -1,8 +1,8 @@
 //! The read view: everything that the server and the live line show of the daemon.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -16,7 +16,7 @@ use crate::cluster::serving;
 use crate::daemon::clock::uptime;
 use crate::daemon::metrics::Metrics;
 use crate::exchange::stats::{Peer, TrafficCounts};
-use crate::metastorage::store::{Metastorage, Revision};
+use crate::metastorage::store::{Metastorage, Revision, StoreError};
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
@@ -61,6 +61,8 @@ pub struct View {
     loads: watch::Sender<Arc<NodeLoads>>,
     safe_time: watch::Sender<Option<HybridTimestamp>>,
     events: broadcast::Sender<Arc<LiveEvent>>,
+    /// Events that wait for the next sync of a store that defers it.
+    unsynced_events: Mutex<Vec<Arc<LiveEvent>>>,
     metrics: Metrics,
     history_pins: HistoryPins,
     store: Arc<dyn Metastorage>,
@@ -106,6 +108,7 @@ impl View {
             loads: watch::Sender::default(),
             safe_time: watch::Sender::default(),
             events: broadcast::Sender::new(MAX_QUEUED_EVENTS),
+            unsynced_events: Mutex::default(),
             metrics: Metrics::default(),
             history_pins: HistoryPins::default(),
             store,
@@ -285,8 +288,28 @@ impl View {
             let time = self.status.borrow().time;
             (self.timeline).send_modify(|timeline| timeline.add_event(time, Arc::clone(&event)));
         }
-        // Fails if there are no subscribers.
-        let _ = self.events.send(event);
+        if !self.store.defers_sync() {
+            // Fails if there are no subscribers.
+            let _ = self.events.send(event);
+        } else if self.has_subscribers() {
+            let events = self.unsynced_events.lock();
+            events.unwrap_or_else(PoisonError::into_inner).push(event);
+        }
+    }
+
+    /// Makes everything durable that the view has shown so far, and sends the events that have waited for that. Call
+    /// it after reading the view or the store, and before the result leaves the process. May block if the store
+    /// [defers syncs](Metastorage::defers_sync), and does nothing otherwise.
+    ///
+    /// # Errors
+    /// If the store has failed. The event loop then ends at its next write.
+    pub fn sync_store(&self) -> Result<(), StoreError> {
+        let mut events = (self.unsynced_events.lock()).unwrap_or_else(PoisonError::into_inner);
+        self.store.sync()?;
+        for event in events.drain(..) {
+            let _ = self.events.send(event);
+        }
+        Ok(())
     }
 
     /// The metrics.
@@ -325,7 +348,7 @@ pub struct Status {
     /// Layout of the store: `full` or `delta`.
     #[schemars(extend("enum" = ["full", "delta"]))]
     pub layout: String,
-    /// One of this number of batches is stored in full.
+    /// A batch is stored in full if it would be the delta with this number. Successive renewals count as one delta.
     pub snapshot_every: u64,
     /// Speed of cluster time: a factor, or `max`.
     pub speed: String,

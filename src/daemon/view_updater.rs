@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::{debug, info, warn};
+use tracing::{Level, debug, enabled, info, warn};
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::ClusterEvent;
@@ -39,6 +39,9 @@ const STATUS_LOG_INTERVAL: Micros = 10_000_000;
 /// Real time between two log lines about progress while leases are missing.
 const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Real time between two syncs of a store that defers them.
+const SYNC_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Cluster time by which events must be late to count as lag, microseconds.
 const LAG_THRESHOLD: Micros = 2_000_000;
 
@@ -64,6 +67,7 @@ pub struct ViewUpdater {
     starts: BTreeMap<NodeName, (NodeId, u64)>,
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
+    synced_at: Instant,
     /// Cluster time and real time of the latest log line about the status.
     status_logged_at: (Micros, Option<Instant>),
     /// Time and number of accepted leases at the latest check of progress; `None` if no lease is missing.
@@ -94,6 +98,7 @@ impl ViewUpdater {
             starts: BTreeMap::new(),
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
+            synced_at: now(),
             status_logged_at: (cluster.now(), None),
             grant_progress: None,
         };
@@ -170,7 +175,11 @@ impl ViewUpdater {
 
     /// Shows and logs an event of the cluster.
     pub fn on_cluster_event(&mut self, cluster: &dyn StateMachine, event: &ClusterEvent) {
-        log_event(event);
+        // Its line has the revision of the epoch.
+        let shows_stored = matches!(event, ClusterEvent::Driver(_, DriverEvent::Active { .. }));
+        if !shows_stored || self.sync_store() {
+            log_event(event);
+        }
         let (view, time) = (&self.view, cluster.time_ms(cluster.now()));
         match event {
             ClusterEvent::Driver(driver, event) => self.on_driver_event(time, *driver, event),
@@ -386,6 +395,9 @@ impl ViewUpdater {
             (metrics.stored_bytes.get_or_create(&[("form", form)])).inc_by(row.stored_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
             metrics.last_bytes.set(row.stored_bytes as i64);
+            if enabled!(Level::DEBUG) && !self.sync_store() {
+                return;
+            }
             debug!(
                 revision = row.revision,
                 cause = row.cause,
@@ -452,6 +464,9 @@ impl ViewUpdater {
         self.view.update_timeline();
         self.log_status(cluster);
         self.log_grant_progress();
+        if self.synced_at.elapsed() >= SYNC_INTERVAL {
+            self.sync_store();
+        }
         let is_logged = |at: Instant| now().duration_since(at) < LAG_LOG_INTERVAL;
         if late > LAG_THRESHOLD && !self.lag_logged_at.is_some_and(is_logged) {
             self.lag_logged_at = Some(now());
@@ -472,13 +487,26 @@ impl ViewUpdater {
         }
     }
 
-    /// Shows the final status when the event loop ends, with the error that has ended it.
-    pub fn on_end(&mut self, cluster: &mut dyn StateMachine, error: Option<&DaemonError>) {
+    /// Returns whether all that the view shows is durable. If not, the next write ends the event loop.
+    fn sync_store(&mut self) -> bool {
+        let is_synced = self.view.sync_store().is_ok();
+        self.synced_at = now();
+        is_synced
+    }
+
+    /// Syncs the store and shows the final status when the event loop ends with `result`. Returns the first error.
+    pub fn on_end(
+        &mut self,
+        cluster: &mut dyn StateMachine,
+        result: Result<(), DaemonError>,
+    ) -> Result<(), DaemonError> {
         self.view.expect_turn_within(Duration::MAX);
-        if let Some(error) = error {
+        let result = result.and(self.view.sync_store().map_err(DaemonError::StoreFailed));
+        if let Err(error) = &result {
             self.store_error = Some(error.to_string());
         }
         self.update_status(cluster);
+        result
     }
 
     fn update_status(&mut self, cluster: &mut dyn StateMachine) {
@@ -573,7 +601,7 @@ impl ViewUpdater {
     fn log_status(&mut self, cluster: &dyn StateMachine) {
         let (logged_at, real_time) = self.status_logged_at;
         let is_recent = real_time.is_some_and(|time| time.elapsed() < Duration::from_secs(1));
-        if cluster.now() < logged_at + STATUS_LOG_INTERVAL || is_recent {
+        if cluster.now() < logged_at + STATUS_LOG_INTERVAL || is_recent || !self.sync_store() {
             return;
         }
         self.status_logged_at = (cluster.now(), Some(now()));
@@ -611,6 +639,7 @@ impl ViewUpdater {
             self.grant_progress = None;
         } else if let Some((_, before)) = self.grant_progress.replace((now(), accepted))
             && accepted > before
+            && self.sync_store()
         {
             info!("{accepted} of {expected} leases are granted");
         }

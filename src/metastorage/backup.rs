@@ -110,6 +110,7 @@ pub fn export<W: Write>(
     mut on_entry: impl FnMut(Revision, &Entry),
 ) -> Result<(BackupSummary, W), WriteError> {
     let revision = store.revision()?;
+    store.sync()?;
     let mut writer = Writer::new(output, revision)?;
     let mut range = Range {
         at: Some(revision),

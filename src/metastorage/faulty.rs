@@ -116,6 +116,14 @@ impl Metastorage for FaultyStore {
         self.store.is_shared()
     }
 
+    fn defers_sync(&self) -> bool {
+        self.store.defers_sync()
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.store.sync()
+    }
+
     fn compacted_revision(&self) -> Result<Revision, StoreError> {
         self.store.compacted_revision()
     }

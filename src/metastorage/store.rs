@@ -6,7 +6,8 @@
 //! * **Revisions ascend.** A private store starts at revision 0, and each change adds 1. In a store
 //!   with other users ([`Metastorage::is_shared`]) their changes count too, so there are gaps
 //!   between ours.
-//! * **Durability.** A transaction is synced to disk before it is acknowledged.
+//! * **Durability.** A transaction is synced to disk before it is acknowledged, unless the store
+//!   [defers that](Metastorage::defers_sync).
 //! * **Linearizable reads.**
 //! * **Complete watches.** A watch delivers every revision once, in order, with all its changes.
 //! * **Compaction.** After `compact(r)`, reads at revisions before `r` fail with
@@ -227,6 +228,20 @@ pub trait Metastorage: Send + Sync {
     /// # Errors
     /// [`StoreError::FutureRevision`] if the revision does not exist yet.
     fn compact(&self, revision: Revision) -> Result<(), StoreError>;
+
+    /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has the state of an
+    /// earlier moment, not before the last sync.
+    fn defers_sync(&self) -> bool {
+        false
+    }
+
+    /// Makes all acknowledged writes durable.
+    ///
+    /// # Errors
+    /// If they may be lost.
+    fn sync(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// A store that can lose its last revisions, as a crash before the sync does. For simulations.

@@ -27,7 +27,7 @@ pub struct Timings {
     pub acceptance_limit_ms: u64,
     /// Maximum difference between any two clocks of the cluster.
     pub max_skew_ms: u64,
-    /// Interval of the active driver's heartbeats.
+    /// Interval of the active driver's heartbeats, if other drivers may use the store.
     pub heartbeat_ms: u64,
     /// Time without a heartbeat after which a standby driver takes over.
     pub takeover_ms: u64,
@@ -60,6 +60,16 @@ impl Timings {
     pub const fn renewal_interval_ms(&self) -> u64 {
         let wait = self.lease_interval_ms - self.due_within_ms();
         wait.next_multiple_of(self.tick_ms)
+    }
+
+    /// Longest time between two heartbeats of the active driver. Without other drivers, those in its renewals suffice.
+    pub fn heartbeat_interval_ms(&self, has_other_drivers: bool) -> u64 {
+        match has_other_drivers {
+            true => self.heartbeat_ms,
+            false => self
+                .heartbeat_ms
+                .max(self.renewal_interval_ms() + self.tick_ms),
+        }
     }
 
     /// Sets the lease interval and the maximum clock skew. Shortens ticks, heartbeats and the takeover

@@ -359,10 +359,17 @@ impl PlacementDriver {
         }
     }
 
+    fn heartbeat_interval_ms(&self) -> u64 {
+        let members = self.lost_leases.members.as_ref();
+        (self.timings).heartbeat_interval_ms(members.is_none_or(|it| it.has_other_drivers))
+    }
+
     fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
         if self.is_stuck()
-            || !self.leadership.heartbeat_due(now, &self.timings)
+            || !self
+                .leadership
+                .heartbeat_due(now, self.heartbeat_interval_ms())
             || self.requests.periodic_count() >= MAX_PENDING_HEARTBEATS
         {
             return;
@@ -380,12 +387,12 @@ impl PlacementDriver {
         self.requests.send(heartbeat, timer, &mut self.outputs);
     }
 
-    /// An active driver judges the store by its heartbeats. A standby sends probes while it may have to take over.
+    /// An active driver judges the store by its heartbeats and batches. A standby sends probes while it may have to take over.
     fn check_store_latency(&mut self) {
         let (now, timings) = (self.now, self.timings);
         if self.role().is_active() && self.lost_leases.members.is_some() {
-            let max_age =
-                timings.due_within_ms() + timings.heartbeat_ms.saturating_sub(timings.tick_ms);
+            let pause = self.heartbeat_interval_ms().saturating_sub(timings.tick_ms);
+            let max_age = timings.due_within_ms() + pause;
             let is_slow = !self.requests.has_recent_success(now, max_age);
             if std::mem::replace(&mut self.is_store_slow, is_slow) != is_slow {
                 self.emit(DriverEvent::StoreSlow(is_slow));
@@ -506,7 +513,7 @@ impl PlacementDriver {
             epoch,
             previous_revision: self.leases.revision,
             delta_log: self.leases.delta_log.clone(),
-            record_kind: self.choose_record_kind(storage.snapshot_every, &batch, &changed),
+            record_kind: self.choose_record_kind(storage, &batch, &changed),
             format: storage.format,
             substitute: storage.substitute(common_version),
             batch,
@@ -543,22 +550,21 @@ impl PlacementDriver {
         });
     }
 
-    /// Chooses a snapshot for every `snapshot_every`th batch, and earlier if the deltas since the
-    /// last one have changed more leases than there are. This limits what a reader has to read to a
-    /// few times the size of a snapshot.
+    /// Chooses a snapshot if the deltas get expensive to read: if their number would reach `snapshot_every`, or they
+    /// have changed more leases than there are. Renewals replace each other, so they add to neither.
     fn choose_record_kind(
         &self,
-        snapshot_every: u32,
+        storage: StorageFormat,
         batch: &LeaseBatch,
         changed: &[GroupId],
     ) -> RecordKind {
-        let delta_log = &self.leases.delta_log;
-        if snapshot_every <= 1 {
+        let leases = &self.leases;
+        if storage.snapshot_every <= 1 {
             RecordKind::Full
         } else if self.snapshot_requested
-            || delta_log.snapshot_revision() == 0
-            || delta_log.delta_index() + 1 >= snapshot_every.into()
-            || self.leases.changed_since_snapshot + changed.len() > batch.len()
+            || leases.snapshot_format != Some(storage.format)
+            || leases.delta_log.next_index(changed) >= storage.snapshot_every.into()
+            || leases.changed_since_snapshot + changed.len() > batch.len()
         {
             RecordKind::Snapshot
         } else {
@@ -745,6 +751,9 @@ impl PlacementDriver {
                 self.negotiations.remove(group);
             }
         }
+        if write.record_kind != RecordKind::Delta {
+            self.leases.snapshot_format = Some(write.format);
+        }
         let common = write.batch.common_expiration();
         (self.leases).apply_write(
             delta_log,
@@ -813,6 +822,7 @@ impl PlacementDriver {
         self.view.topology = self.eligible_nodes();
         self.are_all_groups_reached = None;
         self.leases.revision = stored.revision;
+        self.leases.snapshot_format = stored.snapshot_format;
         self.leases.load_stored(stored.delta_log, &self.view);
         let is_skipped_by_bug = match stored.revision {
             0 => bug_enabled(Bug::NoWaitAfterDeletion),

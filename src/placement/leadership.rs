@@ -19,6 +19,8 @@
 //! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
 //! with equal faults do not replace each other.
 //!
+//! A driver without standbys sends a heartbeat only if no renewal has carried one in time.
+//!
 //! A driver that has stored no batch for two lease intervals sends no more heartbeats (`is_stuck` in `driver.rs`).
 
 use crate::injected_bugs::{Bug, bug_enabled};
@@ -238,8 +240,8 @@ impl Leadership {
         self.role = Role::Halted(reason);
     }
 
-    pub fn heartbeat_due(&self, now: u64, timings: &Timings) -> bool {
-        (self.heartbeat_sent_at).is_none_or(|sent_at| now >= sent_at + timings.heartbeat_ms)
+    pub fn heartbeat_due(&self, now: u64, interval_ms: u64) -> bool {
+        (self.heartbeat_sent_at).is_none_or(|sent_at| now >= sent_at + interval_ms)
     }
 
     /// The driver has sent a heartbeat, or a batch, which carries one.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::codec::delta::DeltaLog;
-use crate::codec::naive_size;
+use crate::codec::{Format, naive_size};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
 use crate::model::batch::{LeaseBatch, Row};
@@ -24,6 +24,8 @@ pub(crate) struct LeaseTable {
     pub delta_log: DeltaLog,
     /// Revision of the stored batch; 0 if there is none.
     pub revision: Revision,
+    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
+    pub snapshot_format: Option<Format>,
     /// Number of leases changed by the deltas since the last snapshot.
     pub changed_since_snapshot: usize,
     /// Size of the leases in the naive format, bytes. Updated with each change.

@@ -264,6 +264,8 @@ pub struct StoreContents {
     pub revision: Revision,
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,
+    /// Format of their snapshot; `None` if no batch is stored.
+    pub snapshot_format: Option<Format>,
     /// What a reader must support to read them; `None` if no batch is stored.
     pub required_version: Option<ReaderVersion>,
     /// Revision of the last heartbeat; 0 if there is none yet.

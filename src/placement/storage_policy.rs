@@ -17,12 +17,12 @@ use crate::model::topology::ReaderVersion;
 pub struct StorageFormat {
     /// Format of whole batches.
     pub format: Format,
-    /// One of this many batches is stored whole, the others as deltas. With 1 there are no deltas.
+    /// A batch is stored whole if it would be the delta with this number. With 1 there are no deltas.
     pub snapshot_every: u32,
 }
 
 impl Default for StorageFormat {
-    /// The smallest format, and a snapshot every 64 batches.
+    /// The smallest format, and a snapshot after 63 deltas.
     fn default() -> Self {
         Self {
             format: Format::Columnar,

@@ -11,7 +11,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::model::workload::{RENEWAL_INTERVAL_MS, SplitMix64};
+use crate::model::workload::SplitMix64;
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
 use crate::plan::trial::Trial;
@@ -70,7 +70,7 @@ pub struct FormatCost {
     pub layout: Layout,
     /// Whether the cluster uses both.
     pub is_chosen: bool,
-    /// Mean of snapshots and deltas, now.
+    /// The record of a renewal, now.
     pub bytes_per_renewal: u64,
     /// In 24 hours.
     pub bytes_per_day: u64,
@@ -116,7 +116,10 @@ impl StorageForecast {
             false => renewals_per_day(trial),
         };
         let overhead = SizeRow::of_renewal(leases).overhead_bytes() as f64;
-        let heartbeats = (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64 * DAY_MS
+        // A single driver stores heartbeats only with its batches.
+        let heartbeats = f64::from(trial.scenario.cluster.drivers > 1)
+            * (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64
+            * DAY_MS
             / trial.scenario.timings.heartbeat_ms as f64;
         let (overhead, heartbeats) = match rules.stores_size_rows {
             true => (overhead, heartbeats),
@@ -258,33 +261,36 @@ fn first_day(max: f64, holds: impl Fn(f64) -> bool) -> f64 {
 #[derive(Clone, Copy)]
 struct RecordSizes {
     snapshot: f64,
-    /// Of all renewals from one snapshot to the next.
+    /// Of a renewal. In the layout `delta` none is a snapshot.
     mean: f64,
 }
 
 impl RecordSizes {
     /// The sizes after the leases have been renewed for some days.
     fn of(leases: &LeaseBatch, storage: StorageFormat, days: f64) -> Option<Self> {
-        let mut leases = leases.clone().normalized();
-        leases.set_common_expiration(
-            leases
-                .common_expiration()
-                .plus_millis((days * DAY_MS) as u64),
-        );
-        let snapshot = (codec::encode(storage.format, &leases).ok()?.len()
+        let leases = leases.clone().normalized();
+        let after = |ms| {
+            let mut renewed = leases.clone();
+            renewed.set_common_expiration(leases.common_expiration().plus_millis(ms));
+            renewed
+        };
+        let age_ms = (days * DAY_MS) as u64;
+        let snapshot = (codec::encode(storage.format, &after(age_ms)).ok()?.len()
             + record::header_size(storage.format)) as f64;
-        let mut renewed = leases.clone();
-        renewed.set_common_expiration(leases.common_expiration().plus_millis(RENEWAL_INTERVAL_MS));
-        // A revision of a store that has run for some days.
-        let (_, delta) = DeltaLog::new(1_000_000, leases)
-            .make_delta(renewed, &[])
-            .ok()?;
-        let every = f64::from(storage.snapshot_every);
-        Some(Self {
-            snapshot,
-            mean: (snapshot + (every - 1.0) * delta.len() as f64) / every,
-        })
+        let mean = match storage.snapshot_every {
+            1 => snapshot,
+            _ => renewal_delta_bytes(&leases)? as f64,
+        };
+        Some(Self { snapshot, mean })
     }
+}
+
+/// Size of a delta that only renews, half a day after the last change of a lease. It contains that time.
+pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
+    let log = DeltaLog::new(1, leases.clone());
+    let mut renewed = log.batch().clone();
+    renewed.set_common_expiration(renewed.common_expiration().plus_millis(DAY_MS as u64 / 2));
+    Some(log.make_delta(renewed, &[]).ok()?.1.len())
 }
 
 /// The leases after copies of the tables and zones were created, on average `spacing_ms` apart. Also returns

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, patch, post};
 use axum::{Extension, Router};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::daemon::sockets::CONNECT_PATH;
-use crate::daemon::view::Status;
+use crate::daemon::view::{Status, View};
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, PrimaryLease, RenewalList, Tables, TimelineResponse,
@@ -52,7 +52,21 @@ pub fn router(app: App) -> Router {
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .with_state(app.clone());
+    let routes = match app.view.store().defers_sync() {
+        true => routes.layer(map_response_with_state(app.view, sync_store)),
+        false => routes,
+    };
     with_layers(routes, app.access, app.memory, app.request_metrics)
+}
+
+/// Holds a response back until all that it shows as stored is durable.
+async fn sync_store(
+    State(view): State<Arc<View>>,
+    response: Response,
+) -> Result<Response, ApiError> {
+    let synced = tokio::task::spawn_blocking(move || view.sync_store()).await;
+    synced.map_err(|_| ApiError::internal("internal error: see the server's log"))??;
+    Ok(response)
 }
 
 /// All routes, with their descriptions for `/openapi.json`.

@@ -46,7 +46,7 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
         "Format of new batches: naive, compact-v1-tables-only, compact-v1, compact-v2 or columnar [default: columnar]"),
     ("layout", "LAYOUT", WITH_STORE,
         "Layout of the store: full (each batch is a snapshot) or delta (snapshots and deltas) [default: delta]"),
-    ("snapshot-every", "K", COMMANDS, "In the layout delta: write a full snapshot every K batches [default: 64]"),
+    ("snapshot-every", "K", COMMANDS, "In the layout delta: write a snapshot in place of the Kth delta. Successive renewals without changes count as one [default: 64]"),
     ("retain", "DURATION", WITH_STORE, "Keep the history of the leases for this cluster time [default: 10m]"),
     ("store-latency", "LATENCY", SIMULATIONS,
         "Time of a write: 20ms, or p50=5ms,p99=200ms,max=1s, or a file from `store-bench --json` [default: 1ms]"),

@@ -25,6 +25,7 @@ use crate::model::ids::{GroupId, GroupKind};
 use crate::model::workload::{GeneratedRenewal, RenewalGenerator, WorkloadConfig};
 use crate::placement::record::SizeRow;
 use crate::placement::rules::Rules;
+use crate::plan::storage::renewal_delta_bytes;
 
 /// Compare size and speed of the formats on one batch
 ///
@@ -529,11 +530,19 @@ impl RenewalSeries {
             ),
         };
         let mut medians = medians.into_iter();
+        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
+            // These deltas replace each other, and no snapshot follows.
+            Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
+            _ => (
+                delta_bytes as f64 / f64::from(deltas),
+                (snapshot.len() + delta_bytes) as f64 / f64::from(snapshot_every),
+            ),
+        };
         Ok(Self {
             changed: last.map_or(0, |(_, renewal, _)| renewal.changed.len()),
             snapshot_bytes: snapshot.len(),
-            mean_delta_bytes: delta_bytes as f64 / f64::from(deltas),
-            mean_renewal_bytes: (snapshot.len() + delta_bytes) as f64 / f64::from(snapshot_every),
+            mean_delta_bytes,
+            mean_renewal_bytes,
             make_s: medians.next().unwrap_or(0.0),
             apply_s: medians.next().unwrap_or(0.0),
         })
@@ -626,7 +635,7 @@ impl RenewalComparison {
             ),
         };
         format!(
-            "layout delta, a snapshot (columnar) every {} renewals\n\n{}{bookkeeping}",
+            "layout delta, a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}",
             self.snapshot_every,
             table.text(),
         )

@@ -80,7 +80,7 @@ fn fetch_last_record(
     client: &Client,
     revision: Option<Revision>,
 ) -> Result<StoredRecord, CommandError> {
-    let (revision, bytes) = fetch_record(client, revision)?;
+    let (revision, bytes) = fetch_record(client, revision, None)?;
     let previous = match is_delta(&bytes) {
         true => fetch_log_before(client, revision, &bytes),
         false => None,
@@ -92,12 +92,14 @@ fn fetch_last_record(
     })
 }
 
-/// Fetches a record and its revision.
+/// Fetches the last record, or the one with an index, and its revision.
 fn fetch_record(
     client: &Client,
     at: Option<Revision>,
+    index: Option<u64>,
 ) -> Result<(Revision, Vec<u8>), CommandError> {
-    let path = format!("{}?format=stored", batch_path(at));
+    let index = index.map_or(String::new(), |index| format!("&index={index}"));
+    let path = format!("{}?format=stored{index}", batch_path(at));
     let mut response = client.request(&path)?;
     let revision = response.header("leasehold-revision");
     let revision = revision.and_then(|revision| revision.parse().ok());
@@ -109,19 +111,11 @@ fn fetch_record(
 }
 
 /// Fetches the snapshot and all deltas before a delta. Returns `None` if one of them can't be read.
-fn fetch_log_before(client: &Client, mut revision: Revision, delta: &[u8]) -> Option<DeltaLog> {
-    let mut deltas = Vec::new();
-    // Deltas are numbered from 1.
-    for _ in 0..DeltaFrame::read(delta).ok()?.delta_index {
-        let bytes;
-        (revision, bytes) = fetch_record(client, Some(revision.checked_sub(1)?)).ok()?;
-        if !is_delta(&bytes) {
-            let snapshot = decode_record(&bytes).ok()?.decode().ok()?;
-            let log = DeltaLog::new(revision, snapshot.batch);
-            let mut deltas = deltas.iter().rev();
-            return deltas.try_fold(log, |log, delta: &Vec<u8>| Some(log.apply(delta).ok()?.0));
-        }
-        deltas.push(bytes);
-    }
-    None
+fn fetch_log_before(client: &Client, revision: Revision, delta: &[u8]) -> Option<DeltaLog> {
+    let fetch = |index| fetch_record(client, Some(revision), Some(index)).ok();
+    let (snapshot_revision, snapshot) = fetch(0)?;
+    let snapshot = decode_record(&snapshot).ok()?.decode().ok()?;
+    let log = DeltaLog::new(snapshot_revision, snapshot.batch);
+    let mut earlier = 1..DeltaFrame::read(delta).ok()?.delta_index;
+    earlier.try_fold(log, |log, index| Some(log.apply(&fetch(index)?.1).ok()?.0))
 }

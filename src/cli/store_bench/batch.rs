@@ -13,13 +13,10 @@ use crate::placement::record;
 /// Id of the strategy with the default format and layout.
 pub(crate) const DEFAULT_STRATEGY: &str = "batch-delta";
 
-/// The default of `leasehold run --snapshot-every`.
-const SNAPSHOT_EVERY: usize = 64;
-
 /// All leases in one batch, as `leasehold run` stores them.
 pub(crate) struct BatchStrategy {
     format: Format,
-    /// Whether to write deltas between the snapshots.
+    /// Whether to write deltas after the first snapshot.
     deltas: bool,
     batch: LeaseBatch,
     delta_log: DeltaLog,
@@ -27,8 +24,6 @@ pub(crate) struct BatchStrategy {
     /// Revision of the last batch.
     revision: Revision,
     naive_bytes: u64,
-    /// Renewals since the first batch.
-    renewals: usize,
 }
 
 impl BatchStrategy {
@@ -49,7 +44,6 @@ impl BatchStrategy {
             revision: 0,
             naive_bytes: naive_size(&batch) as u64,
             batch,
-            renewals: 0,
         }
     }
 
@@ -70,7 +64,7 @@ impl BatchStrategy {
             changed: Vec::new(),
             record_kind: match self.deltas {
                 false => RecordKind::Full,
-                true if self.renewals.is_multiple_of(SNAPSHOT_EVERY) => RecordKind::Snapshot,
+                true if self.revision == 0 => RecordKind::Snapshot,
                 true => RecordKind::Delta,
             },
             format: self.format,
@@ -117,10 +111,6 @@ impl BatchStrategy {
         }
     }
 
-    pub const fn renewals_per_snapshot(&self) -> usize {
-        if self.deltas { SNAPSHOT_EVERY } else { 1 }
-    }
-
     /// Takes the epoch of an empty store and writes the leases.
     pub fn write_first(&mut self, store: &dyn Metastorage) -> Result<(), Abort> {
         let time = self.batch.common_expiration();
@@ -143,7 +133,6 @@ impl BatchStrategy {
 
     /// Returns the size of the record.
     pub fn write_renewal(&mut self, store: &dyn Metastorage) -> Result<u64, Abort> {
-        self.renewals += 1;
         advance_expiration(&mut self.batch);
         self.write_batch(store)
     }

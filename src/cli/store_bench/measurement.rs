@@ -22,10 +22,9 @@ pub(crate) struct RunLength {
 }
 
 impl RunLength {
-    /// Whether a measurement can end. It must cover whole cycles of `cycle` renewals.
-    pub fn is_reached(self, renewals: usize, cycle: usize, begin: Instant, bytes: u64) -> bool {
+    /// Whether a measurement can end.
+    pub fn is_reached(self, renewals: usize, begin: Instant, bytes: u64) -> bool {
         renewals >= self.min_renewals
-            && renewals.is_multiple_of(cycle)
             && (begin.elapsed() >= self.min_time || bytes >= MAX_SENT_BYTES)
     }
 }

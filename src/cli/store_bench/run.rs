@@ -110,8 +110,7 @@ impl Bench {
             times.push(renewal.elapsed());
             session.show_position("renewal", times.len(), times.len().max(min_renewals));
             let sent = session.raw_etcd.traffic().sent() - sent_before;
-            let cycle = strategy.renewals_per_cycle();
-            if self.length.is_reached(times.len(), cycle, begin, sent) {
+            if self.length.is_reached(times.len(), begin, sent) {
                 break;
             }
         }

@@ -85,7 +85,7 @@ fn measure(
     let store = SledStore::open(&directory, SledOptions::create_if_missing())?;
     strategy.write_first(&store)?;
     let (mut times, mut bytes, begin) = (Vec::new(), 0, now());
-    while !length.is_reached(times.len(), strategy.renewals_per_snapshot(), begin, bytes) {
+    while !length.is_reached(times.len(), begin, bytes) {
         stop.check()?;
         let renewal = now();
         bytes += strategy.write_renewal(&store)?;

@@ -25,11 +25,6 @@ pub(crate) trait Strategy {
     /// Its name in JSON, and in tables.
     fn names(&self) -> (String, String);
 
-    /// The cost of renewals repeats with this period. A measurement must cover whole periods.
-    fn renewals_per_cycle(&self) -> usize {
-        1
-    }
-
     /// Grants all leases. Not measured.
     async fn prepare(&mut self, session: &mut Session) -> Result<(), Abort>;
 
@@ -43,10 +38,6 @@ pub(crate) trait Strategy {
 impl Strategy for BatchStrategy {
     fn names(&self) -> (String, String) {
         self.id_and_name()
-    }
-
-    fn renewals_per_cycle(&self) -> usize {
-        self.renewals_per_snapshot()
     }
 
     async fn prepare(&mut self, session: &mut Session) -> Result<(), Abort> {

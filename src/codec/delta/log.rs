@@ -28,6 +28,8 @@ pub struct DeltaLog {
     /// Computed on first use: a delta log without deltas does not need it.
     digest: OnceLock<Digest>,
     dictionary: Arc<LogDictionary>,
+    /// The common expiration before the last delta, if that has changed nothing else.
+    renewed_from: Option<HybridTimestamp>,
 }
 
 impl Default for DeltaLog {
@@ -52,6 +54,7 @@ impl DeltaLog {
             digest: OnceLock::new(),
             batch,
             dictionary: Arc::new(dictionary),
+            renewed_from: None,
         }
     }
 
@@ -81,6 +84,47 @@ impl DeltaLog {
     /// The digest of the leases. At a snapshot the first call computes it from all rows.
     pub fn digest(&self) -> Digest {
         *(self.digest).get_or_init(|| Digest::from_hashes(&self.dictionary.hashes, &self.batch))
+    }
+
+    /// The log without its last delta, if that only renews. Takes O(1) time.
+    pub fn before_renewal(&self) -> Option<Self> {
+        let common = self.renewed_from?;
+        let digest =
+            (self.digest()).replace_common_expiration(self.batch.common_expiration(), common);
+        let mut before = Self {
+            delta_index: self.delta_index - 1,
+            digest: digest.into(),
+            renewed_from: None,
+            ..self.clone()
+        };
+        before.batch.set_common_expiration(common);
+        Some(before)
+    }
+
+    /// Whether the last delta only renews.
+    pub fn ends_with_renewal(&self) -> bool {
+        self.renewed_from.is_some()
+    }
+
+    /// Number of the delta that [`make_or_replace_delta`](Self::make_or_replace_delta) creates for these groups.
+    pub fn next_index(&self, changed: &[GroupId]) -> u64 {
+        let replaces_last = changed.is_empty() && self.ends_with_renewal();
+        self.delta_index.saturating_add((!replaces_last).into())
+    }
+
+    /// Like [`make_delta`](Self::make_delta), but if both the last delta and the new one only renew, the new one takes
+    /// the place of the last. So renewals do not make the log longer.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`make_delta`](Self::make_delta).
+    pub fn make_or_replace_delta(
+        &self,
+        next: LeaseBatch,
+        changed: &[GroupId],
+    ) -> Result<(Self, Vec<u8>), EncodeError> {
+        let before = self.before_renewal().filter(|_| changed.is_empty());
+        before.as_ref().unwrap_or(self).make_delta(next, changed)
     }
 
     /// Creates the next delta, which leads to the batch `next`. Returns the log after the delta and the
@@ -252,6 +296,7 @@ impl DeltaLog {
             batch,
             digest: delta.digest.into(),
             dictionary,
+            renewed_from: (delta.is_renewal_only()).then(|| self.batch.common_expiration()),
         }
     }
 }

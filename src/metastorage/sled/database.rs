@@ -3,24 +3,28 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, RwLock};
+use std::sync::{Mutex, MutexGuard, RwLock};
 
-use ::sled::Batch;
+use ::sled::{Batch, IVec};
 use tempfile::TempDir;
 
 use crate::metastorage::mvcc::{self, History, Limits, Position, Version};
 use crate::metastorage::notify::{Monitor, poisoned_error};
-use crate::metastorage::sled::durability::{DurableRevision, StoreMarker};
+use crate::metastorage::sled::durability::{DurableRevision, PARTIAL_WRITE, StoreMarker};
 use crate::metastorage::sled::error::{
     Health, catch_panic, catch_panic_message, file_error, read_error,
 };
 use crate::metastorage::sled::options::SledOptions;
+use crate::metastorage::sled::overlay::{Overlay, Tree};
 use crate::metastorage::sled::rows::{self, ChunkedValue, Rows, StoredValue};
 use crate::metastorage::sled::space::SpaceChecker;
 use crate::metastorage::store::{Bytes, Entry, Outcome, Revision, StoreError, Transaction};
 
 /// Number of rows that a compaction deletes at a time. Reads and writes can run in between.
 const DELETED_ROWS_PER_BATCH: usize = 256;
+
+/// Size of deferred writes at which they are synced, bytes. It is far below the free space that a write needs.
+const MAX_DEFERRED_BYTES: usize = 4 << 20;
 
 /// An open database. The store and its watches share it.
 #[derive(Debug)]
@@ -29,21 +33,28 @@ pub struct Database {
     pub options: SledOptions,
     pub marker: StoreMarker,
     pub durable_revision: DurableRevision,
-    /// The readable revisions. A revision is added once its transaction is on disk.
+    /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
     pub position: Monitor<Position>,
     pub health: Health,
     /// Held while a revision is written.
-    write_lock: Mutex<SpaceChecker>,
+    write_lock: Mutex<Writer>,
     config: ::sled::Config,
     db: ::sled::Db,
     /// The file that sled writes to, opened again to sync it.
     file: File,
     compaction_lock: Mutex<()>,
-    /// Read-locked while history is read, write-locked while a part of it is deleted.
-    deletion_lock: RwLock<()>,
+    /// The deferred writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
+    overlay: RwLock<Overlay>,
     /// The directory, if it is a temporary one. The last field: it is deleted when dropped, and
     /// sled must be closed before.
     pub temporary_directory: Option<TempDir>,
+}
+
+#[derive(Debug)]
+struct Writer {
+    space: SpaceChecker,
+    /// Whether transactions are deferred. The free space was checked before the first of them.
+    has_deferred: bool,
 }
 
 impl Database {
@@ -59,9 +70,10 @@ impl Database {
             .write(true)
             .open(&file)
             .map_err(|error| file_error("open", &file, &error))?;
-        let rows = Rows(&db);
+        let overlay = &Overlay::default();
+        let rows = Rows(Tree { sled: &db, overlay });
         let compacted = rows.read_number(rows::COMPACTED_ROW)?.unwrap_or(0);
-        let last = rows.event_bounds()?.map_or(0, |(_, last)| last);
+        let last = rows.first_event(true)?.unwrap_or(0);
         let mut position = Position {
             revision: last.max(compacted),
             compacted,
@@ -72,13 +84,16 @@ impl Database {
             durable_revision: DurableRevision::open(path)?,
             position: Monitor::default(),
             health: Health::default(),
-            write_lock: Mutex::new(SpaceChecker::new(options.free_space)),
+            write_lock: Mutex::new(Writer {
+                space: SpaceChecker::new(options.free_space),
+                has_deferred: false,
+            }),
             options,
             config,
             db,
             file,
             compaction_lock: Mutex::default(),
-            deletion_lock: RwLock::default(),
+            overlay: RwLock::default(),
             temporary_directory: None,
         };
         if database.marker.is_suspect() {
@@ -90,8 +105,19 @@ impl Database {
         Ok(database)
     }
 
-    fn rows(&self) -> Rows<'_> {
-        Rows(&self.db)
+    fn with_rows<T>(
+        &self,
+        read: impl FnOnce(&Rows<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let overlay = &*self.overlay.read().map_err(|_| poisoned_error())?;
+        let sled = &self.db;
+        read(&Rows(Tree { sled, overlay }))
+    }
+
+    fn lock_writer(&self) -> Result<MutexGuard<'_, Writer>, StoreError> {
+        let writer = self.write_lock.lock().map_err(|_| poisoned_error())?;
+        self.check_write()?;
+        Ok(writer)
     }
 
     /// The readable revisions.
@@ -108,10 +134,7 @@ impl Database {
         &self,
         read: impl FnOnce(&Rows<'_>, Position) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        catch_panic(|| {
-            let _guard = self.deletion_lock.read().map_err(|_| poisoned_error())?;
-            read(&self.rows(), self.position()?)
-        })
+        catch_panic(|| self.with_rows(|rows| read(rows, self.position()?)))
     }
 
     /// Runs a write. If sled panics, the outcome is unknown and the store rejects further requests.
@@ -128,68 +151,106 @@ impl Database {
 
     pub fn invoke(&self, transaction: &Transaction) -> Result<Outcome, StoreError> {
         Limits::default().check(transaction)?;
-        let mut space = self.write_lock.lock().map_err(|_| poisoned_error())?;
-        self.check_write()?;
-        // Without the deletion lock: transactions read only the newest versions, which are never
-        // deleted.
+        let mut writer = self.lock_writer()?;
         let revision = self.position()?.revision;
-        let decision = mvcc::decide(&self.rows(), revision, transaction)?;
+        let decision = self.with_rows(|rows| mvcc::decide(rows, revision, transaction))?;
         if decision.writes.is_empty() {
             return Ok(decision.outcome);
         }
-        space.check_write(&self.path)?;
+        if !writer.has_deferred {
+            writer.space.check_write(&self.path)?;
+        }
         let revision = decision.outcome.revision;
-        let mut batch = Batch::default();
+        let mut batch = Overlay::default();
         add_revision(
             &mut batch,
             revision,
             decision.writes,
             self.options.chunk_bytes,
         );
-        self.apply(batch)?;
-        self.sync()?;
-        self.durable_revision.advance(revision);
+        let deferred_bytes = self.commit(batch)?;
+        writer.has_deferred = self.options.defer_sync;
+        if !writer.has_deferred {
+            self.durable_revision.advance(revision);
+        }
         self.position.lock()?.revision = revision;
         self.position.notify();
+        if deferred_bytes >= MAX_DEFERRED_BYTES {
+            self.write_deferred(&mut writer)?;
+        }
         Ok(decision.outcome)
     }
 
     pub fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         let _guard = self.compaction_lock.lock().map_err(|_| poisoned_error())?;
-        self.check_write()?;
+        let writer = self.lock_writer()?;
         if !self.position()?.needs_compaction(revision)? {
             return Ok(());
         }
-        let space = self.write_lock.lock().map_err(|_| poisoned_error())?;
-        space.check_compaction(&self.path)?;
-        drop(space);
-        // The compacted revision is durable before the first deletion. If the deletion is
+        if !writer.has_deferred {
+            writer.space.check_compaction(&self.path)?;
+        }
+        drop(writer);
+        // The compacted revision is durable no later than the first deletion. If the deletion is
         // interrupted, the next start resumes it.
-        let mut batch = Batch::default();
+        let mut batch = Overlay::default();
         let row = rows::COMPACTED_ROW;
         batch.insert(row, rows::encode_number(row, revision));
-        self.apply(batch)?;
-        self.sync()?;
+        self.commit(batch)?;
         self.position.lock()?.compacted = revision;
         self.position.notify();
         self.delete_compacted(revision)
     }
 
+    /// Writes and syncs rows, or defers that. Returns the size of all deferred writes, bytes.
+    fn commit(&self, batch: Overlay) -> Result<usize, StoreError> {
+        if self.options.defer_sync {
+            let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
+            overlay.append(batch);
+            return Ok(overlay.bytes());
+        }
+        self.apply(batch)?;
+        self.sync().map(|()| 0)
+    }
+
+    /// Makes all deferred writes durable.
+    pub fn sync_deferred(&self) -> Result<(), StoreError> {
+        match self.options.defer_sync {
+            true => self.write_deferred(&mut *self.lock_writer()?),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes one batch: no part of the deferred writes is a valid state, as they lack the rows that are compacted.
+    fn write_deferred(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
+        if overlay.bytes() == 0 {
+            return Ok(());
+        }
+        let applied = self.apply(std::mem::take(&mut *overlay));
+        applied.inspect_err(|_| self.durable_revision.advance(PARTIAL_WRITE))?;
+        drop(overlay);
+        self.sync()?;
+        self.durable_revision.advance(self.position()?.revision);
+        writer.has_deferred = false;
+        Ok(())
+    }
+
     /// Deletes the rows that are unreadable after the compaction of `revision`.
     fn delete_compacted(&self, revision: Revision) -> Result<(), StoreError> {
-        let rows = self.rows();
-        let Some((oldest, last)) = rows.event_bounds()? else {
+        let Some(oldest) = self.with_rows(|rows| rows.first_event(false))? else {
             return Ok(());
         };
         let mut obsolete = Vec::new();
-        for revision in oldest..=revision.min(last) {
-            for (key, superseded) in mvcc::superseded_versions(&rows, revision)? {
-                obsolete.extend(rows.version_rows(&key, superseded)?);
-            }
-            // Last, because an interrupted deletion resumes at the first event.
-            for row in rows.event_rows(revision) {
-                obsolete.push(row?.to_vec());
-            }
+        for revision in oldest..=revision {
+            self.with_rows(|rows| {
+                for (key, superseded) in mvcc::superseded_versions(rows, revision)? {
+                    obsolete.extend(rows.version_rows(&key, superseded)?);
+                }
+                // Last, because an interrupted deletion resumes at the first event.
+                obsolete.extend(rows.event_rows(revision)?.into_iter().map(|(row, _)| row));
+                Ok(())
+            })?;
             if obsolete.len() >= DELETED_ROWS_PER_BATCH {
                 self.delete_rows(&std::mem::take(&mut obsolete))?;
             }
@@ -197,24 +258,22 @@ impl Database {
         self.delete_rows(&obsolete)
     }
 
-    fn delete_rows(&self, rows: &[Vec<u8>]) -> Result<(), StoreError> {
+    fn delete_rows(&self, rows: &[IVec]) -> Result<(), StoreError> {
         for rows in rows.chunks(DELETED_ROWS_PER_BATCH) {
-            let mut batch = Batch::default();
-            for row in rows {
-                batch.remove(&**row);
+            let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
+            rows.iter().for_each(|row| overlay.remove(row.clone()));
+            if !self.options.defer_sync {
+                self.apply(std::mem::take(&mut *overlay))?;
             }
-            let _guard = self.deletion_lock.write().map_err(|_| poisoned_error())?;
-            self.apply(batch)?;
         }
         Ok(())
     }
 
     /// Writes and syncs a batch of an import.
-    pub fn write(&self, batch: Batch) -> Result<(), StoreError> {
+    pub fn write(&self, batch: Overlay) -> Result<(), StoreError> {
         self.catch_write_panic(|| {
-            let mut space = self.write_lock.lock().map_err(|_| poisoned_error())?;
-            self.check_write()?;
-            space.check_write(&self.path)?;
+            let mut writer = self.lock_writer()?;
+            writer.space.check_write(&self.path)?;
             self.apply(batch)?;
             self.sync()
         })
@@ -227,8 +286,8 @@ impl Database {
         background.map_err(|error| self.health.record_error(&error))
     }
 
-    fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        let applied = self.db.apply_batch(batch);
+    fn apply(&self, batch: Overlay) -> Result<(), StoreError> {
+        let applied = self.db.apply_batch(batch.into_batch());
         applied.map_err(|error| self.record_write_error(&error))
     }
 
@@ -268,8 +327,7 @@ impl Database {
 
     /// Whether all rows of a revision exist and are intact.
     fn is_complete(&self, revision: Revision) -> Result<bool, StoreError> {
-        let rows = self.rows();
-        let check = || {
+        let check = |rows: &Rows<'_>| {
             for key in &*rows.changed_keys(revision)? {
                 let version = rows.newest(key, revision)?;
                 let Some(version) = version.filter(|it| it.mod_revision == revision) else {
@@ -281,7 +339,7 @@ impl Database {
             }
             Ok(true)
         };
-        match check() {
+        match self.with_rows(check) {
             Err(StoreError::Damaged(_)) => Ok(false),
             result => result,
         }
@@ -308,7 +366,7 @@ impl Database {
 
 /// Adds the rows of a transaction to a batch.
 pub fn add_revision(
-    batch: &mut Batch,
+    batch: &mut Overlay,
     revision: Revision,
     writes: BTreeMap<Bytes, Option<Entry>>,
     chunk_bytes: usize,
@@ -324,7 +382,7 @@ pub fn add_revision(
 
 /// Adds the rows of a version to a batch. `slot` must differ between the values of a revision.
 pub fn add_version(
-    batch: &mut Batch,
+    batch: &mut Overlay,
     key: &[u8],
     version: Version<Bytes>,
     slot: u32,
@@ -354,5 +412,5 @@ pub fn add_version(
         value,
     };
     let record = rows::encode_version(&row, &version);
-    batch.insert(row, record);
+    batch.insert(&row, record);
 }

@@ -62,6 +62,10 @@ pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
 const REVISION_FILE: &str = "leasehold.revision";
 const REVISION_BYTES: u64 = 12;
 
+/// In the revision file: sled may contain a part of a batch with deferred writes. That can't be undone, because the
+/// batch also removes rows.
+pub const PARTIAL_WRITE: Revision = Revision::MAX;
+
 /// The last acknowledged revision, in a file. sled takes damage in its log for the end of the log
 /// and silently opens an earlier state; this file reveals it.
 ///
@@ -108,6 +112,12 @@ impl DurableRevision {
                  without this check"
             )));
         };
+        if acknowledged == PARTIAL_WRITE {
+            return Err(StoreError::Damaged(format!(
+                "a write of many revisions failed, and a part of it may be stored: replace the \
+                 directory with a copy, or delete {path} and run `leasehold verify`"
+            )));
+        }
         if acknowledged > recovered {
             return Err(StoreError::Damaged(format!(
                 "revisions {} to {acknowledged} are lost: replace the directory with a copy, or \

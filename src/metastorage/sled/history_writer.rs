@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use ::sled::Batch;
-
 use crate::metastorage::mvcc::{Limits, Position};
 use crate::metastorage::sled::database::{Database, add_revision};
+use crate::metastorage::sled::overlay::Overlay;
 use crate::metastorage::sled::rows;
 use crate::metastorage::store::{Entry, Revision, StoreError};
 
@@ -21,7 +20,7 @@ const BATCH_BYTES: usize = 256 << 10;
 pub struct HistoryWriter {
     database: Arc<Database>,
     position: Position,
-    batch: Batch,
+    batch: Overlay,
     batch_bytes: usize,
 }
 
@@ -34,7 +33,7 @@ impl HistoryWriter {
         Ok(Self {
             database,
             position: Position::default(),
-            batch: Batch::default(),
+            batch: Overlay::default(),
             batch_bytes: 0,
         })
     }

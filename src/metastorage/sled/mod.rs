@@ -1,6 +1,7 @@
 //! [`SledStore`], a metastorage on disk, in one tree of sled 0.34.
 //!
-//! A transaction is one batch, synced before it is acknowledged. Large values are split into
+//! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
+//! many transactions share a batch and a sync. Large values are split into
 //! chunks, because sled stores oversized pages in files that it never reclaims. docs/STORE.md
 //! describes the rows and the guarantees.
 
@@ -10,6 +11,7 @@ mod error;
 mod history_writer;
 mod open;
 mod options;
+mod overlay;
 mod restore;
 mod rows;
 mod space;
@@ -137,6 +139,8 @@ impl fmt::Debug for SledStore {
 impl Drop for SledStore {
     /// Leaves sled open after a failed write, because closing it may hang.
     fn drop(&mut self) {
+        // A caller that needs the result has called it before.
+        let _ = self.sync();
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));
         }
@@ -176,6 +180,14 @@ impl Metastorage for SledStore {
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         (self.database).catch_write_panic(|| self.database.compact(revision))
+    }
+
+    fn defers_sync(&self) -> bool {
+        self.database.options.defer_sync
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        (self.database).catch_write_panic(|| self.database.sync_deferred())
     }
 }
 

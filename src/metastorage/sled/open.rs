@@ -13,6 +13,7 @@ use crate::metastorage::sled::database::Database;
 use crate::metastorage::sled::durability::{StoreMarker, sync_directory};
 use crate::metastorage::sled::error::{catch_panic, file_error, is_disk_full, read_error};
 use crate::metastorage::sled::options::SledOptions;
+use crate::metastorage::sled::overlay::{Overlay, Tree};
 use crate::metastorage::sled::rows::{self, Rows};
 use crate::metastorage::sled::space::{
     MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_error, disk_size, free_space,
@@ -248,7 +249,8 @@ fn initialize(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
 
 fn check_format(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
     let path = path.display();
-    match Rows(db).read_number(rows::FORMAT_ROW)? {
+    let overlay = &Overlay::default();
+    match Rows(Tree { sled: db, overlay }).read_number(rows::FORMAT_ROW)? {
         Some(rows::FORMAT) => Ok(()),
         Some(format) => Err(StoreError::Unavailable(format!(
             "the store in {path} has format {format}, this program reads format {}",

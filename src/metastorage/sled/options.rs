@@ -24,6 +24,10 @@ pub struct SledOptions {
     pub cleanup_interval: Duration,
     /// Measures the free disk space. Tests replace it.
     pub free_space: FreeSpaceFn,
+    /// Keeps transactions and compactions in memory until [`sync`](crate::metastorage::store::Metastorage::sync) is
+    /// called, they take 4 MiB, or the store is dropped. A crash loses the newest ones. Only for a store on whose writes
+    /// no other process depends.
+    pub defer_sync: bool,
     /// Acknowledges writes before they are on disk. Only for the test of the test for durability.
     #[doc(hidden)]
     pub skip_sync: bool,
@@ -35,8 +39,9 @@ impl Default for SledOptions {
             create_if_missing: false,
             chunk_bytes: 6 << 10,
             lock_timeout: Duration::from_secs(1),
-            cleanup_interval: Duration::from_millis(250),
+            cleanup_interval: Duration::from_millis(2_500),
             free_space: |path| fs2::available_space(path),
+            defer_sync: false,
             skip_sync: false,
         }
     }

@@ -2,13 +2,13 @@
 
 use std::io::Read;
 
-use ::sled::Batch;
 use thiserror::Error;
 
 use crate::metastorage::backup::{BackupSummary, ReadError, Reader};
 use crate::metastorage::mvcc::{Position, Version};
 use crate::metastorage::sled::database::{Database, add_version};
 use crate::metastorage::sled::durability::sync_directory;
+use crate::metastorage::sled::overlay::Overlay;
 use crate::metastorage::sled::rows;
 use crate::metastorage::store::{Entry, StoreError};
 
@@ -47,7 +47,7 @@ pub fn import<R: Read>(
     }
     database.marker.set_suspect(true)?;
     sync_directory(&database.path)?;
-    let mut batch = Batch::default();
+    let mut batch = Overlay::default();
     let mut batch_bytes = 0;
     while let Some(entry) = backup.next()? {
         let summary = backup.summary();
@@ -72,7 +72,7 @@ pub fn import<R: Read>(
     database.write(batch)?;
     let revision = backup.revision();
     let row = rows::COMPACTED_ROW;
-    let mut last = Batch::default();
+    let mut last = Overlay::default();
     last.insert(row, rows::encode_number(row, revision));
     database.write(last)?;
     database.marker.set_suspect(false)?;

@@ -8,10 +8,10 @@ use std::iter;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ::sled::{IVec, Tree};
+use ::sled::IVec;
 
 use crate::metastorage::mvcc::{History, Version};
-use crate::metastorage::sled::error::read_error;
+use crate::metastorage::sled::overlay::{Row, Tree};
 use crate::metastorage::store::{Bytes, Range, Revision, StoreError};
 
 /// Version of this layout.
@@ -36,53 +36,49 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Reads the rows of a tree.
 #[derive(Clone, Copy)]
-pub struct Rows<'a>(pub &'a Tree);
+pub struct Rows<'a>(pub Tree<'a>);
 
 impl Rows<'_> {
     /// Reads a number, if its row exists.
     pub fn read_number(&self, row: &[u8]) -> Result<Option<u64>, StoreError> {
-        let record = self.0.get(row).map_err(read_error)?;
+        let record = self.0.get(row)?;
         record.map(|record| decode_number(row, &record)).transpose()
     }
 
-    /// The first and last revisions that have an event.
-    pub fn event_bounds(&self) -> Result<Option<(Revision, Revision)>, StoreError> {
-        let mut rows = self.0.range(event_row_range(0..=Revision::MAX)).keys();
-        let Some(first) = rows.next().transpose().map_err(read_error)? else {
-            return Ok(None);
-        };
-        let last = rows.next_back().transpose().map_err(read_error)?;
-        let first = event_revision(&first)?;
-        let last = last.map_or(Ok(first), |last| event_revision(&last))?;
-        Ok(Some((first, last)))
+    /// The first revision that has an event, or with `reverse` the last one.
+    pub fn first_event(&self, reverse: bool) -> Result<Option<Revision>, StoreError> {
+        let mut rows = self.0.range(&[EVENT_PREFIX], &[EVENT_PREFIX + 1], reverse);
+        let first = rows.next().transpose()?;
+        first.map(|(row, _)| event_revision(&row)).transpose()
     }
 
-    /// Row keys of a revision's event.
-    pub fn event_rows(
-        &self,
-        revision: Revision,
-    ) -> impl Iterator<Item = Result<IVec, StoreError>> + use<> {
-        let rows = self.0.range(event_row_range(revision..=revision));
-        rows.keys().map(|row| row.map_err(read_error))
+    /// The rows of a revision's event.
+    pub fn event_rows(&self, revision: Revision) -> Result<Vec<Row>, StoreError> {
+        let (start, end) = event_row_range(revision..=revision).into_inner();
+        let rows: Vec<_> = self.0.unwritten(&start, &end).collect();
+        match rows.is_empty() {
+            true => self.0.written(&start, &end, false).collect(),
+            false => Ok(rows),
+        }
     }
 
     /// Row keys of a version: first its chunks, then its record, which lists them.
-    pub fn version_rows(&self, key: &[u8], revision: Revision) -> Result<Vec<Vec<u8>>, StoreError> {
+    pub fn version_rows(&self, key: &[u8], revision: Revision) -> Result<Vec<IVec>, StoreError> {
         let mut rows = Vec::new();
         if let Some(version) = self.newest(key, revision)?
             && version.mod_revision == revision
             && let Some(StoredValue::Chunked(chunks)) = version.value
         {
-            rows.extend(chunks.row_keys(revision).map(Vec::from));
+            rows.extend(chunks.row_keys(revision).map(|row| IVec::from(&row)));
         }
-        rows.push(version_row(key, revision));
+        rows.push(version_row(key, revision).into());
         Ok(rows)
     }
 
     fn read_chunks(&self, revision: Revision, chunks: ChunkedValue) -> Result<Bytes, StoreError> {
         let mut value = Vec::new();
         for row in chunks.row_keys(revision) {
-            let chunk = self.0.get(row).map_err(read_error)?;
+            let chunk = self.0.get(&row)?;
             let chunk = chunk.ok_or_else(|| damaged(&row, "a chunk of a value is missing"))?;
             if value.is_empty() {
                 // Only now: an invalid length must not allocate memory.
@@ -103,9 +99,13 @@ impl History for Rows<'_> {
     type Value = StoredValue;
 
     fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<StoredValue>>, StoreError> {
-        let rows = version_row(key, 0)..=version_row(key, at);
-        let newest = self.0.range(rows).next_back().transpose();
-        let newest = newest.map_err(read_error)?;
+        let end = version_row(key, at.saturating_add(1));
+        let (start, _) = split_version_row(&end)?;
+        // The versions in the overlay are newer than those in sled.
+        let newest = match self.0.unwritten(start, &end).next_back() {
+            None => self.0.written(start, &end, true).next().transpose()?,
+            newest => newest,
+        };
         newest
             .map(|(row, record)| decode_version(&row, &record))
             .transpose()
@@ -125,16 +125,11 @@ impl History for Rows<'_> {
     ) -> impl Iterator<Item = Result<(Bytes, Version<StoredValue>), StoreError>> {
         let end = range.end.as_deref();
         let end = end.map_or_else(versions_end, version_prefix);
-        let mut rows = self.0.range(version_prefix(&range.start)..end);
         let reverse = range.reverse;
-        let rows = iter::from_fn(move || match reverse {
-            true => rows.next_back(),
-            false => rows.next(),
-        });
+        let rows = self.0.range(&version_prefix(&range.start), &end, reverse);
         // Rows without a revision are kept: decoding them returns the error.
         let is_later = move |row: &[u8]| split_version_row(row).is_ok_and(|it| it.1 > at);
         let mut rows = rows
-            .map(|row| row.map_err(read_error))
             .filter(move |row| !matches!(row, Ok((row, _)) if is_later(row)))
             .peekable();
         iter::from_fn(move || {
@@ -157,8 +152,7 @@ impl History for Rows<'_> {
     fn changed_keys(&self, revision: Revision) -> Result<Arc<[Bytes]>, StoreError> {
         let mut keys = Vec::new();
         let (mut found, mut expected) = (0, 1);
-        for next in self.0.range(event_row_range(revision..=revision)) {
-            let (row, record) = next.map_err(read_error)?;
+        for (row, record) in self.event_rows(revision)? {
             let (parts, mut part) = decode_event(&row, &record)?;
             keys.append(&mut part);
             expected = parts;

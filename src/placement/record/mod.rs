@@ -11,7 +11,8 @@
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`] as JSON: the size of the batch written at that time |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
-//! gap. A new snapshot deletes the deltas before it.
+//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
+//! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
 //! One transaction writes a batch, its size row and a heartbeat. It has the conditions that the
 //! epoch, the snapshot and the last delta are unchanged, and that the next delta does not exist. So no

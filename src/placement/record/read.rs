@@ -2,9 +2,9 @@
 
 use thiserror::Error;
 
-use crate::codec::Decoded;
 use crate::codec::delta::DeltaLog;
 use crate::codec::record::decode_record;
+use crate::codec::{Decoded, Format};
 use crate::metastorage::store::{Entry, Metastorage, Op, Range, Revision, StoreError, Transaction};
 use crate::model::diff::LeaseChange;
 use crate::model::ids::GroupId;
@@ -24,6 +24,8 @@ pub struct StoredState {
     pub revision: Revision,
     /// The leases, and the position of the next delta.
     pub delta_log: DeltaLog,
+    /// Format of the snapshot; `None` in an empty store.
+    pub snapshot_format: Option<Format>,
     /// Size of the last record, bytes.
     pub record_bytes: u64,
     /// What a reader must support to read the leases.
@@ -58,6 +60,7 @@ impl StoredState {
         Ok(Self {
             revision: snapshot.mod_revision,
             delta_log: DeltaLog::new(snapshot.mod_revision, decoded.batch),
+            snapshot_format: Some(decoded.format),
             record_bytes: snapshot.value.len() as u64,
             required_version: required_version_for(decoded.format),
         })
@@ -70,21 +73,27 @@ impl StoredState {
         Some((self.revision, batch.lease(row)))
     }
 
-    /// Applies the next delta, and returns the changed leases.
+    /// Applies the next delta, or a renewal that replaces the last one, and returns the changed leases.
     ///
     /// # Errors
     /// If the value is not valid or does not follow this state, which is unchanged then.
     pub fn apply_delta(&mut self, delta: &Entry) -> Result<Vec<LeaseChange>, RecordError> {
-        let delta_index = self.delta_log.delta_index() + 1;
-        if delta.key != delta_key(delta_index) {
-            return Err(RecordError::MissingDelta {
-                snapshot_revision: self.delta_log.snapshot_revision(),
-                delta_index,
-            });
+        let (last, revision) = (self.delta_log.delta_index(), delta.mod_revision);
+        let missing_delta = RecordError::MissingDelta {
+            snapshot_revision: self.delta_log.snapshot_revision(),
+            delta_index: last + 1,
+        };
+        let before = (self.delta_log.before_renewal()).filter(|_| delta.key == delta_key(last));
+        if before.is_none() && delta.key != delta_key(last + 1) {
+            return Err(missing_delta);
         }
-        let revision = delta.mod_revision;
-        let (delta_log, changes) = (self.delta_log.apply(&delta.value))
+        let (delta_log, changes) = (before.as_ref().unwrap_or(&self.delta_log))
+            .apply(&delta.value)
             .map_err(|error| RecordError::invalid("delta", revision, error))?;
+        // The changes would be those since an earlier state than this one.
+        if before.is_some() && !delta_log.ends_with_renewal() {
+            return Err(missing_delta);
+        }
         self.delta_log = delta_log;
         self.revision = revision;
         self.record_bytes = delta.value.len() as u64;

@@ -139,6 +139,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         },
         missing_key,
         revision: state.as_ref().map_or(0, |state| state.revision),
+        snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
         required_version: state.as_ref().map(|state| state.required_version),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
         heartbeat: revision(heartbeat),
@@ -242,7 +243,8 @@ fn write_transaction(
     let next_delta = delta_key(last_delta + 1);
     let mut operations = Vec::new();
     if write.record_kind == RecordKind::Delta {
-        operations.push(Op::Put(next_delta.clone(), record));
+        let index = write.delta_log.next_index(&write.changed);
+        operations.push(Op::Put(delta_key(index), record));
     } else {
         operations.push(Op::Put(BATCH_KEY.into(), record));
         if !bug_enabled(Bug::DeltaOnWrongSnapshot) {
@@ -328,7 +330,9 @@ enum StoredLeases {
 pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
     let batch = write.batch.clone();
     if write.record_kind == RecordKind::Delta {
-        let (delta_log, record) = write.delta_log.make_delta(batch, &write.changed)?;
+        let (delta_log, record) = write
+            .delta_log
+            .make_or_replace_delta(batch, &write.changed)?;
         return Ok(EncodedBatch {
             record,
             record_kind: write.record_kind,

@@ -87,6 +87,8 @@ pub struct BatchParameters {
     #[serde(default, deserialize_with = "optional_text::deserialize")]
     #[schemars(with = "String", extend("enum" = BatchEncoding::names(), "default" = "json"))]
     format: Option<BatchEncoding>,
+    /// With `format=stored`: returns the delta with this number instead of the last record, or for 0 the snapshot.
+    index: Option<u32>,
 }
 
 /// Encoding of a batch in a response.
@@ -126,6 +128,10 @@ pub async fn get_batch(
     Query(parameters): Query<BatchParameters>,
 ) -> Result<Response, ApiError> {
     let encoding = parameters.format.unwrap_or(BatchEncoding::JsonLines);
+    let index = parameters.index;
+    if index.is_some() && !matches!(encoding, BatchEncoding::Stored) {
+        return Err(ApiError::bad_request("`index` requires format=stored"));
+    }
     let newest = app.view.leases();
     let leases = newest.as_ref().map_or(0, |newest| newest.batch.len());
     let bytes = match (encoding, newest) {
@@ -136,7 +142,7 @@ pub async fn get_batch(
         (BatchEncoding::JsonLines, _) => BYTES_PER_ROW * leases,
         (BatchEncoding::Stored | BatchEncoding::Format(_), _) => BYTES_PER_LEASE * leases,
     };
-    let read = move |view: &View| read_batch(view, revision, encoding);
+    let read = move |view: &View| read_batch(view, revision, encoding, index);
     app.respond_large(bytes, Box::new(read)).await
 }
 
@@ -144,11 +150,17 @@ fn read_batch(
     view: &View,
     at: Option<Revision>,
     encoding: BatchEncoding,
+    index: Option<u32>,
 ) -> Result<Response, ApiError> {
     let store = &**view.store();
     let not_found = || ApiError::not_found("no batch was stored at this revision");
     if let BatchEncoding::Stored = encoding {
-        let record = read_newest_record(store, at)?.ok_or_else(not_found)?;
+        let record = match index {
+            None => read_newest_record(store, at)?,
+            Some(0) => store.get(BATCH_KEY, at)?,
+            Some(index) => store.get(&record::delta_key(index.into()), at)?,
+        };
+        let record = record.ok_or_else(not_found)?;
         return Ok(binary_response(record.mod_revision, record.value.to_vec()));
     }
     let state = record::read(store, at)?.ok_or_else(not_found)?;

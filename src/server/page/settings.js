@@ -33,7 +33,7 @@ function update() {
     // Does not change a list that is in use.
     if (document.activeElement !== element(id)) field(id).value = value;
   }
-  const snapshots = layout === 'delta' ? `, 1 snapshot per ${count(status.snapshot_every)} batches` : '';
+  const snapshots = layout === 'delta' ? `, a snapshot after ${count(status.snapshot_every - 1)} deltas` : '';
   setText(element('store-now'), `${format}, ${layout}${snapshots}`);
   setText(element('tables-now'), `${plural(status.groups, 'partition')} of ${plural(status.tables, 'table')}`);
 }

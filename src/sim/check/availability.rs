@@ -12,7 +12,9 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{Event, StoreCall};
 use crate::cluster::network::LinkState;
 use crate::cluster::scenario::{Action, Process, Scenario};
+use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{NodeId, NodeName};
 use crate::placement::messages::{StoreReply, StoreRequest};
 use crate::placement::negotiation::{candidates, is_candidate};
@@ -126,6 +128,7 @@ pub(crate) struct AvailabilityCheck {
     /// The earliest expiration of the leases that are to be prolonged in the latest batch that watchers
     /// were sent, milliseconds.
     earliest_expiration: Option<u64>,
+    renewed_leases: RenewedLeases,
     /// Last time at which an epoch, a heartbeat or a batch was stored.
     heartbeat_at: Option<Micros>,
     /// Last time at which the store has lost acknowledged writes.
@@ -135,6 +138,35 @@ pub(crate) struct AvailabilityCheck {
     request: Option<(usize, bool)>,
     /// Whether the current event may begin or end a fault, or change the topology.
     may_disturb: bool,
+}
+
+/// The expirations of the leases that are to be prolonged. A renewal shares its rows, which are then not read again.
+#[derive(Debug, Default)]
+struct RenewedLeases {
+    batch: LeaseBatch,
+    has_common: bool,
+    earliest_own: Option<HybridTimestamp>,
+}
+
+impl RenewedLeases {
+    fn earliest_expiration(&mut self, batch: &LeaseBatch) -> Option<u64> {
+        if !batch.shares_rows_with(&self.batch) {
+            let rows = batch.rows().iter();
+            let renewed = rows.filter(|row| row.is_accepted() && row.is_prolongable());
+            let mut own = renewed.map(|row| row.own_expiration());
+            self.earliest_own = own.clone().flatten().min();
+            self.has_common = own.any(|own| own.is_none());
+            self.batch = batch.clone();
+        }
+        let common = self.has_common.then(|| batch.common_expiration());
+        Some(
+            common
+                .into_iter()
+                .chain(self.earliest_own)
+                .min()?
+                .physical(),
+        )
+    }
 }
 
 impl AvailabilityCheck {
@@ -168,11 +200,7 @@ impl AvailabilityCheck {
                     return Ok(());
                 };
                 let result = self.check_renewals(cluster, counts);
-                let common = update.batch.common_expiration();
-                let rows = update.batch.rows().iter();
-                let expirations = (rows.filter(|row| row.is_accepted() && row.is_prolongable()))
-                    .map(|row| row.expiration(common).physical());
-                self.earliest_expiration = expirations.min();
+                self.earliest_expiration = self.renewed_leases.earliest_expiration(&update.batch);
                 result
             }
             Event::SafeTime => {

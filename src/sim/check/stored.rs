@@ -190,14 +190,23 @@ impl StoreModel {
         let delta_log = &write.delta_log;
 
         let (snapshot, deltas) = (self.latest.snapshot_revision, self.latest.delta_index);
-        if (delta_log.snapshot_revision(), delta_log.delta_index()) != (snapshot, deltas) {
+        // A renewal can replace the last delta, so the number of deltas does not identify the state.
+        let (last, previous) = (self.latest.revision, write.previous_revision);
+        if (
+            delta_log.snapshot_revision(),
+            delta_log.delta_index(),
+            previous,
+        ) != (snapshot, deltas, last)
+        {
             return check_failed(
                 Invariant::NoLostUpdate,
                 None,
-                format!("the store contained snapshot {snapshot} with {deltas} deltas"),
+                format!(
+                    "the store contained snapshot {snapshot} with {deltas} deltas, up to revision {last}"
+                ),
                 format!(
                     "{name} stored revision {revision}, which derives from snapshot {} with {} \
-                     deltas",
+                     deltas, up to revision {previous}",
                     delta_log.snapshot_revision(),
                     delta_log.delta_index()
                 ),
@@ -223,7 +232,7 @@ impl StoreModel {
             self.unread = Some(StoredBatch {
                 revision: *revision,
                 snapshot_revision: snapshot,
-                delta_index: deltas + 1,
+                delta_index: delta_log.next_index(&write.changed),
                 batch: write.batch.clone(),
                 previous_history: Vec::new(),
             });
@@ -292,7 +301,7 @@ impl StoreModel {
         let (snapshot_revision, delta_index) = match (&write, concurrent_write) {
             (Some(DriverWrite { write, .. }), _) if write.record_kind == RecordKind::Delta => (
                 self.latest.snapshot_revision,
-                write.delta_log.delta_index() + 1,
+                write.delta_log.next_index(&write.changed),
             ),
             (None, Some(delta_log)) => (delta_log.snapshot_revision(), delta_log.delta_index()),
             _ => (update.revision, 0),
