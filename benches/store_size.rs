@@ -1,9 +1,12 @@
-//! Time, disk space and memory that the sled store takes for an hour of a cluster with 25,000 leases:
-//! 1,440 renewals of 193,636 bytes with a size row each, and 5 heartbeats after each renewal. The
-//! history of 240 renewals is kept, and compacted after every 12th renewal.
+//! What the sled store writes and keeps for a cluster with 25,000 leases.
 //!
-//! `cargo bench --bench store_size [-- DIRECTORY [CHUNK_BYTES [CLEANUP_MS [RENEWALS]]]]`. If the
-//! variable `ROWS` is set, it also measures a store with a million small rows.
+//! `cargo bench --bench store_size` prints what a renewal writes in three formats. It simulates a quiet cluster on
+//! sled, with a sync for each commit as in real time. The written bytes need Linux.
+//!
+//! `cargo bench --bench store_size -- DIRECTORY [CHUNK_BYTES [CLEANUP_MS [RENEWALS]]]` prints time, disk space and
+//! memory for an hour: 1,440 renewals of 193,636 bytes with a size row each, and 5 heartbeats after each renewal.
+//! The history of 240 renewals is kept, and compacted after every 12th renewal. If the variable `ROWS` is set, it
+//! also measures a store with a million small rows.
 #![allow(
     clippy::unwrap_used,
     reason = "a measurement that can't continue fails"
@@ -11,11 +14,15 @@
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use leasehold::cluster::scenario::Scenario;
 use leasehold::metastorage::sled::{SledOptions, SledStore, disk_size};
 use leasehold::metastorage::store::{Metastorage, Op, Transaction};
 use leasehold::model::workload::SplitMix64;
+use leasehold::placement::record::has_checksum;
+use leasehold::sim::Simulation;
 
 const RENEWALS: usize = 1440;
 const HEARTBEATS_PER_RENEWAL: usize = 5;
@@ -26,9 +33,12 @@ const SMALL_ROWS: u64 = 1_000_000;
 
 fn main() {
     let mut arguments = std::env::args().skip(1).filter(|it| it != "--bench");
-    let temporary = tempfile::tempdir().unwrap();
-    let path = arguments.next().map(PathBuf::from);
-    let path = path.unwrap_or_else(|| temporary.path().to_owned());
+    let Some(path) = arguments.next().map(PathBuf::from) else {
+        println!("bytes per renewal      record     logical     written   syncs");
+        print_renewal("naive", "format = 'naive', layout = 'full'");
+        print_renewal("compact-v2", "format = 'compact-v2', layout = 'full'");
+        return print_renewal("delta", "format = 'columnar', layout = 'delta'");
+    };
     let mut options = SledOptions::create_if_missing();
     let mut number = || Some(arguments.next()?.parse::<u64>().unwrap());
     if let Some(bytes) = number() {
@@ -45,6 +55,45 @@ fn main() {
     }
 }
 
+/// Prints the means of 20 minutes, after the first compaction. Logical bytes are the keys and values of all
+/// transactions. Written bytes are those that the process passes to the kernel.
+fn print_renewal(name: &str, settings: &str) {
+    let store = Arc::new(SledStore::create_temporary().unwrap());
+    let scenario = Scenario::parse(&format!("store = {{ {settings}, retain = '2m' }}")).unwrap();
+    let mut simulation = Simulation::new(scenario, store.clone()).unwrap();
+    simulation
+        .run_for(Duration::from_secs(240), &mut ())
+        .unwrap();
+    let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
+    let written_bytes = || process_counter("io", "wchar");
+    let written_before = written_bytes();
+    let (mut renewals, mut record, mut logical, mut syncs) = (0, 0, 0, 0);
+    for _ in 0..120 {
+        let compacted = store.compacted_revision().unwrap();
+        simulation
+            .run_for(Duration::from_secs(10), &mut ())
+            .unwrap();
+        syncs += u32::from(store.compacted_revision().unwrap() > compacted);
+        while let Some(event) = watch.next(Duration::ZERO).unwrap() {
+            syncs += 1;
+            for change in event.changes {
+                let value = change.entry.map_or(0, |entry| entry.value.len());
+                logical += change.key.len() + value;
+                if has_checksum(&change.key) {
+                    (renewals, record) = (renewals + 1, record + value);
+                }
+            }
+        }
+    }
+    println!(
+        "{name:<17} {:>11} {:>11} {:>11} {:>7.2}",
+        record / renewals,
+        logical / renewals,
+        (written_bytes() - written_before) / renewals as u64,
+        f64::from(syncs) / renewals as f64
+    );
+}
+
 /// Fills a store, and prints what that takes.
 fn measure(path: PathBuf, options: &SledOptions, fill: impl FnOnce(&SledStore)) {
     let store = SledStore::open(&path, options.clone()).unwrap();
@@ -58,7 +107,10 @@ fn measure(path: PathBuf, options: &SledOptions, fill: impl FnOnce(&SledStore)) 
     let start = Instant::now();
     drop(SledStore::open(&path, options.clone()).unwrap());
     println!("opened and closed in {:?}", start.elapsed());
-    println!("peak memory {} MB", peak_memory_mb());
+    println!(
+        "peak memory {} MB",
+        process_counter("status", "VmHWM") / 1024
+    );
 }
 
 fn renew(store: &SledStore, renewals: usize) {
@@ -112,10 +164,10 @@ fn run(store: &SledStore, success: Vec<Op>) -> u64 {
     store.invoke(transaction).unwrap().revision
 }
 
-/// The highest memory use of this process so far, or 0 if the system does not report it.
-fn peak_memory_mb() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find(|line| line.starts_with("VmHWM"));
-    let kilobytes = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
-    kilobytes.unwrap_or(0) / 1024
+/// A number in a file of `/proc/self`, or 0 if the system does not report it.
+fn process_counter(file: &str, name: &str) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
+    let line = text.lines().find(|line| line.starts_with(name));
+    let number = line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
+    number.unwrap_or(0)
 }

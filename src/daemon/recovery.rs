@@ -51,7 +51,10 @@ pub enum StoreKind {
     Etcd(Box<EtcdOptions>),
 }
 
-/// Shortest interval at which sled cleans up.
+/// Cluster time between two cleanups of sled. Each one syncs its file.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Shortest real time between them.
 const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
@@ -78,7 +81,7 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
     let mut options = SledOptions::create_if_missing();
     let interval = match speed {
         Speed::Max => Duration::ZERO,
-        Speed::Times(factor) => options.cleanup_interval.div_f64(factor.max(1.0)),
+        Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
     };
     options.defer_sync = speed == Speed::Max;
     options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);

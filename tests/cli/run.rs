@@ -1,16 +1,18 @@
 //! `leasehold run`: restarts, signals, kills and store faults.
 
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use leasehold::daemon::recovery::{Instance, store_path};
 use leasehold::daemon::view::Status;
+use leasehold::metastorage::backup;
 use leasehold::metastorage::sled::SledStore;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::placement::record::{BATCH_KEY, SizeRow, decode_batch, size_range};
 
-use crate::support::{send_signal, wait_for_instance, wait_until};
+use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
 
 fn run(data: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
@@ -204,6 +206,45 @@ fn killed_process_loses_no_batch() {
         last = now;
         let (verified, text) = verify(folder.path());
         assert!(verified.status.success(), "{text}");
+    }
+}
+
+#[test]
+fn all_that_was_shown_is_stored_after_a_kill() {
+    fn number_after(text: &str, name: &str) -> Option<u64> {
+        let mut digits = text
+            .split_once(name)?
+            .1
+            .split(|it: char| !it.is_ascii_digit());
+        digits.next()?.parse().ok()
+    }
+    let folder = tempfile::tempdir().unwrap();
+    // The status, events, a backup, and the log.
+    for path in ["/v1/status", "/v1/events", "/v1/backup", ""] {
+        let mut command = run(folder.path(), &["--speed", "max", "--log-format", "json"]);
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut process = RunningProcess(command.spawn().unwrap());
+        let instance = wait_for_instance(folder.path(), &mut process.0);
+        wait_for_batches(&instance);
+        let get = || ureq::get(format!("{}{path}", instance.url)).call().unwrap();
+        let first_revision = |text: &mut dyn Read, skipped| {
+            let lines = BufReader::new(text).lines();
+            let mut revisions =
+                lines.filter_map(|line| number_after(&line.unwrap(), "\"revision\":"));
+            revisions.nth(skipped).unwrap()
+        };
+        let shown = match path {
+            "/v1/status" => first_revision(&mut get().into_body().into_reader(), 0),
+            "/v1/events" => first_revision(&mut get().into_body().into_reader(), 0),
+            "/v1/backup" => backup::Reader::new(get().into_body().into_reader())
+                .unwrap()
+                .revision(),
+            _ => first_revision(process.0.stderr.as_mut().unwrap(), 1),
+        };
+        drop(process);
+        let stored = SledStore::open_existing(store_path(folder.path())).unwrap();
+        let stored = stored.revision().unwrap();
+        assert!(0 < shown && shown <= stored, "{path}: {shown} of {stored}");
     }
 }
 

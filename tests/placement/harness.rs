@@ -252,7 +252,7 @@ impl FakeStore {
                 write.epoch == self.stored.epoch
                     && write.delta_log.snapshot_revision()
                         == self.stored.delta_log.snapshot_revision()
-                    && write.delta_log.delta_index() == self.stored.delta_log.delta_index(),
+                    && write.previous_revision == self.stored.revision,
                 write.time,
             ),
         };
@@ -275,6 +275,7 @@ impl FakeStore {
                 let required_version = encoded.required_version();
                 let delta_log = encoded.delta_log(revision);
                 self.stored.required_version = Some(required_version);
+                self.stored.snapshot_format = Some(write.format);
                 self.stored.revision = revision;
                 self.stored.heartbeat = revision;
                 self.stored.delta_log = delta_log.clone();

@@ -29,6 +29,12 @@ macro_rules! suite {
                 super::$module::$case(&crate::sled::open(directory.path()));
             })*
         }
+        mod sled_deferred {
+            $(#[test] fn $case() {
+                let directory = tempfile::tempdir().unwrap();
+                super::$module::$case(&crate::sled::open_deferred(directory.path()));
+            })*
+        }
         /// `on_etcd` runs all cases on one server.
         #[cfg(feature = "etcd")]
         const CASES: &[(&str, fn(&dyn Metastorage))] = &[$((stringify!($case), $module::$case)),*];

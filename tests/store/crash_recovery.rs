@@ -1,5 +1,6 @@
 //! Kills a process with SIGKILL while it writes to a sled store and compacts it, 100 times at random points.
 //! After each kill the store must open with every acknowledged revision, and without incomplete ones.
+//! Every second process defers its syncs, and acknowledges a revision only after one.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -11,15 +12,19 @@ use leasehold::metastorage::store::{Bytes, Metastorage, Op, Range, Revision};
 use leasehold::model::workload::SplitMix64;
 
 use crate::contract::run;
-use crate::sled::open;
+use crate::sled::{open, open_deferred};
 
 /// The variable with the child's directory.
 const DIRECTORY: &str = "LEASEHOLD_TEST_KILL_DIRECTORY";
+/// The variable that is set if the child defers its syncs.
+const DEFERRED: &str = "LEASEHOLD_TEST_KILL_DEFERRED";
+/// Revisions between two deferred syncs. Some are compacted before their sync.
+const REVISIONS_PER_SYNC: Revision = 15;
 const DEFAULT_KILLS: u64 = 100;
 /// The variable with another number of kills. It is also the seed.
 const KILLS: &str = "LEASEHOLD_TEST_KILLS";
 /// Number of revisions that the child does not compact.
-const KEPT_REVISIONS: Revision = 30;
+const KEPT_REVISIONS: Revision = 8;
 const LARGE_VALUE_BYTES: usize = 190_000;
 
 /// The operations of a revision. They depend only on its number: a small or large value, the revision itself,
@@ -61,20 +66,27 @@ fn child_writer() {
     let Some(path) = std::env::var_os(DIRECTORY) else {
         return;
     };
-    let store = open(Path::new(&path));
+    let (store, revisions_per_sync) = match std::env::var_os(DEFERRED) {
+        Some(_) => (open_deferred(Path::new(&path)), REVISIONS_PER_SYNC),
+        None => (open(Path::new(&path)), 1),
+    };
     let mut out = std::io::stdout();
+    let mut report = |what: &str, revision: Revision| {
+        // A single write call, so that the parent never reads a partial line as a complete one.
+        out.write_all(format!("\n{what} {revision}\n").as_bytes())
+            .unwrap();
+        out.flush().unwrap();
+    };
     loop {
         let revision = store.revision().unwrap() + 1;
         assert_eq!(run(&store, operations(revision)).revision, revision);
-        // A single write call, so that the parent never reads a partial line as a complete one.
-        out.write_all(format!("\nacknowledged {revision}\n").as_bytes())
-            .unwrap();
-        out.flush().unwrap();
         if revision.is_multiple_of(5) && revision > KEPT_REVISIONS {
             store.compact(revision - KEPT_REVISIONS).unwrap();
-            out.write_all(format!("\ncompacted {}\n", revision - KEPT_REVISIONS).as_bytes())
-                .unwrap();
-            out.flush().unwrap();
+        }
+        if revision.is_multiple_of(revisions_per_sync) {
+            store.sync().unwrap();
+            report("acknowledged", revision);
+            report("compacted", store.compacted_revision().unwrap());
         }
     }
 }
@@ -87,8 +99,9 @@ fn killed_process_loses_no_acknowledged_revision() {
     let mut random = SplitMix64::new(kills);
     let mut before = Progress::default();
     let mut without_progress = 0;
-    for _ in 0..kills {
-        let seen = run_and_kill(&path, Duration::from_micros(random.below(150_000)), before);
+    for kill in 0..kills {
+        let (after, is_deferred) = (Duration::from_micros(random.below(150_000)), kill % 2 == 1);
+        let seen = run_and_kill(&path, after, is_deferred, before);
         without_progress += u64::from(seen == before);
         let store = open(&path);
         let (revision, compacted) = (
@@ -97,8 +110,11 @@ fn killed_process_loses_no_acknowledged_revision() {
         );
         assert!(revision >= seen.acknowledged, "{revision} of {seen:?}");
         assert!(compacted >= seen.compacted, "{compacted} of {seen:?}");
-        // At most one transaction was in flight.
-        assert!(revision <= seen.acknowledged + 1, "{revision} of {seen:?}");
+        let in_flight = if is_deferred { REVISIONS_PER_SYNC } else { 1 };
+        assert!(
+            revision <= seen.acknowledged + in_flight,
+            "{revision} of {seen:?}"
+        );
         verify(&store, revision, compacted);
         before = Progress {
             acknowledged: revision,
@@ -121,7 +137,7 @@ struct Progress {
 }
 
 /// Runs the child for some time and kills it. Returns what it has reported.
-fn run_and_kill(path: &Path, after: Duration, before: Progress) -> Progress {
+fn run_and_kill(path: &Path, after: Duration, is_deferred: bool, before: Progress) -> Progress {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
@@ -130,6 +146,7 @@ fn run_and_kill(path: &Path, after: Duration, before: Progress) -> Progress {
             "--test-threads=1",
         ])
         .env(DIRECTORY, path)
+        .envs(is_deferred.then_some((DEFERRED, "1")))
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -154,7 +171,7 @@ fn read_progress(out: impl std::io::Read, before: Progress) -> Progress {
         if let Some(line) = line.strip_suffix('\n') {
             if let Some(revision) = line.strip_prefix("acknowledged ") {
                 let revision = revision.parse().unwrap();
-                assert_eq!(revision, seen.acknowledged + 1);
+                assert!(revision > seen.acknowledged);
                 seen.acknowledged = revision;
             } else if let Some(revision) = line.strip_prefix("compacted ") {
                 seen.compacted = revision.parse().unwrap();

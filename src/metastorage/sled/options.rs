@@ -39,7 +39,7 @@ impl Default for SledOptions {
             create_if_missing: false,
             chunk_bytes: 6 << 10,
             lock_timeout: Duration::from_secs(1),
-            cleanup_interval: Duration::from_millis(2_500),
+            cleanup_interval: Duration::from_millis(250),
             free_space: |path| fs2::available_space(path),
             defer_sync: false,
             skip_sync: false,

@@ -86,14 +86,22 @@ fn empty_store_has_no_leases() {
 }
 
 #[test]
-fn steady_leases_share_their_rows_across_snapshots() {
+fn steady_leases_need_no_snapshot_and_share_their_rows() {
     let steady = "[cluster]\ntables = 6\n[store]\nlayout = 'delta'\nsnapshot_every = 4";
-    let (_, updates) = support::run_scenario(steady, 60);
+    let (store, updates) = support::run_scenario(steady, 60);
     let last_change = updates
         .iter()
         .rposition(|update| !update.changes.is_empty());
     let rest = &updates[last_change.unwrap()..];
     assert!(rest.len() > 15, "{}", rest.len());
+    let snapshot = store.get(BATCH_KEY, None).unwrap().unwrap();
+    assert!(snapshot.mod_revision <= rest[1].revision);
+    // A single driver commits nothing between its renewals.
+    assert!(
+        rest[1..]
+            .windows(2)
+            .all(|pair| pair[1].revision == pair[0].revision + 1)
+    );
     // The first renewal may have aligned the expirations.
     for pair in rest[1..].windows(2) {
         assert!(pair[1].batch.shares_rows_with(&pair[0].batch));

@@ -90,18 +90,19 @@ fn store_migrates_between_all_formats_and_layouts() {
                 assert!(old.expiration < new.expiration);
             }
 
-            // The next snapshot has the new format. All later batches have the new layout.
+            // The first batch has the new format and layout.
             let snapshot = store.store.get(record::BATCH_KEY, None).unwrap().unwrap();
-            assert!(snapshot.mod_revision > revision);
             let format = decode_batch(&snapshot).unwrap().format;
             assert_eq!(format, to.format, "{from:?} to {to:?}");
             let deltas = store.store.range(&Range::prefix(DELTA_PREFIX)).unwrap();
             let formats = written_formats(&store, revision);
-            let first = formats.iter().position(|format| format == to.format.name());
-            assert!(first.unwrap() < SNAPSHOT_EVERY as usize, "{formats:?}");
+            let needs_snapshot = from.format != to.format || to.layout == Layout::Full;
+            assert!(
+                !needs_snapshot || formats[0] == to.format.name(),
+                "{formats:?}"
+            );
             match to.layout {
                 Layout::Full => {
-                    assert_eq!(first, Some(0), "{formats:?}");
                     assert!(deltas.is_empty() && formats.iter().all(|format| format != "delta"));
                 }
                 Layout::Delta => {

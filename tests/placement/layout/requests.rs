@@ -1,8 +1,9 @@
 //! A driver's requests, executed on a store. A driver never overwrites the batch of another one, with
 //! snapshots or deltas.
 
+use std::time::Duration;
+
 use leasehold::codec::Format;
-use leasehold::codec::delta::DeltaLog;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::metastorage::store::{Metastorage, Op};
 use leasehold::model::batch::LeaseBatch;
@@ -11,8 +12,9 @@ use leasehold::model::topology::ReaderVersion;
 use leasehold::model::workload::Workload;
 use leasehold::placement::messages::Epoch;
 use leasehold::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
+use leasehold::placement::record::watch::WatchDecoder;
 use leasehold::placement::record::{
-    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, delta_key, execute_request, size_range,
+    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
 };
 
 use super::support::write;
@@ -45,48 +47,67 @@ fn epoch_of(revision: u64) -> Epoch {
     }
 }
 
-/// Returns a store with a snapshot and two deltas, and its epoch.
+/// Returns a store with a snapshot and two deltas, and its epoch. The second delta only renews.
 fn store_with_deltas() -> (MemoryStore, u64) {
     let store = MemoryStore::new();
     let StoreReply::Committed(epoch) = take_epoch(&store, 0) else {
         panic!("the first driver must get the epoch");
     };
-    for kind in [RecordKind::Snapshot, RecordKind::Delta, RecordKind::Delta] {
-        assert!(is_written(&renew(&store, epoch, delta_log(&store), kind)));
-    }
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
+    remove_lease(&store, epoch);
+    renew(&store, epoch, state(&store), RecordKind::Delta);
+    assert_eq!(state(&store).delta_log.delta_index(), 2);
     (store, epoch)
 }
 
-fn delta_log(store: &MemoryStore) -> DeltaLog {
-    let state = record::read(store, None).unwrap();
-    state.map(|state| state.delta_log).unwrap_or_default()
+fn state(store: &MemoryStore) -> StoredState {
+    record::read(store, None).unwrap().unwrap_or_default()
 }
 
-/// Writes a renewal of the leases in a delta log.
-fn renew(store: &MemoryStore, epoch: u64, delta_log: DeltaLog, kind: RecordKind) -> StoreReply {
-    let mut batch = delta_log.batch().clone();
+/// Writes a delta that removes a lease.
+fn remove_lease(store: &MemoryStore, epoch: u64) {
+    let known = state(store);
+    let mut batch = known.delta_log.batch().clone();
+    // The last one, so that the dictionary keeps its order.
+    batch.apply(&[(batch.rows().last().unwrap().group(), None)].into());
+    batch.set_common_expiration(batch.common_expiration().plus_millis(1));
+    let reply = write_batch(
+        store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    );
+    assert!(is_written(&reply), "{reply:?}");
+}
+
+/// Writes a renewal of the leases of a state.
+fn renew(store: &MemoryStore, epoch: u64, known: StoredState, kind: RecordKind) -> StoreReply {
+    let mut batch = known.delta_log.batch().clone();
     if batch.is_empty() {
         batch = Workload::Churn.with_tables(2);
     }
     batch.set_common_expiration(batch.common_expiration().plus_millis(2_500));
-    write_batch(store, epoch, delta_log, batch, kind, Format::Columnar)
+    write_batch(store, epoch, known, batch, kind, Format::Columnar)
 }
 
 fn write_batch(
     store: &MemoryStore,
     epoch: u64,
-    delta_log: DeltaLog,
+    known: StoredState,
     batch: LeaseBatch,
     record_kind: RecordKind,
     format: Format,
 ) -> StoreReply {
-    let stored = record::read(store, None).ok().flatten();
+    let groups = known.delta_log.batch().rows().iter().map(|row| row.group());
+    let changed = groups.filter(|group| batch.get(*group).is_none()).collect();
     let write = BatchWrite {
         epoch: epoch_of(epoch),
-        previous_revision: stored.map_or(0, |it| it.revision),
+        previous_revision: known.revision,
         naive_bytes: leasehold::codec::naive_size(&batch) as u64,
-        delta_log,
-        changed: Vec::new(),
+        delta_log: known.delta_log,
+        changed,
         time: batch.common_expiration(),
         batch,
         record_kind,
@@ -112,7 +133,7 @@ fn is_conflict(reply: &StoreReply) -> bool {
 #[test]
 fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
     let (store, epoch) = store_with_deltas();
-    renew(&store, epoch, delta_log(&store), RecordKind::Snapshot);
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
     let revision = store.revision().unwrap();
     let [record, heartbeat] =
         [BATCH_KEY, HEARTBEAT_KEY].map(|key| store.get(key, None).unwrap().unwrap());
@@ -138,7 +159,7 @@ fn only_the_first_of_two_writes_on_the_same_state_succeeds() {
     for first in KINDS {
         for second in KINDS {
             let (store, epoch) = store_with_deltas();
-            let known = delta_log(&store);
+            let known = state(&store);
             let StoreReply::Written {
                 revision,
                 delta_log: after,
@@ -165,13 +186,37 @@ fn only_the_first_of_two_writes_on_the_same_state_succeeds() {
 }
 
 #[test]
+fn renewal_replaces_only_a_renewal() {
+    let (store, epoch) = store_with_deltas();
+    let mut decoder = WatchDecoder::from_state(&state(&store));
+    let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
+    for (is_renewal, deltas) in [(true, 2), (true, 2), (false, 3), (true, 4), (true, 4)] {
+        match is_renewal {
+            true => assert!(is_written(&renew(
+                &store,
+                epoch,
+                state(&store),
+                RecordKind::Delta
+            ))),
+            false => remove_lease(&store, epoch),
+        }
+        let stored = state(&store).delta_log;
+        assert_eq!(stored.delta_index(), deltas);
+        let event = watch.next(Duration::ZERO).unwrap().unwrap();
+        let event = decoder.decode(&store, &event).unwrap();
+        assert_eq!(event.reread_reason, None);
+        assert_eq!(event.update.unwrap().batch, *stored.batch());
+    }
+}
+
+#[test]
 fn write_on_an_older_state_conflicts() {
     for kind in KINDS {
         for later in KINDS {
             let (store, epoch) = store_with_deltas();
-            let old = delta_log(&store);
+            let old = state(&store);
             for _ in 0..3 {
-                assert!(is_written(&renew(&store, epoch, delta_log(&store), later)));
+                assert!(is_written(&renew(&store, epoch, state(&store), later)));
             }
             let reply = renew(&store, epoch, old, kind);
             assert!(is_conflict(&reply), "{kind:?}, {later:?}");
@@ -194,7 +239,7 @@ fn replaced_driver_can_write_neither_batches_nor_heartbeats() {
     };
     assert!(is_conflict(&execute(&store, heartbeat)));
     for kind in KINDS {
-        let reply = renew(&store, first, delta_log(&store), kind);
+        let reply = renew(&store, first, state(&store), kind);
         assert!(is_conflict(&reply), "{kind:?}");
     }
 }
@@ -204,7 +249,7 @@ fn unreadable_leases_are_not_overwritten() {
     for kind in KINDS {
         for key in [BATCH_KEY.into(), delta_key(2)] {
             let (store, epoch) = store_with_deltas();
-            let known = delta_log(&store);
+            let known = state(&store);
             let mut damaged = store.get(&key, None).unwrap().unwrap().value.to_vec();
             *damaged.last_mut().unwrap() ^= 1;
             write(&store, vec![Op::Put(key, damaged.into())]);
@@ -239,7 +284,7 @@ fn batch_that_the_format_cannot_encode_is_not_stored() {
     lease.group = "zone/1/0".parse().unwrap();
     let batch = LeaseBatch::from_leases([&lease]).unwrap();
     let kind = RecordKind::Snapshot;
-    let reply = write_batch(&store, epoch, delta_log(&store), batch, kind, Format::Naive);
+    let reply = write_batch(&store, epoch, state(&store), batch, kind, Format::Naive);
     let StoreReply::Unencodable(reason) = reply else {
         panic!("{reply:?}");
     };
@@ -266,7 +311,7 @@ fn driver_cannot_write_under_an_epoch_whose_revision_was_used_again() {
 fn nothing_continues_a_delta_that_is_gone() {
     for kind in KINDS {
         let (store, epoch) = store_with_deltas();
-        let known = delta_log(&store);
+        let known = state(&store);
         write(&store, vec![Op::Delete(delta_key(2))]);
         assert!(is_conflict(&renew(&store, epoch, known, kind)), "{kind:?}");
     }

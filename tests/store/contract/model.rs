@@ -9,7 +9,7 @@ use leasehold::metastorage::store::{
 };
 use proptest::prelude::*;
 
-use crate::sled::open;
+use crate::sled::{open, open_deferred};
 
 /// Keeps a copy of all entries for each revision.
 #[derive(Default)]
@@ -253,9 +253,10 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
-    fn sled_store_matches_the_model(steps in prop::collection::vec(step(), 1..60)) {
+    fn sled_store_matches_the_model(steps in prop::collection::vec(step(), 1..60), is_deferred: bool) {
+        let open = if is_deferred { open_deferred } else { open };
         let mut model = Model::new();
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());
