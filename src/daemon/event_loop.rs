@@ -248,6 +248,10 @@ impl EventLoop {
         // Events at `end` are not processed.
         let outputs = self.machine.step_until(until.min(self.end - 1));
         self.apply_outputs(outputs)?;
+        // The next store call may be a renewal away.
+        if self.store.is_watch_behind() {
+            self.read_watch(self.machine.now())?;
+        }
         self.run_periodic_tasks(late)
     }
 
@@ -360,8 +364,13 @@ impl EventLoop {
             let stored = self.store.on_written_batch(write, time);
             self.view.on_stored(&*self.machine, stored);
         }
+        self.read_watch(completed_at)
+    }
+
+    /// Handles the new revisions of a watch that is read in place.
+    fn read_watch(&mut self, visible_at: Micros) -> Result<(), DaemonError> {
         while let Some((event, decode_time)) = self.store.next_watched()? {
-            self.on_watched(completed_at, &event, decode_time);
+            self.on_watched(visible_at, &event, decode_time);
         }
         Ok(())
     }

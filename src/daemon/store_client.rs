@@ -323,6 +323,13 @@ impl StoreClient {
         failure.map_or(Ok(()), |error| Err(DaemonError::StoreFailed(error)))
     }
 
+    /// Whether the watch is read in place, and the leases could not be read again after it has missed revisions.
+    pub fn is_watch_behind(&self) -> bool {
+        self.watcher
+            .as_ref()
+            .is_some_and(|watcher| watcher.is_behind)
+    }
+
     /// The next revision from the watch and how long it took to decode, if the watch is read in place.
     pub fn next_watched(&mut self) -> Result<Option<(LeaseEvent, Duration)>, DaemonError> {
         match &mut self.watcher {

@@ -225,7 +225,6 @@ fn all_that_was_shown_is_stored_after_a_kill() {
         command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut process = RunningProcess(command.spawn().unwrap());
         let instance = wait_for_instance(folder.path(), &mut process.0);
-        wait_for_batches(&instance);
         let get = || ureq::get(format!("{}{path}", instance.url)).call().unwrap();
         let first_revision = |text: &mut dyn Read, skipped| {
             let lines = BufReader::new(text).lines();
@@ -233,9 +232,18 @@ fn all_that_was_shown_is_stored_after_a_kill() {
                 lines.filter_map(|line| number_after(&line.unwrap(), "\"revision\":"));
             revisions.nth(skipped).unwrap()
         };
+        let status = || {
+            ureq::get(format!("{}/v1/status", instance.url))
+                .call()
+                .unwrap()
+        };
+        wait_until("a revision is shown", || {
+            first_revision(&mut status().into_body().into_reader(), 0) > 0
+        });
+        // Writes after the sync of that response.
+        std::thread::sleep(Duration::from_millis(30));
         let shown = match path {
-            "/v1/status" => first_revision(&mut get().into_body().into_reader(), 0),
-            "/v1/events" => first_revision(&mut get().into_body().into_reader(), 0),
+            "/v1/status" | "/v1/events" => first_revision(&mut get().into_body().into_reader(), 0),
             "/v1/backup" => backup::Reader::new(get().into_body().into_reader())
                 .unwrap()
                 .revision(),
@@ -310,10 +318,16 @@ fn invalid_arguments_exit_with_code_2() {
 #[cfg(unix)]
 #[test]
 fn store_opens_again_after_a_failed_write() {
+    // The copy of deferred writes exceeds the limit, or only the file of sled does.
+    fail_write_and_open_again("2000");
+    fail_write_and_open_again("20");
+}
+
+fn fail_write_and_open_again(tables: &str) {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     // Without the trap, the signal XFSZ would kill the process.
-    let script = "trap '' XFSZ; ulimit -f 1400; exec \"$@\"";
+    let script = "trap '' XFSZ; ulimit -f 14000; exec \"$@\"";
     let mut limited = Command::new("sh");
     let program = env!("CARGO_BIN_EXE_leasehold");
     limited
@@ -323,7 +337,7 @@ fn store_opens_again_after_a_failed_write() {
         "--listen",
         "127.0.0.1:0",
         "--tables",
-        "2000",
+        tables,
         "--speed",
         "max",
     ]);
@@ -341,6 +355,8 @@ fn store_opens_again_after_a_failed_write() {
         output_text.contains("500 of 500 partitions served"),
         "{output_text}"
     );
+    let (verified, text) = verify(&data);
+    assert!(verified.status.success(), "{text}");
 }
 
 fn copy_folder(from: &Path, to: &Path) {

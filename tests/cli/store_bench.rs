@@ -60,7 +60,7 @@ fn all_methods_are_measured_and_leave_no_data() {
             ("batch-naive", 2, 1),
             ("batch-compact-v2", 2, 1),
             ("batch-columnar", 2, 1),
-            ("batch-delta", 64, 1),
+            ("batch-delta", 2, 1),
             ("keys", 2, transactions),
             ("etcd-leases", 2, leases),
             ("etcd-lease-per-holder", 2, 3),

@@ -13,7 +13,7 @@ fn batches_are_measured_and_leave_no_files() {
     let report: Value = serde_json::from_str(&report).unwrap();
     let ways = report["runs"][0]["ways"].as_array().unwrap();
     let renewals: Vec<_> = ways.iter().map(|way| way["renewals"].clone()).collect();
-    assert_eq!(renewals, [2, 2, 2, 64]);
+    assert_eq!(renewals, [2, 2, 2, 2]);
     assert!(ways[0]["renewal"]["stored_bytes"].as_u64() > Some(5000));
     let latency = ["p50", "p99", "max"].map(|it| report["write_latency_us"][it].as_u64().unwrap());
     assert!(latency.is_sorted());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, RwLock};
 
@@ -10,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::metastorage::mvcc::{self, History, Limits, Position, Version};
 use crate::metastorage::notify::{Monitor, poisoned_error};
-use crate::metastorage::sled::durability::{DurableRevision, PARTIAL_WRITE, StoreMarker};
+use crate::metastorage::sled::durability::{DurableRevision, RedoFile, StoreMarker};
 use crate::metastorage::sled::error::{
     Health, catch_panic, catch_panic_message, file_error, read_error,
 };
@@ -32,6 +33,7 @@ pub struct Database {
     pub path: PathBuf,
     pub options: SledOptions,
     pub marker: StoreMarker,
+    redo_file: RedoFile,
     pub durable_revision: DurableRevision,
     /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
     pub position: Monitor<Position>,
@@ -70,6 +72,12 @@ impl Database {
             .write(true)
             .open(&file)
             .map_err(|error| file_error("open", &file, &error))?;
+        let (marker, redo_file) = (StoreMarker::new(path), RedoFile::new(path));
+        if marker.is_suspect()
+            && let Some(failed) = redo_file.read()?
+        {
+            db.apply_batch(failed.into_batch()).map_err(read_error)?;
+        }
         let overlay = &Overlay::default();
         let rows = Rows(Tree { sled: &db, overlay });
         let compacted = rows.read_number(rows::COMPACTED_ROW)?.unwrap_or(0);
@@ -80,7 +88,8 @@ impl Database {
         };
         let database = Self {
             path: path.to_owned(),
-            marker: StoreMarker::new(path),
+            marker,
+            redo_file,
             durable_revision: DurableRevision::open(path)?,
             position: Monitor::default(),
             health: Health::default(),
@@ -99,6 +108,8 @@ impl Database {
         if database.marker.is_suspect() {
             position = database.remove_partial_write(position)?;
         }
+        let removed = database.redo_file.remove();
+        removed.map_err(|error| file_error("remove a file in", path, &error))?;
         database.durable_revision.check(position.revision)?;
         *database.position.lock()? = position;
         database.delete_compacted(compacted)?;
@@ -227,10 +238,12 @@ impl Database {
         if overlay.bytes() == 0 {
             return Ok(());
         }
-        let applied = self.apply(std::mem::take(&mut *overlay));
-        applied.inspect_err(|_| self.durable_revision.advance(PARTIAL_WRITE))?;
+        let record_error = |error: io::Error| self.health.record_error(&error.into());
+        self.redo_file.write(&overlay).map_err(record_error)?;
+        self.apply(std::mem::take(&mut *overlay))?;
         drop(overlay);
         self.sync()?;
+        self.redo_file.remove().map_err(record_error)?;
         self.durable_revision.advance(self.position()?.revision);
         writer.has_deferred = false;
         Ok(())

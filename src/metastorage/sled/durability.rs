@@ -1,11 +1,12 @@
 //! Files beside those of sled that show at the next start whether the store is complete: the
-//! store's marker and its last acknowledged revision.
+//! store's marker, its last acknowledged revision, and deferred writes that sled has failed to take.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use crate::metastorage::sled::error::file_error;
+use crate::metastorage::sled::overlay::Overlay;
 use crate::metastorage::sled::rows;
 use crate::metastorage::store::{Revision, StoreError};
 
@@ -58,13 +59,50 @@ pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Name of the redo file. Its content is the record of an overlay in a row of this name.
+const REDO_FILE: &str = "leasehold.redo";
+
+/// A copy of deferred writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
+/// rows, so the next start can only complete them. A crash needs no copy, so the file is not synced.
+#[derive(Debug)]
+pub struct RedoFile(PathBuf);
+
+impl RedoFile {
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.join(REDO_FILE))
+    }
+
+    pub fn write(&self, overlay: &Overlay) -> io::Result<()> {
+        let record = rows::append_checksum(REDO_FILE.as_bytes(), overlay.encode());
+        fs::write(&self.0, record).inspect_err(|_| drop(self.remove()))
+    }
+
+    /// Returns `None` if there is no such file.
+    pub fn read(&self) -> Result<Option<Overlay>, StoreError> {
+        let record = match fs::read(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            record => record.map_err(|error| file_error("read", &self.0, &error))?,
+        };
+        let content = rows::verify_checksum(REDO_FILE.as_bytes(), &record).ok();
+        content.and_then(Overlay::decode).map(Some).ok_or_else(|| {
+            StoreError::Damaged(format!(
+                "{} is invalid, so a failed write can't be completed: replace the directory with a copy",
+                self.0.display()
+            ))
+        })
+    }
+
+    pub fn remove(&self) -> io::Result<()> {
+        match fs::remove_file(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// Name of the revision file. Its content is the record of a number in a row of this name.
 const REVISION_FILE: &str = "leasehold.revision";
 const REVISION_BYTES: u64 = 12;
-
-/// In the revision file: sled may contain a part of a batch with deferred writes. That can't be undone, because the
-/// batch also removes rows.
-pub const PARTIAL_WRITE: Revision = Revision::MAX;
 
 /// The last acknowledged revision, in a file. sled takes damage in its log for the end of the log
 /// and silently opens an earlier state; this file reveals it.
@@ -112,12 +150,6 @@ impl DurableRevision {
                  without this check"
             )));
         };
-        if acknowledged == PARTIAL_WRITE {
-            return Err(StoreError::Damaged(format!(
-                "a write of many revisions failed, and a part of it may be stored: replace the \
-                 directory with a copy, or delete {path} and run `leasehold verify`"
-            )));
-        }
         if acknowledged > recovered {
             return Err(StoreError::Damaged(format!(
                 "revisions {} to {acknowledged} are lost: replace the directory with a copy, or \

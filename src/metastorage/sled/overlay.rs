@@ -68,6 +68,41 @@ impl Overlay {
         self.bytes
     }
 
+    /// For each row: 1 if it is inserted, else 0; then its key and its record, each with its length u32.
+    pub fn encode(&self) -> Vec<u8> {
+        let inserted = self
+            .inserted
+            .iter()
+            .map(|(key, record)| (1, key, &**record));
+        let removed = self.removed.iter().map(|key| (0, key, &[][..]));
+        let mut bytes = Vec::with_capacity(self.bytes);
+        for (kind, key, record) in inserted.chain(removed) {
+            bytes.push(kind);
+            for field in [key, record] {
+                bytes.extend((field.len() as u32).to_le_bytes());
+                bytes.extend(field);
+            }
+        }
+        bytes
+    }
+
+    /// The inverse of [`encode`](Self::encode). `None` if the bytes are invalid.
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut overlay = Self::default();
+        while let Some(&kind) = bytes.split_off_first() {
+            let mut field = || {
+                let len = u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?);
+                bytes.split_off(..len as usize)
+            };
+            match (kind, field()?, field()?) {
+                (0, key, []) => overlay.remove(key.into()),
+                (1, key, record) => overlay.insert(key, record),
+                _ => return None,
+            }
+        }
+        Some(overlay)
+    }
+
     pub fn into_batch(self) -> Batch {
         let mut batch = Batch::default();
         for (key, record) in self.inserted {
@@ -198,6 +233,7 @@ mod tests {
                 assert!(keys(true).iter().eq(expected.range(..end).rev()));
             }
         }
+        let overlay = Overlay::decode(&overlay.encode()).unwrap();
         sled.apply_batch(overlay.into_batch()).unwrap();
         assert_eq!(sled.len(), 1);
     }

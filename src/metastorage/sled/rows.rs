@@ -47,7 +47,8 @@ impl Rows<'_> {
 
     /// The first revision that has an event, or with `reverse` the last one.
     pub fn first_event(&self, reverse: bool) -> Result<Option<Revision>, StoreError> {
-        let mut rows = self.0.range(&[EVENT_PREFIX], &[EVENT_PREFIX + 1], reverse);
+        let (start, end) = event_row_range(0..=Revision::MAX).into_inner();
+        let mut rows = self.0.range(&start, &end, reverse);
         let first = rows.next().transpose()?;
         first.map(|(row, _)| event_revision(&row)).transpose()
     }
@@ -390,13 +391,13 @@ fn damaged(row: &[u8], reason: &str) -> StoreError {
     StoreError::Damaged(format!("row `{}`: {reason}", row.escape_ascii()))
 }
 
-fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {
+pub fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {
     content.extend(checksum(row, &content).to_le_bytes());
     content
 }
 
 /// Returns the record without its checksum.
-fn verify_checksum<'a>(row: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
+pub fn verify_checksum<'a>(row: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match record.split_last_chunk::<CHECKSUM_BYTES>() {
         Some((content, sum)) if checksum(row, content) == u32::from_le_bytes(*sum) => Ok(content),
         _ => Err(damaged(row, "the checksum does not match")),

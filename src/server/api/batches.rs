@@ -87,8 +87,8 @@ pub struct BatchParameters {
     #[serde(default, deserialize_with = "optional_text::deserialize")]
     #[schemars(with = "String", extend("enum" = BatchEncoding::names(), "default" = "json"))]
     format: Option<BatchEncoding>,
-    /// With `format=stored`: returns the delta with this number instead of the last record, or for 0 the snapshot.
-    index: Option<u32>,
+    /// Returns the delta with this number instead of the last record, or for 0 the snapshot. Implies `format=stored`.
+    index: Option<u16>,
 }
 
 /// Encoding of a batch in a response.
@@ -127,7 +127,10 @@ pub async fn get_batch(
     Path(NumberOrLatest(revision)): Path<NumberOrLatest>,
     Query(parameters): Query<BatchParameters>,
 ) -> Result<Response, ApiError> {
-    let encoding = parameters.format.unwrap_or(BatchEncoding::JsonLines);
+    let encoding = parameters.format.unwrap_or(match parameters.index {
+        Some(_) => BatchEncoding::Stored,
+        None => BatchEncoding::JsonLines,
+    });
     let index = parameters.index;
     if index.is_some() && !matches!(encoding, BatchEncoding::Stored) {
         return Err(ApiError::bad_request("`index` requires format=stored"));
@@ -150,7 +153,7 @@ fn read_batch(
     view: &View,
     at: Option<Revision>,
     encoding: BatchEncoding,
-    index: Option<u32>,
+    index: Option<u16>,
 ) -> Result<Response, ApiError> {
     let store = &**view.store();
     let not_found = || ApiError::not_found("no batch was stored at this revision");

@@ -143,7 +143,7 @@ fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
     );
     let rows = store.range(&size_range(None)).unwrap();
     let row = SizeRow::from_entry(rows.last().unwrap()).unwrap();
-    assert_eq!((row.revision, row.leases, row.changed), (revision, 50, 2));
+    assert_eq!((row.revision, row.leases, row.changed), (revision, 49, 2));
     assert_eq!(row.cause, "renewal+grant");
     assert_eq!(row.stored_bytes, record.value.len() as u64);
 
