@@ -105,6 +105,9 @@ impl OutageLog {
         let outage = &record.outage;
         let (number, cause, partitions) = (outage.number, outage.cause.name(), outage.partitions);
         let is_new = number > self.last_begun;
+        if outage.to_ms.is_some() {
+            self.view.sync_store();
+        }
         self.last_begun = self.last_begun.max(number);
         if is_new {
             let at = utc(outage.from_ms);

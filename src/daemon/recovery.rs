@@ -51,11 +51,14 @@ pub enum StoreKind {
     Etcd(Box<EtcdOptions>),
 }
 
-/// Shortest interval at which sled cleans up.
-const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(1);
+/// Cluster time between two cleanups of sled. Each one syncs its file.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Shortest real time between them.
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
-/// if cluster time passes faster.
+/// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).
 ///
 /// # Errors
 /// If the store can't be opened, is in use, or holds leases that this build can't read.
@@ -78,8 +81,9 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
     let mut options = SledOptions::create_if_missing();
     let interval = match speed {
         Speed::Max => Duration::ZERO,
-        Speed::Times(factor) => options.cleanup_interval.div_f64(factor.max(1.0)),
+        Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
     };
+    options.defer_sync = speed == Speed::Max;
     options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
     let sled = match SledStore::open(store_path(data), options) {
         Ok(sled) => Arc::new(sled),

@@ -1,16 +1,18 @@
 //! `leasehold run`: restarts, signals, kills and store faults.
 
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use leasehold::daemon::recovery::{Instance, store_path};
 use leasehold::daemon::view::Status;
+use leasehold::metastorage::backup;
 use leasehold::metastorage::sled::SledStore;
 use leasehold::metastorage::store::Metastorage;
 use leasehold::placement::record::{BATCH_KEY, SizeRow, decode_batch, size_range};
 
-use crate::support::{send_signal, wait_for_instance, wait_until};
+use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
 
 fn run(data: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
@@ -208,6 +210,53 @@ fn killed_process_loses_no_batch() {
 }
 
 #[test]
+fn all_that_was_shown_is_stored_after_a_kill() {
+    fn number_after(text: &str, name: &str) -> Option<u64> {
+        let mut digits = text
+            .split_once(name)?
+            .1
+            .split(|it: char| !it.is_ascii_digit());
+        digits.next()?.parse().ok()
+    }
+    let folder = tempfile::tempdir().unwrap();
+    // The status, events, a backup, and the log.
+    for path in ["/v1/status", "/v1/events", "/v1/backup", ""] {
+        let mut command = run(folder.path(), &["--speed", "max", "--log-format", "json"]);
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut process = RunningProcess(command.spawn().unwrap());
+        let instance = wait_for_instance(folder.path(), &mut process.0);
+        let get = || ureq::get(format!("{}{path}", instance.url)).call().unwrap();
+        let first_revision = |text: &mut dyn Read, skipped| {
+            let lines = BufReader::new(text).lines();
+            let mut revisions =
+                lines.filter_map(|line| number_after(&line.unwrap(), "\"revision\":"));
+            revisions.nth(skipped).unwrap()
+        };
+        let status = || {
+            ureq::get(format!("{}/v1/status", instance.url))
+                .call()
+                .unwrap()
+        };
+        wait_until("a revision is shown", || {
+            first_revision(&mut status().into_body().into_reader(), 0) > 0
+        });
+        // Writes after the sync of that response.
+        std::thread::sleep(Duration::from_millis(30));
+        let shown = match path {
+            "/v1/status" | "/v1/events" => first_revision(&mut get().into_body().into_reader(), 0),
+            "/v1/backup" => backup::Reader::new(get().into_body().into_reader())
+                .unwrap()
+                .revision(),
+            _ => first_revision(process.0.stderr.as_mut().unwrap(), 1),
+        };
+        drop(process);
+        let stored = SledStore::open_existing(store_path(folder.path())).unwrap();
+        let stored = stored.revision().unwrap();
+        assert!(0 < shown && shown <= stored, "{path}: {shown} of {stored}");
+    }
+}
+
+#[test]
 fn stored_data_is_intact_after_store_faults() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -269,10 +318,16 @@ fn invalid_arguments_exit_with_code_2() {
 #[cfg(unix)]
 #[test]
 fn store_opens_again_after_a_failed_write() {
+    // The copy of deferred writes exceeds the limit, or only the file of sled does.
+    fail_write_and_open_again("2000");
+    fail_write_and_open_again("20");
+}
+
+fn fail_write_and_open_again(tables: &str) {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     // Without the trap, the signal XFSZ would kill the process.
-    let script = "trap '' XFSZ; ulimit -f 1400; exec \"$@\"";
+    let script = "trap '' XFSZ; ulimit -f 14000; exec \"$@\"";
     let mut limited = Command::new("sh");
     let program = env!("CARGO_BIN_EXE_leasehold");
     limited
@@ -282,7 +337,7 @@ fn store_opens_again_after_a_failed_write() {
         "--listen",
         "127.0.0.1:0",
         "--tables",
-        "2000",
+        tables,
         "--speed",
         "max",
     ]);
@@ -300,6 +355,8 @@ fn store_opens_again_after_a_failed_write() {
         output_text.contains("500 of 500 partitions served"),
         "{output_text}"
     );
+    let (verified, text) = verify(&data);
+    assert!(verified.status.success(), "{text}");
 }
 
 fn copy_folder(from: &Path, to: &Path) {

@@ -14,7 +14,8 @@
 //! | `outage/last` | the highest number of an outage, and the latest end |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
-//! gap. A new snapshot deletes the deltas before it.
+//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
+//! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
 //! One transaction writes a batch, its size row and a heartbeat. It has the conditions that the
 //! epoch, the snapshot and the last delta are unchanged, and that the next delta does not exist. So no
