@@ -105,8 +105,9 @@ impl OutageLog {
         let outage = &record.outage;
         let (number, cause, partitions) = (outage.number, outage.cause.name(), outage.partitions);
         let is_new = number > self.last_begun;
-        if outage.to_ms.is_some() {
-            self.view.sync_store();
+        // The end is shown only when it is durable. If the store has failed, the next write ends the process.
+        if outage.to_ms.is_some() && self.view.sync_store().is_err() {
+            return;
         }
         self.last_begun = self.last_begun.max(number);
         if is_new {

@@ -21,7 +21,8 @@ use crate::placement::record::sizes::SizeReport;
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
-    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status, tables,
+    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
+    tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};

@@ -218,7 +218,9 @@ impl OutageDetector {
             Some(expired_for) if is_renewed && sent >= recorded_until + MIN_REPORTED_MS => {
                 if !node.has_missed_renewal {
                     // A clock that has stepped shows a time that has not passed.
-                    let from = sent.saturating_sub(expired_for).max(previous.max(recorded_until));
+                    let from = sent
+                        .saturating_sub(expired_for)
+                        .max(previous.max(recorded_until));
                     self.record_missed_renewal(id, from, groups);
                 }
             }
@@ -311,7 +313,8 @@ impl OutageDetector {
         self.written_at =
             (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
         // Nodes that know later expirations have received batches that the store has lost.
-        let is_known = (self.evidence.writes_lost_at).is_some_and(|at| at + timings.lease_interval_ms > now);
+        let is_known =
+            (self.evidence.writes_lost_at).is_some_and(|at| at + timings.lease_interval_ms > now);
         let is_lost = |reported: &u64| match stored {
             Some(stored) => stored < now.min(*reported),
             None => batch.is_empty() || is_known || *reported > now,
