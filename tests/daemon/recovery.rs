@@ -44,7 +44,7 @@ fn only_a_flag_or_a_settings_file_shortens_a_retention() {
         (&known, "1d", Origin::Config, [1, 90]),
         (&unknown, "1d", Origin::File, [forever; 2]),
         (&unknown, "1d", Origin::BuiltIn, [forever; 2]),
-        (&unknown, "1d", Origin::Flag, [1, 30]),
+        (&unknown, "1d", Origin::Flag, [1, 1]),
         (&unknown, "50d", Origin::Flag, [50, 50]),
     ] {
         let mut given = Settings::default();

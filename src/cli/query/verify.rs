@@ -15,8 +15,8 @@ use crate::placement::record::verify::{Finding, VerifyReport, verify};
 /// Check all stored data for damage
 ///
 /// Reads the whole store and reports wrong checksums, unreadable batches, leases that violate the
-/// protocol, and size rows that do not match their batches. The exit code is 1 if anything is
-/// wrong. No instance may run on the directory or write to the etcd.
+/// protocol, size rows that do not match their batches, and invalid sums of merged rows. The exit
+/// code is 1 if anything is wrong. No instance may run on the directory or write to the etcd.
 ///
 /// The command changes nothing: it reads a temporary copy of the directory.
 #[derive(Debug, Args)]
