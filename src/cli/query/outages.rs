@@ -92,7 +92,10 @@ impl Outages {
     }
 }
 
-fn read_list(source: &Source, filter: &OutageFilter) -> Result<OutageList, CommandError> {
+pub(super) fn read_list(
+    source: &Source,
+    filter: &OutageFilter,
+) -> Result<OutageList, CommandError> {
     let client = match source {
         Source::Store(store) => return outages::list(&**store, filter, &[]).map_err(read_error),
         Source::Instance(client) => client,

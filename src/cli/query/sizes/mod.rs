@@ -8,11 +8,13 @@ use std::io::{self, Write};
 use clap::Args;
 
 use crate::cli::output::{CommandError, counted, print, print_with, utc, warn, write_json_array};
+use crate::cli::query::outages::read_list;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs};
 use crate::daemon::imported::ImportedCluster;
 use crate::model::duration::{millis_text, parse_millis};
 use crate::placement::record::SizeRow;
+use crate::placement::record::outages::OutageFilter;
 use crate::placement::record::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
@@ -190,6 +192,18 @@ impl Sizes {
             });
         }
         print_with(|out| text::write_summary(out, summary))?;
+        // Renewals can be regular while some partitions have no lease.
+        let filter = OutageFilter {
+            since: summary.first_time.unwrap_or(0),
+            until: summary.last_time,
+            ..OutageFilter::default()
+        };
+        if let Ok(outages @ 1..) = read_list(source, &filter).map(|list| list.outages.len()) {
+            let outages = counted(outages as u64, "outage");
+            print(&format!(
+                "\n{outages} in this time: see `leasehold outages`.\n"
+            ))?;
+        }
         match source {
             Source::Store(store) if matches!(ImportedCluster::read(&**store), Ok(Some(_))) => {
                 print("Size rows and heartbeats are leasehold's: Ignite stores none.\n")
