@@ -141,11 +141,16 @@ fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest = present.map_or(0, |outage| outage.longest_ms);
     let longest = status.longest_outage_ms.max(longest);
-    match status.outages + status.open_outages {
-        0 if status.served == status.groups => "; no outage".to_owned(),
-        // The others have never been served, or their outage is not certain yet.
-        0 => String::new(),
-        outages => format!(
+    match (status.outages + status.open_outages, status.outage) {
+        // A planned move, or an outage that is not certain yet.
+        (0, Some(period)) => format!(
+            "\nno recorded outage, but some partitions were not served for {} s",
+            decimal(period.longest_ms as f64 / 1e3, 3),
+        ),
+        (0, None) if status.served == status.groups => "; no outage".to_owned(),
+        // The others have never been served.
+        (0, None) => String::new(),
+        (outages, _) => format!(
             "\n{}: partitions were not served for at most {} s{}",
             counted(outages, "outage"),
             decimal(longest as f64 / 1e3, if longest < 100 { 3 } else { 1 }),
@@ -312,6 +317,11 @@ pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(),
         print_message(&format!("{signal}: temporary files are removed"));
         signal.exit()
     })
+}
+
+/// Does not return if a signal is removing files. That can make a command fail, but the signal decides the exit code.
+pub(crate) fn wait_for_removal() {
+    drop(TEMPORARY.lock());
 }
 
 /// Undoes [`remove_on_signal`] after the files are gone. Another handler must end the process from now on.

@@ -127,6 +127,7 @@ pub fn main() -> ExitCode {
     let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
+            live::wait_for_removal();
             // A full queue would drop the error.
             output_queue::flush();
             error.report()

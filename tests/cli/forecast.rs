@@ -92,10 +92,11 @@ impl RealRun {
             .send(fault.to_string())
             .unwrap();
         run.after_renewals(2);
-        run.until(|status| {
+        let status = run.until(|status| {
             status.served == status.groups && status.outage.is_none_or(|it| it.to.is_some())
-        })
-        .longest_outage_ms as i64
+        });
+        // What the nodes served, not what the driver has recorded.
+        status.outage.map_or(0, |period| period.longest_ms as i64)
     }
 }
 
@@ -128,7 +129,7 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
         let (steady, status) = (run.after_renewals(2), run.after_renewals(2));
         status
             .margin_ms
-            .filter(|_| status.outages == steady.outages)
+            .filter(|_| status.outage == steady.outage)
             .unwrap_or(-RENEWAL_MS)
     };
     // Just beyond a cliff, the outage is as long as the distance from it.

@@ -323,7 +323,7 @@ impl Evidence {
             let text = format!("{name} announced its end");
             add_step(time, StepKind::NodeLeft, text, None);
             OutageCause::NodeStopped
-        } else if lapse.is_moved && left_at.is_none() {
+        } else if lapse.is_moved && left_at.is_none() && (node.is_up || self.is_dump) {
             OutageCause::LeaseMoved
         } else if left_at.is_some() || !node.is_up {
             if let Some(time) = node.reported_at.filter(|time| *time < lapse.at) {
