@@ -5,7 +5,7 @@ use leasehold::exchange::connection::CloseReason;
 use leasehold::exchange::message::{NodeMessage, NodeStatus};
 use leasehold::exchange::node_connection::NodeEvent;
 use leasehold::exchange::packet::{PacketKind, encode_packet};
-use leasehold::model::lease::AppliedLeases;
+use leasehold::model::lease::{AppliedLeases, Pause};
 
 use crate::golden_files::golden_file;
 use crate::harness::{CONNECTION, Harness, at};
@@ -105,6 +105,20 @@ fn body_may_end_only_before_an_appended_field() {
         // A later release may append more.
         assert!(is_accepted(kind, &[body, &[0xFF; 3]].concat()));
     }
+}
+
+#[test]
+fn pause_is_appended_to_the_status() {
+    let mut harness = Harness::new(1);
+    let (duration_ms, ended_ms_ago) = (1_200, 3);
+    let pause = Some(Pause {
+        duration_ms,
+        ended_ms_ago,
+    });
+    harness.node.set_status(4, NodeStatus { pause, ..status() });
+    harness.deliver_packets();
+    let appended = &harness.packets[3].1[HEADER + 97..];
+    assert_eq!(hex::encode(appended), "b0040000000000000300000000000000");
 }
 
 #[test]

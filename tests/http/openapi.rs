@@ -20,6 +20,7 @@ fn fill_parameters(path: &str) -> String {
         ("{object}", "1"),
         ("{partition}", "0"),
         ("{id}", "3"),
+        ("{number}", "1"),
         ("{node}", "node1"),
         ("{window}", "latest"),
     ];
@@ -65,10 +66,14 @@ fn all_actions_that_the_server_accepts_are_described() {
 
 #[test]
 fn responses_match_their_schemas() {
-    let live = Live::start("[cluster]\ntables = 3\npartitions = 4\n[load]\nrequests = 100");
-    live.until("all nodes have reported their load", |view| {
-        view.loads().len() == 3
-    });
+    let live = Live::start(
+        "[cluster]\ntables = 3\npartitions = 4\n[load]\nrequests = 100\n\
+         [[operation]]\nat = '2s'\ndo = 'stall-store'\nfor = '6s'",
+    );
+    live.until(
+        "an outage has ended, and all nodes have reported their load",
+        |view| view.status().outages > 0 && view.loads().len() == 3,
+    );
     let url = &live.server.url;
     let description = Description(get(url, "/openapi.json"));
     let bodies = [

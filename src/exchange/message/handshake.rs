@@ -200,12 +200,13 @@ impl NodeStatus {
             ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
             ahead_of_cluster_ms: Some(reader.u64("offset to the cluster")?.cast_signed())
                 .filter(|offset| *offset != NO_OFFSET),
-            pause: match reader.rest() {
-                [] => None,
+            pause: match reader.rest().len() {
+                ..16 => None,
                 _ => Some(Pause {
                     duration_ms: reader.u64("duration of the pause")?,
                     ended_ms_ago: reader.u64("end of the pause")?,
-                }),
+                })
+                .filter(|pause| pause.duration_ms > 0),
             },
         })
     }
