@@ -35,9 +35,9 @@ fn main() {
     let mut arguments = std::env::args().skip(1).filter(|it| it != "--bench");
     let Some(path) = arguments.next().map(PathBuf::from) else {
         println!("bytes per renewal      record     logical     written   syncs");
-        print_renewal("naive", "format = 'naive', layout = 'full'");
-        print_renewal("compact-v2", "format = 'compact-v2', layout = 'full'");
-        return print_renewal("delta", "format = 'columnar', layout = 'delta'");
+        print_renewal("naive", "format = 'naive', layout = 'full'", 20);
+        print_renewal("compact-v2", "format = 'compact-v2', layout = 'full'", 20);
+        return print_renewal("delta", "format = 'columnar', layout = 'delta'", 600);
     };
     let mut options = SledOptions::create_if_missing();
     let mut number = || Some(arguments.next()?.parse::<u64>().unwrap());
@@ -55,10 +55,13 @@ fn main() {
     }
 }
 
-/// Prints the means of 20 minutes, after the first compaction. Logical bytes are the keys and values of all
+/// Prints the means of some minutes, after the first compaction. Logical bytes are the keys and values of all
 /// transactions. Written bytes are those that the process passes to the kernel.
-fn print_renewal(name: &str, settings: &str) {
-    let store = Arc::new(SledStore::create_temporary().unwrap());
+fn print_renewal(name: &str, settings: &str, minutes: u32) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = SledOptions::create_if_missing();
+    options.log_small_commits = true;
+    let store = Arc::new(SledStore::open(&directory, options).unwrap());
     let scenario = Scenario::parse(&format!("store = {{ {settings}, retain = '2m' }}")).unwrap();
     let mut simulation = Simulation::new(scenario, store.clone()).unwrap();
     simulation
@@ -68,7 +71,7 @@ fn print_renewal(name: &str, settings: &str) {
     let written_bytes = || process_counter("io", "wchar");
     let written_before = written_bytes();
     let (mut renewals, mut record, mut logical, mut syncs) = (0, 0, 0, 0);
-    for _ in 0..120 {
+    for _ in 0..minutes * 6 {
         let compacted = store.compacted_revision().unwrap();
         simulation
             .run_for(Duration::from_secs(10), &mut ())

@@ -83,6 +83,7 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
         Speed::Max => Duration::ZERO,
         Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
     };
+    options.log_small_commits = true;
     options.defer_sync = speed == Speed::Max;
     options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
     let sled = match SledStore::open(store_path(data), options) {

@@ -35,6 +35,12 @@ macro_rules! suite {
                 super::$module::$case(&crate::sled::open_deferred(directory.path()));
             })*
         }
+        mod sled_logged {
+            $(#[test] fn $case() {
+                let directory = tempfile::tempdir().unwrap();
+                super::$module::$case(&crate::sled::open_logged(directory.path()));
+            })*
+        }
         /// `on_etcd` runs all cases on one server.
         #[cfg(feature = "etcd")]
         const CASES: &[(&str, fn(&dyn Metastorage))] = &[$((stringify!($case), $module::$case)),*];

@@ -12,7 +12,7 @@ use leasehold::metastorage::store::{Bytes, Metastorage, Op, Range, Revision};
 use leasehold::model::workload::SplitMix64;
 
 use crate::contract::run;
-use crate::sled::{open, open_deferred};
+use crate::sled::{open, open_deferred, open_logged};
 
 /// The variable with the child's directory.
 const DIRECTORY: &str = "LEASEHOLD_TEST_KILL_DIRECTORY";
@@ -68,7 +68,8 @@ fn child_writer() {
     };
     let (store, revisions_per_sync) = match std::env::var_os(DEFERRED) {
         Some(_) => (open_deferred(Path::new(&path)), REVISIONS_PER_SYNC),
-        None => (open(Path::new(&path)), 1),
+        // Its large values go to sled directly.
+        None => (open_logged(Path::new(&path)), 1),
     };
     let mut out = std::io::stdout();
     let mut report = |what: &str, revision: Revision| {
@@ -103,7 +104,11 @@ fn killed_process_loses_no_acknowledged_revision() {
         let (after, is_deferred) = (Duration::from_micros(random.below(150_000)), kill % 2 == 1);
         let seen = run_and_kill(&path, after, is_deferred, before);
         without_progress += u64::from(seen == before);
-        let store = open(&path);
+        let store = if kill % 4 < 2 {
+            open(&path)
+        } else {
+            open_logged(&path)
+        };
         let (revision, compacted) = (
             store.revision().unwrap(),
             store.compacted_revision().unwrap(),

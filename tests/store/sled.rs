@@ -35,6 +35,14 @@ pub fn open_deferred(path: &Path) -> SledStore {
     SledStore::open(path, options).unwrap()
 }
 
+pub fn open_logged(path: &Path) -> SledStore {
+    let options = SledOptions {
+        log_small_commits: true,
+        ..options()
+    };
+    SledStore::open(path, options).unwrap()
+}
+
 fn put(store: &dyn Metastorage, key: &str, value: impl Into<Bytes>) -> Revision {
     run(store, vec![Op::Put(bytes(key), value.into())]).revision
 }

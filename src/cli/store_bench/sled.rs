@@ -82,7 +82,9 @@ fn measure(
             "can't create a directory in {parent} ({why}): choose another one with --dir"
         ))
     })?;
-    let store = SledStore::open(&directory, SledOptions::create_if_missing())?;
+    let mut options = SledOptions::create_if_missing();
+    options.log_small_commits = true;
+    let store = SledStore::open(&directory, options)?;
     strategy.write_first(&store)?;
     let (mut times, mut bytes, begin) = (Vec::new(), 0, now());
     while !length.is_reached(times.len(), begin, bytes) {

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::metastorage::mvcc::{self, History, Limits, Position, Version};
 use crate::metastorage::notify::{Monitor, poisoned_error};
+use crate::metastorage::sled::commit_log::CommitLog;
 use crate::metastorage::sled::durability::{DurableRevision, RedoFile, StoreMarker};
 use crate::metastorage::sled::error::{
     Health, catch_panic, catch_panic_message, file_error, read_error,
@@ -26,6 +27,12 @@ const DELETED_ROWS_PER_BATCH: usize = 256;
 
 /// Size of deferred writes at which they are synced, bytes. It is far below the free space that a write needs.
 const MAX_DEFERRED_BYTES: usize = 4 << 20;
+
+/// Maximum size of the rows of a commit that goes to the commit log, bytes.
+const MAX_LOGGED_COMMIT_BYTES: usize = 32 << 10;
+
+/// Size of the commit log at which its rows move to sled, bytes. Commits wait for that.
+const MAX_LOG_BYTES: u64 = 1 << 20;
 
 /// An open database. The store and its watches share it.
 #[derive(Debug)]
@@ -45,7 +52,7 @@ pub struct Database {
     /// The file that sled writes to, opened again to sync it.
     file: File,
     compaction_lock: Mutex<()>,
-    /// The deferred writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
+    /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
     overlay: RwLock<Overlay>,
     /// The directory, if it is a temporary one. The last field: it is deleted when dropped, and
     /// sled must be closed before.
@@ -55,6 +62,7 @@ pub struct Database {
 #[derive(Debug)]
 struct Writer {
     space: SpaceChecker,
+    log: CommitLog,
     /// Whether transactions are deferred. The free space was checked before the first of them.
     has_deferred: bool,
 }
@@ -86,6 +94,8 @@ impl Database {
             revision: last.max(compacted),
             compacted,
         };
+        let mut logged_position = position;
+        let (log, logged) = CommitLog::open(path, &mut logged_position)?;
         let database = Self {
             path: path.to_owned(),
             marker,
@@ -95,6 +105,7 @@ impl Database {
             health: Health::default(),
             write_lock: Mutex::new(Writer {
                 space: SpaceChecker::new(options.free_space),
+                log,
                 has_deferred: false,
             }),
             options,
@@ -108,11 +119,19 @@ impl Database {
         if database.marker.is_suspect() {
             position = database.remove_partial_write(position)?;
         }
+        // A write to sled begins with an empty log, or moves all of it. So it was complete if the log has more.
+        if logged.bytes() > 0 {
+            position = logged_position;
+        }
         let removed = database.redo_file.remove();
         removed.map_err(|error| file_error("remove a file in", path, &error))?;
+        *database.overlay.write().map_err(|_| poisoned_error())? = logged;
         database.durable_revision.check(position.revision)?;
         *database.position.lock()? = position;
-        database.delete_compacted(compacted)?;
+        if !database.logs_commits() {
+            database.write_deferred(&mut *database.lock_writer()?)?;
+        }
+        database.delete_compacted(position.compacted)?;
         Ok(database)
     }
 
@@ -179,14 +198,18 @@ impl Database {
             decision.writes,
             self.options.chunk_bytes,
         );
-        let deferred_bytes = self.commit(batch)?;
+        let after = Position {
+            revision,
+            ..self.position()?
+        };
+        let deferred_bytes = self.commit(&mut writer, after, batch)?;
         writer.has_deferred = self.options.defer_sync;
         if !writer.has_deferred {
             self.durable_revision.advance(revision);
         }
         self.position.lock()?.revision = revision;
         self.position.notify();
-        if deferred_bytes >= MAX_DEFERRED_BYTES {
+        if deferred_bytes >= MAX_DEFERRED_BYTES || writer.log.bytes() >= MAX_LOG_BYTES {
             self.write_deferred(&mut writer)?;
         }
         Ok(decision.outcome)
@@ -194,31 +217,68 @@ impl Database {
 
     pub fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         let _guard = self.compaction_lock.lock().map_err(|_| poisoned_error())?;
-        let writer = self.lock_writer()?;
+        let mut writer = self.lock_writer()?;
         if !self.position()?.needs_compaction(revision)? {
             return Ok(());
         }
         if !writer.has_deferred {
             writer.space.check_compaction(&self.path)?;
         }
-        drop(writer);
         // The compacted revision is durable no later than the first deletion. If the deletion is
         // interrupted, the next start resumes it.
         let mut batch = Overlay::default();
         let row = rows::COMPACTED_ROW;
         batch.insert(row, rows::encode_number(row, revision));
-        self.commit(batch)?;
+        let after = Position {
+            compacted: revision,
+            ..self.position()?
+        };
+        self.commit(&mut writer, after, batch)?;
         self.position.lock()?.compacted = revision;
+        drop(writer);
         self.position.notify();
-        self.delete_compacted(revision)
+        self.delete_compacted(revision)?;
+        // On a full disk no commit follows that would move the deletions to sled.
+        let mut writer = self.lock_writer()?;
+        if self.logs_commits() && writer.space.check_write(&self.path).is_err() {
+            self.write_deferred(&mut writer)?;
+        }
+        Ok(())
     }
 
-    /// Writes and syncs rows, or defers that. Returns the size of all deferred writes, bytes.
-    fn commit(&self, batch: Overlay) -> Result<usize, StoreError> {
-        if self.options.defer_sync {
+    fn logs_commits(&self) -> bool {
+        self.options.log_small_commits && !self.options.defer_sync
+    }
+
+    /// Moves all rows to sled. Logged ones stay in the log if the disk is almost full.
+    pub fn close(&self) -> Result<(), StoreError> {
+        if !self.logs_commits() {
+            return self.sync_deferred();
+        }
+        let mut writer = self.lock_writer()?;
+        writer.space.check_compaction(&self.path)?;
+        self.write_deferred(&mut writer)
+    }
+
+    /// Writes and syncs rows, or defers that. Returns the size of the overlay, bytes.
+    fn commit(
+        &self,
+        writer: &mut Writer,
+        after: Position,
+        batch: Overlay,
+    ) -> Result<usize, StoreError> {
+        let is_logged = self.logs_commits() && batch.bytes() <= MAX_LOGGED_COMMIT_BYTES;
+        if is_logged {
+            let appended = writer.log.append(after, &batch);
+            appended.map_err(|error| self.health.record_error(&error.into()))?;
+        }
+        if is_logged || self.options.defer_sync {
             let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
             overlay.append(batch);
             return Ok(overlay.bytes());
+        }
+        if self.logs_commits() {
+            self.write_deferred(writer)?;
         }
         self.apply(batch)?;
         self.sync().map(|()| 0)
@@ -244,6 +304,7 @@ impl Database {
         drop(overlay);
         self.sync()?;
         self.redo_file.remove().map_err(record_error)?;
+        writer.log.clear().map_err(record_error)?;
         self.durable_revision.advance(self.position()?.revision);
         writer.has_deferred = false;
         Ok(())
@@ -275,7 +336,7 @@ impl Database {
         for rows in rows.chunks(DELETED_ROWS_PER_BATCH) {
             let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
             rows.iter().for_each(|row| overlay.remove(row.clone()));
-            if !self.options.defer_sync {
+            if !self.options.defer_sync && !self.logs_commits() {
                 self.apply(std::mem::take(&mut *overlay))?;
             }
         }

@@ -62,7 +62,7 @@ pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
 /// Name of the redo file. Its content is the record of an overlay in a row of this name.
 const REDO_FILE: &str = "leasehold.redo";
 
-/// A copy of deferred writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
+/// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
 /// rows, so the next start can only complete them. A crash needs no copy, so the file is not synced.
 #[derive(Debug)]
 pub struct RedoFile(PathBuf);

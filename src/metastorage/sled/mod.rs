@@ -1,10 +1,12 @@
 //! [`SledStore`], a metastorage on disk, in one tree of sled 0.34.
 //!
 //! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
-//! many transactions share a batch and a sync. Large values are split into
+//! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a batch.
+//! Large values are split into
 //! chunks, because sled stores oversized pages in files that it never reclaims. docs/STORE.md
 //! describes the rows and the guarantees.
 
+mod commit_log;
 mod database;
 mod durability;
 mod error;
@@ -139,8 +141,8 @@ impl fmt::Debug for SledStore {
 impl Drop for SledStore {
     /// Leaves sled open after a failed write, because closing it may hang.
     fn drop(&mut self) {
-        // A caller that needs the result has called it before.
-        let _ = self.sync();
+        // A caller that needs the result has called `sync` before.
+        let _ = (self.database).catch_write_panic(|| self.database.close());
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));
         }

@@ -28,6 +28,9 @@ pub struct SledOptions {
     /// called, they take 4 MiB, or the store is dropped. A crash loses the newest ones. Only for a store on whose writes
     /// no other process depends.
     pub defer_sync: bool,
+    /// Syncs small commits in a file of their own, and moves their rows to sled later and together. That writes fewer
+    /// bytes. No effect with `defer_sync`.
+    pub log_small_commits: bool,
     /// Acknowledges writes before they are on disk. Only for the test of the test for durability.
     #[doc(hidden)]
     pub skip_sync: bool,
@@ -42,6 +45,7 @@ impl Default for SledOptions {
             cleanup_interval: Duration::from_millis(250),
             free_space: |path| fs2::available_space(path),
             defer_sync: false,
+            log_small_commits: false,
             skip_sync: false,
         }
     }

@@ -9,7 +9,7 @@ use leasehold::metastorage::store::{
 };
 use proptest::prelude::*;
 
-use crate::sled::{open, open_deferred};
+use crate::sled::{open, open_deferred, open_logged};
 
 /// Keeps a copy of all entries for each revision.
 #[derive(Default)]
@@ -255,8 +255,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
-    fn sled_store_matches_the_model(steps in prop::collection::vec(step(), 1..60), is_deferred: bool) {
-        let open = if is_deferred { open_deferred } else { open };
+    fn sled_store_matches_the_model(steps in prop::collection::vec(step(), 1..60), mode in 0..3_usize) {
+        let open = [open, open_deferred, open_logged][mode];
         let mut model = Model::new();
         let directory = tempfile::tempdir().unwrap();
         let mut store = open(directory.path());

@@ -1,0 +1,105 @@
+//! [`CommitLog`]: a file that makes small commits durable until their rows are in sled.
+//!
+//! sled rewrites an index page of several kB whenever a page of rows splits. Most rows of small commits are compacted
+//! within minutes, so with this file they never reach sled.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use crate::metastorage::mvcc::Position;
+use crate::metastorage::sled::durability::sync_directory;
+use crate::metastorage::sled::error::file_error;
+use crate::metastorage::sled::overlay::Overlay;
+use crate::metastorage::sled::rows;
+use crate::metastorage::store::StoreError;
+
+/// Name of the file. Its records have the checksums of rows with this name.
+const LOG_FILE: &str = "leasehold.log";
+
+/// The commits since rows last moved to sled. Each has its length u32, the revision and the compacted revision after
+/// it u64, its [rows](Overlay::encode), and a checksum.
+#[derive(Debug)]
+pub struct CommitLog {
+    file: File,
+    bytes: u64,
+}
+
+impl CommitLog {
+    /// Opens or creates the file. Returns the rows of the commits after `position`, and advances it.
+    ///
+    /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the revision file shows that.
+    pub fn open(directory: &Path, position: &mut Position) -> Result<(Self, Overlay), StoreError> {
+        let path = directory.join(LOG_FILE);
+        let is_new = !path.exists();
+        let mut open = || {
+            let mut options = OpenOptions::new();
+            let mut file = options.read(true).append(true).create(true).open(&path)?;
+            let mut content = Vec::new();
+            file.read_to_end(&mut content)?;
+            let (mut overlay, mut rest) = (Overlay::default(), &*content);
+            while let Some((after, rows, next)) = read_commit(rest) {
+                // Revisions before this one are lost.
+                if after.revision > position.revision.saturating_add(1) {
+                    break;
+                }
+                if after.revision > position.revision || after.compacted > position.compacted {
+                    overlay.append(rows);
+                    *position = after;
+                }
+                rest = next;
+            }
+            let bytes = (content.len() - rest.len()) as u64;
+            if !content.is_empty() {
+                file.set_len(bytes)?;
+                // The last commit becomes readable, although its process may have been killed before the sync.
+                file.sync_data()?;
+            }
+            Ok((Self { file, bytes }, overlay))
+        };
+        let opened = open().map_err(|error| file_error("open", &path, &error))?;
+        if is_new {
+            sync_directory(directory)?;
+        }
+        Ok(opened)
+    }
+
+    /// Writes and syncs a commit.
+    pub fn append(&mut self, after: Position, rows: &Overlay) -> io::Result<()> {
+        let [revision, compacted] = [after.revision, after.compacted].map(u64::to_le_bytes);
+        let content = [&revision[..], &compacted, &rows.encode()].concat();
+        let record = rows::append_checksum(LOG_FILE.as_bytes(), content);
+        let commit = [&(record.len() as u32).to_le_bytes()[..], &record].concat();
+        self.file.write_all(&commit)?;
+        self.bytes += commit.len() as u64;
+        self.file.sync_data()
+    }
+
+    /// Size of the file, bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Deletes all commits. They must be durable in sled.
+    pub fn clear(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.bytes) == 0 {
+            return Ok(());
+        }
+        self.file.set_len(0)?;
+        self.file.sync_data()
+    }
+}
+
+/// Reads a valid commit. Also returns the bytes after it.
+fn read_commit(bytes: &[u8]) -> Option<(Position, Overlay, &[u8])> {
+    let (len, bytes) = bytes.split_first_chunk()?;
+    let (record, rest) = bytes.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    let content = rows::verify_checksum(LOG_FILE.as_bytes(), record).ok()?;
+    let (revision, content) = content.split_first_chunk()?;
+    let (compacted, content) = content.split_first_chunk()?;
+    let position = Position {
+        revision: u64::from_le_bytes(*revision),
+        compacted: u64::from_le_bytes(*compacted),
+    };
+    Some((position, Overlay::decode(content)?, rest))
+}
