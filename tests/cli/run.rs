@@ -232,18 +232,16 @@ fn all_that_was_shown_is_stored_after_a_kill() {
                 lines.filter_map(|line| number_after(&line.unwrap(), "\"revision\":"));
             revisions.nth(skipped).unwrap()
         };
-        let status = || {
-            ureq::get(format!("{}/v1/status", instance.url))
-                .call()
-                .unwrap()
-        };
-        wait_until("a revision is shown", || {
-            first_revision(&mut status().into_body().into_reader(), 0) > 0
-        });
-        // Writes after the sync of that response.
-        std::thread::sleep(Duration::from_millis(30));
+        wait_for_batches(&instance);
+        let revision = || first_revision(&mut get().into_body().into_reader(), 0);
         let shown = match path {
-            "/v1/status" | "/v1/events" => first_revision(&mut get().into_body().into_reader(), 0),
+            // The status lags. Its third new revision is younger than the last periodic sync.
+            "/v1/status" => (0..3).fold(revision(), |last, _| {
+                std::iter::repeat_with(revision)
+                    .find(|new| *new > last)
+                    .unwrap()
+            }),
+            "/v1/events" => revision(),
             "/v1/backup" => backup::Reader::new(get().into_body().into_reader())
                 .unwrap()
                 .revision(),
