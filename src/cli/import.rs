@@ -151,9 +151,9 @@ fn describe(summary: &Summary, data: &str) -> String {
     };
     let (outages, next) = match summary.outages {
         None => ("unknown".to_owned(), "sizes"),
-        Some(0) => ("none that the batches show".to_owned(), "sizes"),
+        Some(0) => ("none, as far as the batches show them".to_owned(), "sizes"),
         Some(outages) => (
-            format!("{} that the batches show", count(outages)),
+            format!("{}, as far as the batches show them", count(outages)),
             "outages",
         ),
     };

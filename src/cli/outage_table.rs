@@ -40,8 +40,9 @@ pub(crate) fn outage_table(
         .left("nodes", |it| match it.nodes.join(",") {
             names if names.chars().count() <= MAX_NODES_WIDTH => names,
             names if it.nodes.len() == 1 => {
-                let skipped = names.chars().count() + 1 - MAX_NODES_WIDTH;
-                format!("…{}", names.chars().skip(skipped).collect::<String>())
+                let (name, half): (Vec<_>, _) = (names.chars().collect(), MAX_NODES_WIDTH / 2);
+                let (start, end) = (&name[..half], &name[name.len() + 1 - half..]);
+                start.iter().chain(&['…']).chain(end).collect()
             }
             _ => format!("{} nodes", it.nodes.len()),
         });
@@ -57,7 +58,7 @@ pub(crate) fn outage_table(
         .any(|it| it.cause == OutageCause::NodeLost && !it.at_least)
     {
         text.push_str(
-            "node-lost: since its last report. If it was only cut off, it served longer\n",
+            "node-lost begins when the node fell silent. If it was cut off, it served longer\n",
         );
     }
     text
@@ -86,7 +87,7 @@ mod tests {
         let text = outage_table(&outages, ("began (UTC)", &utc_seconds), 1_774_080_000_000);
         assert_fits_80_columns(&text);
         assert!(
-            text.contains("…long-name-7") && text.contains("≥59m 59s"),
+            text.contains("ignite…ame-7") && text.contains("≥59m 59s"),
             "{text}"
         );
     }

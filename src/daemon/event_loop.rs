@@ -126,6 +126,9 @@ impl EventLoop {
     /// If the store fails for good, if stored data can't be read, or after [`Command::Fail`].
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
+        self.view.refresh(&mut *self.machine, 0);
+        self.store
+            .write_outages(self.view.outages.take_unstored(true));
         let result = match self.store.end_threads() {
             true => result.and_then(|()| self.store.write_metadata()),
             // The store hangs: a write in this thread would hang, too.
@@ -446,6 +449,8 @@ impl EventLoop {
         }
         self.tasks_run_at = Some(now());
         self.view.refresh(&mut *self.machine, late);
+        self.store
+            .write_outages(self.view.outages.take_unstored(false));
         self.store.write_metadata()
     }
 

@@ -10,79 +10,75 @@ use crate::cluster::scenario::Scenario;
 use crate::daemon::view::{LiveEvent, View};
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::placement::messages::DriverEvent;
-use crate::placement::outages::{OutageCause, OutageDetector, OutageRecord};
+use crate::placement::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
 use crate::placement::record::outages;
 
 /// The outages in the view and in the log.
 pub struct OutageLog {
     view: Arc<View>,
+    /// Whether the drivers are simulated. The process then outlives them, and cluster time ends with the process.
+    is_simulated: bool,
     /// The outages that have not ended, by number.
     open: BTreeMap<u64, Arc<OutageRecord>>,
-    /// Whether `open` has an outage that no driver has reported.
-    is_preview: bool,
-    /// The highest number whose begin is logged.
-    last_begun: u64,
-    /// The highest number that a driver has reported, or that was stored at the start.
-    last_recorded: u64,
+    /// Whether one has begun since [`take_unstored`](Self::take_unstored).
+    has_new: bool,
+    /// The highest number and the latest end that were shown, or stored at the start.
+    progress: OutageProgress,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
 }
 
 impl OutageLog {
     /// May block.
-    pub fn new(view: Arc<View>) -> Self {
-        let last = outages::last_number(&**view.store()).unwrap_or(0);
+    pub fn new(view: Arc<View>, is_simulated: bool) -> Self {
+        let stored = outages::read_stored(&**view.store()).unwrap_or_default();
+        // Until a driver is active, `check_expired_leases` would find these again.
+        let open = stored.open.into_iter().filter(|_| is_simulated);
         Self {
+            progress: stored.progress,
             view,
-            open: BTreeMap::new(),
-            is_preview: false,
-            last_begun: last,
-            last_recorded: last,
+            is_simulated,
+            open: open.map(|it| (it.outage.number, Arc::new(it))).collect(),
+            has_new: false,
             active_driver: 0,
         }
     }
 
     pub fn on_driver_event(&mut self, driver: usize, event: &DriverEvent) {
         match event {
+            // It reports the open outages that are stored, and finds the others again.
             DriverEvent::Active { .. } => {
-                self.on_driver_down(self.active_driver);
                 self.active_driver = driver;
+                self.clear();
+            }
+            DriverEvent::SteppedDown if !self.is_simulated => {
+                for number in self.open.keys() {
+                    info!("outage {number} is left to the next active driver");
+                }
+                self.clear();
             }
             // The numbers of lost outages are used again.
-            DriverEvent::StateLost(_) if self.open.is_empty() => self.last_begun = 0,
-            DriverEvent::SteppedDown => self.on_driver_down(driver),
+            DriverEvent::StateLost(_) if self.open.is_empty() => self.progress.number = 0,
             DriverEvent::Outage(record)
                 if driver == self.active_driver || record.outage.to_ms.is_some() =>
             {
-                if std::mem::take(&mut self.is_preview) {
-                    self.open.clear();
-                }
-                self.last_recorded = self.last_recorded.max(record.outage.number);
                 self.show(record);
             }
             _ => {}
         }
     }
 
-    /// The next driver reports the open outages that are stored, and finds the others again.
-    pub fn on_driver_down(&mut self, driver: usize) {
-        if driver == self.active_driver && !self.is_preview {
-            self.open.clear();
-            self.view.set_open_outages(Vec::new());
-        }
+    fn clear(&mut self) {
+        self.open.clear();
+        self.view.set_open_outages(Vec::new());
     }
 
-    /// Shows an outage while no node serves, the stored leases have expired, and no driver reports that. The next active
-    /// driver records it.
+    /// Shows an outage of a simulated cluster if no node serves, the stored leases have expired, and no driver reports that.
     pub fn check_expired_leases(&mut self, scenario: &Scenario) {
         let status = self.view.status();
-        if status.served + status.unknown + status.accepted > 0 {
-            if std::mem::take(&mut self.is_preview) {
-                self.on_driver_down(self.active_driver);
-            }
-            return;
-        }
-        let (true, Some(leases)) = (self.open.is_empty(), self.view.leases()) else {
+        let is_unreported =
+            self.is_simulated && self.open.is_empty() && status.served + status.accepted == 0;
+        let Some(leases) = self.view.leases().filter(|_| is_unreported) else {
             return;
         };
         // A standby or a starting driver may be waiting for the store.
@@ -95,21 +91,39 @@ impl OutageLog {
         if let Some(mut record) =
             OutageDetector::preview(timings, rules, &leases.batch, status.time)
         {
-            (record.outage.number, record.outage.cause) = (self.last_recorded + 1, cause);
-            self.is_preview = true;
+            (record.outage.number, record.outage.cause) =
+                (self.progress.number.saturating_add(1), cause);
             self.show(&Arc::new(record));
         }
+    }
+
+    /// The open outages of a simulated cluster, if one is new or the process ends. The process stores them itself, because its
+    /// drivers may be unable to. The next run would otherwise continue at a time before an outage that was shown.
+    pub fn take_unstored(&mut self, is_ending: bool) -> Vec<(Arc<OutageRecord>, OutageProgress)> {
+        if !self.is_simulated || !(std::mem::take(&mut self.has_new) || is_ending) {
+            return Vec::new();
+        }
+        let time_ms = self.view.status().time;
+        let progress = OutageProgress {
+            time_ms,
+            ..self.progress
+        };
+        self.open
+            .values()
+            .map(|record| (record.clone(), progress))
+            .collect()
     }
 
     fn show(&mut self, record: &Arc<OutageRecord>) {
         let outage = &record.outage;
         let (number, cause, partitions) = (outage.number, outage.cause.name(), outage.partitions);
-        let is_new = number > self.last_begun;
+        let is_new = number > self.progress.number;
         // The end is shown only when it is durable. If the store has failed, the next write ends the process.
         if outage.to_ms.is_some() && self.view.sync_store().is_err() {
             return;
         }
-        self.last_begun = self.last_begun.max(number);
+        self.progress.number = self.progress.number.max(number);
+        self.has_new |= is_new;
         if is_new {
             let at = utc(outage.from_ms);
             warn!(%at, cause, partitions, "outage {number} began");
@@ -118,6 +132,7 @@ impl OutageLog {
             let duration_ms = outage.duration_ms(to);
             info!(at = %utc(to), cause, partitions, duration_ms, "outage {number} ended");
             self.open.remove(&number);
+            self.progress.end_ms = self.progress.end_ms.max(to);
             self.view.update_status(|status| {
                 status.outages += 1;
                 status.longest_outage_ms = status.longest_outage_ms.max(duration_ms);

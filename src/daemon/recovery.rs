@@ -35,6 +35,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeId;
 use crate::model::topology::Assignments;
 use crate::placement::lost_leases::Members;
+use crate::placement::record::outages;
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::record::{
     self, BATCH_KEY, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time,
@@ -222,7 +223,11 @@ pub fn recover_cluster(
     let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
     let imported = ImportedCluster::read(store)?;
     let data = StoredData::read(store)?;
-    let start = data.time.map_or_else(wall_clock, next_cluster_time);
+    // An outage can be stored long after the last batch.
+    let outage_time =
+        HybridTimestamp::MIN.plus_millis(outages::read_stored(store)?.progress.time_ms);
+    let start =
+        (data.time).map_or_else(wall_clock, |time| next_cluster_time(time.max(outage_time)));
     let mut metadata = ClusterMetadata::for_start(
         store,
         stored.as_ref(),

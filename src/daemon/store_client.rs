@@ -23,9 +23,10 @@ use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Metastorage, Revision, StoreError, Watch};
 use crate::model::diff::LeaseUpdate;
 use crate::placement::messages::{StoreReply, StoreRequest};
-use crate::placement::record::StoredState;
+use crate::placement::outages::{OutageProgress, OutageRecord};
 use crate::placement::record::watch::{LeaseEvent, WatchDecoder};
 use crate::placement::record::{self, LEASE_PREFIX, ReadError, SizeRow, size_key};
+use crate::placement::record::{StoredState, outages};
 use crate::retry::Backoff;
 
 /// An open store.
@@ -478,6 +479,20 @@ impl StoreClient {
                 Ok(())
             }
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Stores open outages. If that fails, they are left to a driver.
+    pub fn write_outages(&self, outages: Vec<(Arc<OutageRecord>, OutageProgress)>) {
+        for (record, progress) in outages {
+            let write = move |store: &dyn Metastorage| {
+                let _ = outages::write(store, Vec::new(), record, progress);
+                None
+            };
+            match &self.threads {
+                Some(threads) => threads.spawn(&self.store, write),
+                None => drop(write(&*self.store.store)),
+            }
         }
     }
 

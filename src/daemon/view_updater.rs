@@ -61,7 +61,8 @@ pub struct ViewUpdater {
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
     held_leases: HeldLeases,
-    outages: OutageLog,
+    /// The outages.
+    pub outages: OutageLog,
     /// Groups whose offered holder has named another node.
     redirected: BTreeSet<GroupId>,
     /// Latest id and number of starts of each node.
@@ -95,7 +96,7 @@ impl ViewUpdater {
             store_error: None,
             accepted: LeasesByHolder::new(),
             held_leases: HeldLeases::default(),
-            outages: OutageLog::new(view.clone()),
+            outages: OutageLog::new(view.clone(), cluster.as_cluster().is_some()),
             redirected: BTreeSet::new(),
             starts: BTreeMap::new(),
             clock_steps: ClockStepDetector::start(),
@@ -216,7 +217,6 @@ impl ViewUpdater {
             ClusterEvent::AllServed(period) => {
                 view.update_status(|status| status.outage = Some(UnservedPeriod::from(period)));
             }
-            ClusterEvent::DriverDown(driver) => self.outages.on_driver_down(*driver),
             ClusterEvent::TablesCreated(_) | ClusterEvent::TablesDropped(_) => {
                 view.set_objects(cluster.catalog().objects().clone());
             }

@@ -137,7 +137,10 @@ impl DumpOutages {
     ) -> Result<u64, StoreError> {
         self.complete_last(assignments);
         let records: Vec<_> = std::mem::take(&mut self.records).into_values().collect();
-        outages::write_all(store, &records, self.detector.last())?;
-        Ok(self.detector.last().0)
+        let progress = self
+            .detector
+            .progress(self.previous.map_or(0, |(written_at, _)| written_at));
+        outages::write_all(store, &records, progress)?;
+        Ok(progress.number)
     }
 }

@@ -350,8 +350,10 @@ impl FromStr for GroupSelection {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let object = text.parse().map(Self::Object);
-        object.or_else(|_| text.parse().map(Self::Group))
+        match text.matches('/').count() {
+            2.. => text.parse().map(Self::Group),
+            _ => text.parse().map(Self::Object),
+        }
     }
 }
 

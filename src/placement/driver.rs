@@ -524,7 +524,10 @@ impl PlacementDriver {
         if plan.is_held_back {
             plan.cause.confirmation = self.lost_leases.needs_batch(time);
             let warning = self.lost_leases.take_warning(self.now, time, &self.timings);
-            self.outputs.extend(warning.map(Output::Event));
+            if let Some(warning) = warning {
+                self.outages.record_wait_for_nodes(time.physical());
+                self.emit(warning);
+            }
         }
         self.grants.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
@@ -1021,6 +1024,9 @@ impl PlacementDriver {
             self.write_failures = 0;
             self.retry_at = 0;
             self.emit(DriverEvent::Active { epoch });
+            let interrupted = stored.outages.open.iter().flat_map(|it| it.groups.iter());
+            let leases = stored.delta_log.batch();
+            (self.leases.removed).extend(interrupted.filter(|group| leases.get(**group).is_none()));
             (self.outages).activate(std::mem::take(&mut stored.outages), self.time_ms());
             self.load_stored(stored);
         } else {
@@ -1312,11 +1318,11 @@ impl PlacementDriver {
             && self.requests.count(is_write) == 0
             && let Some(record) = self.outages.take_unstored()
         {
-            let last = self.outages.last();
+            let progress = self.outages.progress(self.time_ms());
             self.send(StoreRequest::WriteOutage {
                 epoch,
                 record,
-                last,
+                progress,
             });
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct LeaseTable {
     pub ungranted: BTreeSet<GroupId>,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
     pub without_candidate: BTreeSet<GroupId>,
-    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new table.
+    /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
     pub removed: BTreeSet<GroupId>,
 }
 

@@ -14,7 +14,7 @@ use crate::model::lease::{
     StopProlongationResponse,
 };
 use crate::model::topology::{Assignment, ReaderVersion, Topology};
-use crate::placement::outages::{OutageRecord, StoredOutages};
+use crate::placement::outages::{OutageProgress, OutageRecord, StoredOutages};
 use crate::placement::storage_policy::StorageFormat;
 
 /// The clocks of the driver's machine at one step.
@@ -117,8 +117,8 @@ pub enum StoreRequest {
         epoch: Epoch,
         /// The outage.
         record: Arc<OutageRecord>,
-        /// The highest number and the latest end of all outages.
-        last: (u64, u64),
+        /// What is stored with it.
+        progress: OutageProgress,
     },
     /// Delete the oldest outages, if there are too many.
     PruneOutages,

@@ -54,23 +54,16 @@ always = ['clog', 'slow-link', 'create-tables', 'pause-driver', 'lag-watch']
 settings = false
 ";
 
-/// Eight nodes that restart while tables are created, so that a batch contains more ids than names,
-/// and holders that propose their successor.
+/// Eight nodes that restart while tables are created, so that a batch contains more ids than names.
 const RESTARTS: &str = "
 heal = '2m10s'
-[cluster]
-tables = 4
-partitions = 15
-nodes = 8
-[store]
-format = 'compact-v1'
-layout = 'full'
-[swarm]
-from = '15s'
-until = '2m'
-max_per_kind = 12
-always = ['restart-storm', 'create-tables', 'resign']
-settings = false
+cluster = { tables = 4, partitions = 15, nodes = 8 }
+store = { format = 'compact-v1', layout = 'full' }
+operation = [
+    { at = '15s', every = '7s', do = 'restart-node', down = '100ms' },
+    { at = '15s', every = '1300ms', do = 'create-tables' },
+    { at = '15s', every = '1700ms', do = 'resign' },
+]
 ";
 
 /// A store with almost the maximum tolerated latency, while tables are created.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use crate::backup::{command, failure_of, output, stdout_of};
-use crate::support::{RunningProcess, eventually, wait_for_instance};
+use crate::support::{RunningProcess, eventually, wait_for_instance, wait_until};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
@@ -80,6 +80,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     assert!(failure_of(path, &["outages", "--explain", "4"], 1).contains("not stored"));
     failure_of(path, &["outages", "--since", "1m", "--until", "2m"], 2);
     failure_of(path, &["outages", "table"], 2);
+    failure_of(path, &["outages", "--node", "nodeX"], 2);
     stdout_of(path, &["verify"]);
 }
 
@@ -114,7 +115,7 @@ fn open_outage_survives_kill_and_ends_in_the_next_run() {
 }
 
 #[test]
-fn outage_is_listed_while_no_driver_can_record_it() {
+fn outage_that_no_driver_can_record_is_listed_and_survives_kill() {
     let folder = tempdir().unwrap();
     let path = folder.path();
     let scenario =
@@ -129,6 +130,20 @@ fn outage_is_listed_while_no_driver_can_record_it() {
     });
     let found = ["cause", "partitions", "to_ms"].map(|name| outage[name].clone());
     assert_eq!(found, [json!("no-driver"), json!(100), Value::Null]);
+
+    // It is stored before the next time in the status.
+    let shown = || stdout_of(path, &["outages"]);
+    let first = shown();
+    wait_until("cluster time advances", || shown() != first);
+    drop(process);
+    stdout_of(
+        path,
+        &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
+    );
+    let outages = &json_of(path, "outages")["outages"];
+    assert_eq!(column(outages, "from_ms"), json!([outage["from_ms"]]));
+    let duration_ms = outages[0]["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
+    assert!(duration_ms > 2_000, "{outages}");
 }
 
 /// The periods in which any group was not served: begin, end and groups.

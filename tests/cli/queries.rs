@@ -156,7 +156,7 @@ fn leases_are_read_from_a_directory() {
 
     let missing = failure(&run_on(data, &["leases", "table/99/0"]), 1);
     assert_eq!(missing, "error: table/99/0 has no lease\n");
-    let malformed = failure(&run_on(data, &["leases", "table/x"]), 2);
+    let malformed = failure(&run_on(data, &["leases", "table/x/0"]), 2);
     assert!(malformed.contains("is not a group"), "{malformed}");
     let beyond = failure(&run_on(data, &["leases", "table/99999999999/0"]), 2);
     let expected = "table or zone 99999999999 is outside";

@@ -82,7 +82,7 @@ fn buckets_and_rows_cover_merged_history() {
     }
     let table = text(&sizes("--by 5m"));
     assert!(
-        table.contains("Until 2026-03-20 10:20:00 the rows are merged"),
+        table.contains("Until 2026-03-20 10:19:58 the rows are merged"),
         "{table}"
     );
     assert!(

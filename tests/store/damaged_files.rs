@@ -8,6 +8,7 @@ use leasehold::metastorage::store::{Metastorage, Op, Range, StoreError};
 use leasehold::model::workload::SplitMix64;
 
 use crate::contract::run;
+use crate::sled::open_logged;
 
 const TRANSACTIONS: u64 = 60;
 
@@ -100,6 +101,30 @@ fn truncated_log_is_refused_until_the_revision_file_is_deleted() {
     assert_eq!(read(&earlier), Ok(8));
     assert!(revision_file.exists());
     assert_eq!(read(&earlier), Ok(8));
+}
+
+#[test]
+fn damaged_commit_log_is_refused_and_left_unchanged() {
+    let folder = tempfile::tempdir().unwrap();
+    let [running, killed] = ["running", "killed"].map(|name| folder.path().join(name));
+    let store = open_logged(&running);
+    for number in 0..20 {
+        let put = Op::Put(b"key"[..].into(), [number][..].into());
+        run(&store, vec![put]);
+    }
+    copy_files(&running, &killed, true);
+    let log_file = killed.join("leasehold.log");
+    let intact = fs::read(&log_file).unwrap();
+    let mut damaged = intact.clone();
+    damaged[intact.len() / 2] ^= 1;
+    fs::write(&log_file, &damaged).unwrap();
+    let refused = SledStore::open_existing(&killed);
+    assert!(matches!(refused, Err(StoreError::Damaged(_))));
+    assert_eq!(fs::read(&log_file).unwrap(), damaged);
+
+    fs::write(&log_file, intact).unwrap();
+    let repaired = SledStore::open_existing(&killed).unwrap();
+    assert_eq!(repaired.revision(), Ok(20));
 }
 
 #[test]

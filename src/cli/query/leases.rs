@@ -14,8 +14,7 @@ use crate::cli::output::{
 use crate::cli::query::range::{PastTime, parse_past_time};
 use crate::cli::query::{Client, Source, SourceArgs, read_error, store_time};
 use crate::cluster::scenario::ProcessNames;
-use crate::daemon::metadata::ClusterMetadata;
-use crate::daemon::view::{LeaseInfo, Status};
+use crate::daemon::view::LeaseInfo;
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::model::lease::LeaseState;
@@ -82,7 +81,7 @@ impl Leases {
         let holder = self.holder.as_deref();
         if self.watch {
             let client = self.source.instance()?;
-            self.check_holder(|| fetch_nodes(&client))?;
+            self.check_holder(|| client.nodes())?;
             return self.follow(&client);
         }
         let source = self.source.open()?;
@@ -116,7 +115,7 @@ impl Leases {
             lease = LeaseDetails::new(lease.revision, time, lease.lease);
         }
         if let Some(holder) = holder.filter(|name| **name != *lease.lease.holder_name) {
-            self.check_holder(|| nodes(&source))?;
+            self.check_holder(|| source.nodes())?;
             return Err(CommandError::Failed(format!(
                 "{group} is not held by {holder}, but by {}",
                 lease.lease.holder_name
@@ -140,7 +139,7 @@ impl Leases {
         };
         // A node that was removed from the cluster can still have leases.
         if !listing.as_ref().is_ok_and(|it| !it.leases.is_empty()) {
-            self.check_holder(|| nodes(source))?;
+            self.check_holder(|| source.nodes())?;
         }
         let mut listing = listing?;
         listing.leases.retain(|it| self.selects(it.lease.group));
@@ -171,22 +170,6 @@ impl Leases {
         ProcessNames::check_node(holder, nodes()?)
             .map_err(|reason| CommandError::Usage(format!("--holder: {reason}")))
     }
-}
-
-fn nodes(source: &Source) -> Result<Vec<NodeName>, CommandError> {
-    match source {
-        Source::Instance(client) => fetch_nodes(client),
-        Source::Store(store) => {
-            let metadata = ClusterMetadata::read(&**store)?;
-            let nodes = metadata.into_iter().flat_map(|it| it.nodes);
-            Ok(nodes.map(|node| node.name).collect())
-        }
-    }
-}
-
-fn fetch_nodes(client: &Client) -> Result<Vec<NodeName>, CommandError> {
-    let status: Status = client.get("/v1/status", &[])?;
-    Ok(status.nodes.into_iter().map(|node| node.name).collect())
 }
 
 /// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.

@@ -28,11 +28,13 @@ use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
 use crate::cli::output::CommandError;
 use crate::daemon::http_client::{BlockingHttpClient, BodyReader, HttpError, ServerUrl};
+use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::recovery::{Instance, check_readable, store_path};
 use crate::daemon::tls::Tls;
 use crate::daemon::view::Status;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
+use crate::model::ids::NodeName;
 use crate::placement::record::{HEARTBEAT_KEY, ReadError, decode_time};
 
 /// The default of `leasehold run --data`.
@@ -82,6 +84,18 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// The names of the cluster's nodes.
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        match self {
+            Self::Instance(client) => client.nodes(),
+            Self::Store(store) => {
+                let metadata = ClusterMetadata::read(&**store)?;
+                let nodes = metadata.into_iter().flat_map(|it| it.nodes);
+                Ok(nodes.map(|node| node.name).collect())
+            }
+        }
+    }
+
     /// Cluster time; without an instance, the last stored one. Milliseconds since the Unix epoch.
     pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
         match self {
@@ -386,6 +400,11 @@ impl Client {
             ) => Ok(client),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        let status: Status = self.get("/v1/status", &[])?;
+        Ok(status.nodes.into_iter().map(|node| node.name).collect())
     }
 
     /// Gets a JSON document.

@@ -12,6 +12,7 @@ use crate::cli::output::{
 };
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs, read_error};
+use crate::cluster::scenario::ProcessNames;
 use crate::model::ids::GroupSelection;
 use crate::placement::outages::Outage;
 use crate::placement::record::outages::{self, OutageFilter, OutageList};
@@ -72,6 +73,15 @@ impl Outages {
             group: self.group,
         };
         let list = read_list(&source, &filter)?;
+        if let Some(error) = &list.error {
+            output::warn(format_args!("only open outages are listed: {error}"));
+        }
+        if let (Some(node), []) = (&self.node, &list.outages[..]) {
+            ProcessNames::check_node(node, source.nodes()?)
+                .map_err(|reason| CommandError::Usage(format!("--node: {reason}")))?;
+        }
+        // A slow store may have taken seconds.
+        let now = source.cluster_time()?;
         if self.json {
             return output::print_json(&json!(list));
         }

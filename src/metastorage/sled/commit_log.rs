@@ -50,11 +50,6 @@ impl CommitLog {
                 rest = next;
             }
             let bytes = (content.len() - rest.len()) as u64;
-            if !content.is_empty() {
-                file.set_len(bytes)?;
-                // The last commit becomes readable, although its process may have been killed before the sync.
-                file.sync_data()?;
-            }
             Ok((Self { file, bytes }, overlay))
         };
         let opened = open().map_err(|error| file_error("open", &path, &error))?;
@@ -62,6 +57,17 @@ impl CommitLog {
             sync_directory(directory)?;
         }
         Ok(opened)
+    }
+
+    /// Cuts off what follows the last valid commit. Call it before the first [`append`](Self::append), but only if no
+    /// acknowledged commit is lost: a damaged log must stay as it is.
+    pub fn cut_invalid_end(&mut self) -> io::Result<()> {
+        if self.file.metadata()?.len() == 0 {
+            return Ok(());
+        }
+        self.file.set_len(self.bytes)?;
+        // The last commit becomes readable, although its process may have been killed before the sync.
+        self.file.sync_data()
     }
 
     /// Writes and syncs a commit.

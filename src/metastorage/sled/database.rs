@@ -127,6 +127,8 @@ impl Database {
         removed.map_err(|error| file_error("remove a file in", path, &error))?;
         *database.overlay.write().map_err(|_| poisoned_error())? = logged;
         database.durable_revision.check(position.revision)?;
+        let cut = database.lock_writer()?.log.cut_invalid_end();
+        cut.map_err(|error| file_error("truncate a file in", path, &error))?;
         *database.position.lock()? = position;
         if !database.logs_commits() {
             database.write_deferred(&mut *database.lock_writer()?)?;

@@ -16,7 +16,9 @@ use crate::model::lease::NodeReport;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignments, Topology};
 use crate::placement::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting};
-use crate::placement::outages::outage::{Outage, OutageCause, OutageRecord, StepKind};
+use crate::placement::outages::outage::{
+    Outage, OutageCause, OutageProgress, OutageRecord, StepKind,
+};
 use crate::placement::rules::{Model, Rules};
 
 /// A planned move of leases is an outage only if it takes longer than this, milliseconds.
@@ -54,10 +56,8 @@ pub struct Groups<'a> {
 /// What the next driver needs of the stored outages.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoredOutages {
-    /// The highest number so far.
-    pub last_number: u64,
-    /// The latest end so far.
-    pub last_end_ms: u64,
+    /// The highest number and the latest end.
+    pub progress: OutageProgress,
     /// The outages that have not ended.
     pub open: Vec<OutageRecord>,
 }
@@ -181,9 +181,23 @@ impl OutageDetector {
         if let Some(outage) = open.find(|it| it.waiting.contains(&group))
             && outage.record.time_of(StepKind::Accepted).is_none()
         {
-            let (text, setting) = ("first offer accepted", Some(Setting::CatchUp));
+            let (text, setting) = ("first node caught up and accepted", Some(Setting::CatchUp));
             let step = self.evidence.step(now, StepKind::Accepted, text, setting);
             outage.record.add_step(step);
+        }
+    }
+
+    /// Records that accepted leases are not published yet, because nodes may hold leases that the driver does not know.
+    pub fn record_wait_for_nodes(&mut self, now: u64) {
+        let text = "new leases waited for the reports of all nodes";
+        for outage in &mut self.open {
+            let step = (self.evidence).step(
+                now,
+                StepKind::WaitForNodes,
+                text,
+                Some(Setting::LeaseInterval),
+            );
+            outage.is_changed |= outage.record.add_step(step);
         }
     }
 
@@ -288,8 +302,8 @@ impl OutageDetector {
     /// The driver has become active, and continues the outages that an earlier one has stored.
     pub fn activate(&mut self, stored: StoredOutages, now: u64) {
         self.evidence.activated_at = Some(now);
-        (self.last_number, self.last_end_ms) = (stored.last_number, stored.last_end_ms);
-        self.recorded_until = stored.last_end_ms;
+        (self.last_number, self.last_end_ms) = (stored.progress.number, stored.progress.end_ms);
+        self.recorded_until = stored.progress.end_ms;
         for mut record in stored.open {
             let (text, setting) = ("a driver became active", Some(Setting::Takeover));
             record.add_step((self.evidence).step(now, StepKind::DriverActive, text, setting));
@@ -566,7 +580,7 @@ impl OutageDetector {
             && !outage.holders.is_empty()
         {
             record.outage.cause = OutageCause::NodeRestarted;
-            let text = format!("{name} was back with a new id");
+            let text = format!("{name} got leases under a new id");
             add_step(now, StepKind::NodeRestarted, &text, None);
         }
         match (offer, record.time_of(StepKind::Offered)) {
@@ -582,8 +596,9 @@ impl OutageDetector {
             (Some(start), Some(first))
                 if start > first + self.evidence.timings.lease_interval_ms =>
             {
-                let (text, setting) = ("leases offered again", Some(Setting::AcceptanceLimit));
-                add_step(now, StepKind::OfferedAgain, text, setting);
+                let is_unanswered = record.outage.cause == OutageCause::OfferUnanswered;
+                let setting = is_unanswered.then_some(Setting::AcceptanceLimit);
+                add_step(now, StepKind::OfferedAgain, "leases offered again", setting);
             }
             _ => {}
         }
@@ -610,7 +625,7 @@ impl OutageDetector {
         }
         let mut record = outage.record;
         record.timeline.retain(|step| step.time_ms <= to);
-        let text = "all partitions served again, or dropped";
+        let text = "all partitions served again";
         record.add_step(self.evidence.step(to, StepKind::Served, text, None));
         record.outage.to_ms = Some(to);
         self.last_end_ms = self.last_end_ms.max(to);
@@ -655,9 +670,13 @@ impl OutageDetector {
         self.unstored.pop_first().map(|(_, record)| record)
     }
 
-    /// The highest number of an outage so far, and the latest end.
-    pub fn last(&self) -> (u64, u64) {
-        (self.last_number, self.last_end_ms)
+    /// What to store with an outage at this time.
+    pub fn progress(&self, time_ms: u64) -> OutageProgress {
+        OutageProgress {
+            number: self.last_number,
+            end_ms: self.last_end_ms,
+            time_ms,
+        }
     }
 }
 

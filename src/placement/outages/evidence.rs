@@ -334,6 +334,11 @@ impl Evidence {
                 let stopped_at = (time + node.report_interval / 2).min(lapse.at);
                 diagnosis.from = if is_silent { stopped_at } else { lapse.at };
             }
+            // Without a report, it was silent at least for the detection time before it left.
+            if let (None, Some(left_at)) = (node.reported_at, left_at) {
+                let silent_ms = self.detection_ms.filter(|_| node.replaced_at.is_none());
+                diagnosis.from = lapse.at.min(left_at.saturating_sub(silent_ms.unwrap_or(0)));
+            }
             diagnosis.at_least = node.reported_at.is_none();
             match (node.replaced_at, left_at) {
                 (Some(time), _) => {
@@ -346,7 +351,7 @@ impl Evidence {
                 }
                 (None, None) => {
                     let due = (lapse.expiration).saturating_sub(self.timings.due_within_ms());
-                    let text = format!("{name} had left by now");
+                    let text = format!("leases of {name} not renewed: it had left");
                     add_step(due, StepKind::NodeLeft, text, Some(Setting::Detection));
                 }
             }

@@ -15,5 +15,7 @@ mod pause;
 
 pub use crate::placement::outages::detector::{GroupState, Groups, OutageDetector, StoredOutages};
 pub use crate::placement::outages::evidence::DriverState;
-pub use crate::placement::outages::outage::{Outage, OutageCause, OutageRecord, Step, StepKind};
+pub use crate::placement::outages::outage::{
+    Outage, OutageCause, OutageProgress, OutageRecord, Step, StepKind,
+};
 pub use crate::placement::outages::pause::PauseDetector;

@@ -11,7 +11,7 @@ use crate::model::ids::{GroupId, NodeName};
 /// A period in which partitions that had been served were not served, for one cause. Times are cluster time in
 /// milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "program", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Outage {
     /// Outages are numbered from 1, in the order of their detection.
     pub number: u64,
@@ -62,7 +62,7 @@ macro_rules! causes {
 }
 
 causes! {
-    /// A leaseholder left the cluster without notice: it crashed, was paused or was cut off.
+    /// A leaseholder left the cluster: it crashed, was paused or was cut off.
     NodeLost "node-lost",
     /// A leaseholder started again. The leases of its previous process had to expire.
     NodeRestarted "node-restarted",
@@ -117,6 +117,7 @@ pub enum StepKind {
     LeaseExpired,
     SkewOver,
     NoReplica,
+    WaitForNodes,
     Offered,
     OfferedAgain,
     Accepted,
@@ -165,8 +166,8 @@ impl OutageRecord {
                  serving long before its leases expired."
             }
             StoreSlow | StoreAway if self.is_imported => {
-                "A dump does not show when a write was completed. The failed invokes after it show that it took \
-                 at least this long."
+                "A dump does not show when a write was completed. Further writes of the driver failed meanwhile, which shows \
+                 that it took at least this long."
             }
             NoDriver if self.is_imported => {
                 "A dump shows only that no batch was written. A metastorage without a leader looks the same."
@@ -202,4 +203,15 @@ impl OutageRecord {
         }
         is_new
     }
+}
+
+/// How far the recording of outages has got. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct OutageProgress {
+    /// The highest number of an outage.
+    pub number: u64,
+    /// The latest end of an outage.
+    pub end_ms: u64,
+    /// Cluster time when an outage was last stored. A simulated cluster continues after it.
+    pub time_ms: u64,
 }

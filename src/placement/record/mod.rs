@@ -11,7 +11,7 @@
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
 //! | `size-buckets/` + the same | [`SizeSums`](sizes::SizeSums) of the old size rows of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
-//! | `outage/last` | the highest number of an outage, and the latest end |
+//! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
 //! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if

@@ -14,7 +14,7 @@ use crate::metastorage::store::{
 };
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
-use crate::placement::outages::{Outage, OutageRecord, StoredOutages};
+use crate::placement::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
 use crate::placement::record::keys::RecordError;
 use crate::placement::record::read::ReadError;
 
@@ -22,7 +22,7 @@ use crate::placement::record::read::ReadError;
 pub const OUTAGE_PREFIX: &[u8] = b"outage/";
 const OPEN_PREFIX: &[u8] = b"outage/open/";
 const ENDED_PREFIX: &[u8] = b"outage/ended/";
-/// Key of the highest number and the latest end: two big-endian u64.
+/// Key of the [`OutageProgress`]: three big-endian u64.
 const LAST_KEY: &[u8] = b"outage/last";
 
 /// Maximum number of ended outages that are kept.
@@ -109,32 +109,45 @@ fn decode_groups(reader: &mut Reader<'_>) -> Result<BTreeSet<GroupId>, DecodeErr
     Ok(groups.into_iter().collect())
 }
 
-fn decode_last(entry: &Entry) -> Result<(u64, u64), RecordError> {
-    let mut numbers = entry
+fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
+    let numbers: Vec<_> = entry
         .value
         .as_chunks()
         .0
         .iter()
         .copied()
-        .map(u64::from_be_bytes);
-    let last = numbers.next().zip(numbers.next());
-    let reason = "expected a number and a time";
-    last.filter(|(_, end)| *end <= MAX_PHYSICAL)
-        .ok_or_else(|| RecordError::invalid("last outage", entry.mod_revision, reason))
+        .map(u64::from_be_bytes)
+        .collect();
+    match numbers[..] {
+        [number, end_ms, time_ms, ..] if end_ms.max(time_ms) <= MAX_PHYSICAL => {
+            Ok(OutageProgress {
+                number,
+                end_ms,
+                time_ms,
+            })
+        }
+        _ => Err(RecordError::invalid(
+            "last outage",
+            entry.mod_revision,
+            "expected a number and two times",
+        )),
+    }
 }
 
 /// Checks the value of a key with [`OUTAGE_PREFIX`].
 pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
     match *entry.key == *LAST_KEY {
-        true => decode_last(entry).map(drop),
+        true => decode_progress(entry).map(drop),
         false => decode(entry, true).map(drop),
     }
 }
 
-/// The operations that store outages. `last` is the highest number and the latest end of all outages.
-fn write_operations(records: &[Arc<OutageRecord>], (number, end): (u64, u64)) -> Vec<Op> {
-    let last = [number.to_be_bytes(), end.to_be_bytes()].concat();
-    let mut operations = vec![Op::Put(LAST_KEY.into(), last.into())];
+fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> Vec<Op> {
+    let numbers = [progress.number, progress.end_ms, progress.time_ms];
+    let mut operations = vec![Op::Put(
+        LAST_KEY.into(),
+        numbers.map(u64::to_be_bytes).concat().into(),
+    )];
     for record in records {
         let [open, ended] = [OPEN_PREFIX, ENDED_PREFIX].map(|it| key(it, record.outage.number));
         match record.outage.to_ms {
@@ -150,11 +163,11 @@ fn write_operations(records: &[Arc<OutageRecord>], (number, end): (u64, u64)) ->
 pub(crate) fn write_all(
     store: &dyn Metastorage,
     records: &[Arc<OutageRecord>],
-    last: (u64, u64),
+    progress: OutageProgress,
 ) -> Result<(), StoreError> {
     for records in records.chunks(PAGE_SIZE) {
         store.invoke(Transaction {
-            success: write_operations(records, last),
+            success: write_operations(records, progress),
             ..Transaction::default()
         })?;
     }
@@ -163,17 +176,17 @@ pub(crate) fn write_all(
 
 /// Stores an outage if the conditions hold. Returns the store's revision, or `None` if they don't. An outage that has ended
 /// is never changed, so a delayed request can't open it again.
-pub(super) fn write(
+pub(crate) fn write(
     store: &dyn Metastorage,
     mut conditions: Vec<Condition>,
     record: Arc<OutageRecord>,
-    last: (u64, u64),
+    progress: OutageProgress,
 ) -> Result<Option<u64>, StoreError> {
     let ended_key = key(ENDED_PREFIX, record.outage.number);
     conditions.push(Condition::Absent(ended_key.clone()));
     let outcome = store.invoke(Transaction {
         conditions,
-        success: write_operations(&[record], last),
+        success: write_operations(&[record], progress),
         failure: vec![Op::Get(ended_key)],
     })?;
     let is_stored = outcome.succeeded || outcome.reads.iter().any(Option::is_some);
@@ -227,21 +240,23 @@ pub(super) fn decode_stored(entries: &[Option<Entry>]) -> StoredOutages {
     let mut stored = StoredOutages::default();
     for entry in entries.iter().flatten() {
         match *entry.key == *LAST_KEY {
-            true => {
-                (stored.last_number, stored.last_end_ms) = decode_last(entry).unwrap_or_default()
-            }
+            true => stored.progress = decode_progress(entry).unwrap_or_default(),
             false => stored.open.extend(decode(entry, true)),
         }
     }
     stored
 }
 
-/// The highest number of a stored outage, or 0. May block.
+/// Reads the open outages, and the highest number. May block.
 ///
 /// # Errors
 /// If the store can't be read.
-pub fn last_number(store: &dyn Metastorage) -> Result<u64, StoreError> {
-    Ok(decode_stored(&[store.get(LAST_KEY, None)?]).last_number)
+pub fn read_stored(store: &dyn Metastorage) -> Result<StoredOutages, StoreError> {
+    let outcome = store.invoke(Transaction {
+        success: read_operations().into(),
+        ..Transaction::default()
+    })?;
+    Ok(decode_stored(&outcome.reads))
 }
 
 /// Selects outages. The default selects all.
@@ -258,7 +273,8 @@ pub struct OutageFilter {
 }
 
 impl OutageFilter {
-    fn matches(&self, record: &OutageRecord) -> bool {
+    /// Whether it selects an outage.
+    pub fn matches(&self, record: &OutageRecord) -> bool {
         let outage = &record.outage;
         let has_group = |it: GroupSelection| record.groups.range(it.range()).next().is_some();
         outage.to_ms.is_none_or(|to| to >= self.since)
@@ -276,6 +292,9 @@ pub struct OutageList {
     pub outages: Vec<Outage>,
     /// Number of older outages that were deleted. At most 10,000 outages or 16 MiB are kept.
     pub deleted: u64,
+    /// Why the store can't be read. The list then has only the open outages that the instance knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones. May block.
@@ -306,7 +325,11 @@ pub fn list(
     let deleted = last.saturating_sub(found.len() as u64);
     let mut outages: Vec<_> = found.into_values().flatten().collect();
     outages.sort_by_key(|outage| outage.from_ms);
-    Ok(OutageList { outages, deleted })
+    Ok(OutageList {
+        outages,
+        deleted,
+        error: None,
+    })
 }
 
 /// Reads one outage. `unstored` is as for [`list`]. May block.
@@ -318,13 +341,13 @@ pub fn get(
     number: u64,
     unstored: &[Arc<OutageRecord>],
 ) -> Result<Option<OutageRecord>, ReadError> {
-    let open = store.get(&key(OPEN_PREFIX, number), None)?;
-    let ended = store.get(&key(ENDED_PREFIX, number), None)?;
     let unstored = unstored.iter().find(|it| it.outage.number == number);
-    Ok(match (ended, unstored, open) {
-        (Some(entry), ..) | (None, None, Some(entry)) => Some(decode(&entry, true)?),
-        (None, unstored, _) => unstored.map(|record| (**record).clone()),
-    })
+    if let Some(record) = unstored {
+        return Ok(Some((**record).clone()));
+    }
+    let open = store.get(&key(OPEN_PREFIX, number), None)?;
+    let entry = store.get(&key(ENDED_PREFIX, number), None)?.or(open);
+    Ok(entry.map(|entry| decode(&entry, true)).transpose()?)
 }
 
 #[cfg(test)]
@@ -392,9 +415,14 @@ mod tests {
         let [open, ended] = [None, Some(2_000)].map(|to| record(1, to, BTreeSet::new()));
         for record in [&open, &ended, &open] {
             assert!(
-                write(&store, Vec::new(), Arc::new(record.clone()), (1, 0))
-                    .unwrap()
-                    .is_some()
+                write(
+                    &store,
+                    Vec::new(),
+                    Arc::new(record.clone()),
+                    OutageProgress::default()
+                )
+                .unwrap()
+                .is_some()
             );
         }
         assert_eq!(store.range(&Range::prefix(OPEN_PREFIX)).unwrap(), []);
@@ -406,7 +434,12 @@ mod tests {
     fn only_the_newest_outages_are_kept() {
         let (store, count) = (MemoryStore::new(), MAX_OUTAGES as u64 + 200);
         let records = (1..=count).map(|it| Arc::new(record(it, Some(2_000), BTreeSet::new())));
-        write_all(&store, &records.collect::<Vec<_>>(), (count, 0)).unwrap();
+        write_all(
+            &store,
+            &records.collect::<Vec<_>>(),
+            OutageProgress::default(),
+        )
+        .unwrap();
         let listed = list(&store, &OutageFilter::default(), &[]).unwrap();
         assert_eq!((listed.deleted, listed.outages[0].number), (200, 201));
         assert_eq!(listed.outages.len(), MAX_OUTAGES);

@@ -79,8 +79,8 @@ pub fn execute_request(
         StoreRequest::WriteOutage {
             epoch,
             record,
-            last,
-        } => outages::write(store, epoch_conditions(epoch), record, last).map(|revision| {
+            progress,
+        } => outages::write(store, epoch_conditions(epoch), record, progress).map(|revision| {
             let refused = || StoreReply::Unavailable("another driver is active".to_owned());
             revision.map_or_else(refused, StoreReply::Committed)
         }),

@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::model::ids::GroupSelection;
-use crate::placement::record::outages::{self, OutageFilter};
+use crate::placement::record::ReadError;
+use crate::placement::record::outages::{self, OutageFilter, OutageList};
 use crate::server::api::{OutageDetails, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};
@@ -47,11 +48,19 @@ pub async fn list(
             node: node.map(Into::into),
             group,
         };
-        Ok(outages::list(
-            &**view.store(),
-            &filter,
-            &view.open_outages(),
-        )?)
+        let open = view.open_outages();
+        match outages::list(&**view.store(), &filter, &open) {
+            // The store may be the cause of the present outage.
+            Err(ReadError::Store(error)) if !open.is_empty() => {
+                let selected = open.iter().filter(|record| filter.matches(record));
+                Ok(OutageList {
+                    outages: selected.map(|record| record.outage.clone()).collect(),
+                    deleted: 0,
+                    error: Some(error.to_string()),
+                })
+            }
+            list => Ok(list?),
+        }
     })
     .await
 }

@@ -126,6 +126,10 @@ fn form(line: &str, varying: Varying) -> String {
                 form.push_str("0s");
             }
             _ if varying == Varying::Measurements && !token.contains('.') => form.push_str(token),
+            [" ", "kB" | "MB" | "GB", more @ ..] if varying == Varying::All => {
+                rest = more;
+                form.push_str("0 kB");
+            }
             [" ", word, more @ ..] if word.starts_with(char::is_alphabetic) => {
                 rest = more;
                 // `1 lease`, `2 leases`.

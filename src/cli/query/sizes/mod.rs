@@ -89,6 +89,13 @@ impl Sizes {
         };
         if let Some(last) = self.last {
             let rows = source.last_size_rows(last as usize, until)?;
+            if rows.len() < last as usize
+                && let Some(merged) = source
+                    .size_report(0, until, BucketWidth::ForCount(1))?
+                    .merged
+            {
+                warn_of_merged_rows(merged);
+            }
             let summary = SizeSummary::of(&rows);
             if self.is_table() {
                 return self.print_row_table(&source, &rows, &summary);
@@ -147,11 +154,7 @@ impl Sizes {
             ));
         }
         if let Some(merged) = report.merged.filter(|_| self.csv) {
-            warn(format_args!(
-                "the rows of {} until {} UTC are merged: --by shows their sums",
-                counted(merged.batches, "batch"),
-                utc(merged.last_time)
-            ));
+            warn_of_merged_rows(merged);
         }
         export.finish(summary, report.merged)
     }
@@ -188,6 +191,7 @@ impl Sizes {
         if summary.rows == 0 {
             return print(match self.range.is_unlimited() {
                 true => "No batch is stored.\n",
+                false if self.last.is_some() => "No single row is stored in this range.\n",
                 false => "No batch is stored in this range.\n",
             });
         }
@@ -220,6 +224,14 @@ fn newest_time(source: &Source) -> Result<u64, CommandError> {
     }
     let merged = source.size_report(0, None, BucketWidth::ForCount(1))?;
     Ok(merged.summary.last_time.unwrap_or(0))
+}
+
+fn warn_of_merged_rows(merged: MergedRange) {
+    warn(format_args!(
+        "the rows of {} until {} UTC are merged: --by shows their sums",
+        counted(merged.batches, "batch"),
+        utc(merged.last_time)
+    ));
 }
 
 fn warn_if_range_is_exceeded(merged: MergedRange, since: u64, until: Option<u64>) {

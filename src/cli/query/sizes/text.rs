@@ -87,7 +87,7 @@ pub(super) fn write_buckets(
         writeln!(
             out,
             "Until {} the rows are merged, and a bucket has {}.",
-            utc_seconds(last.to_ms),
+            utc_seconds(report.merged.map_or(last.to_ms, |merged| merged.last_time)),
             millis_text(width(last))
         )?;
     }
