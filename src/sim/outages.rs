@@ -178,12 +178,14 @@ impl OutageLog {
                 *score.causes.entry((action, cause)).or_default() += 1;
             }
         }
-        let first_operation = self.operations.map_or(u64::MAX, |(_, time, _)| time);
+        // A process can crash when the faults end, without an operation.
+        let healed_at = cluster.healed_at().map(|time| time / MICROS_PER_MILLI);
+        let first_operation = self.operations.map(|(_, time, _)| time).or(healed_at);
         for outage in &recorded {
             let mut periods = self.periods.iter();
             score.spurious += u64::from(!periods.any(|it| overlap(outage, it).is_some()));
             let end = outage.to_ms.unwrap_or(u64::MAX - 1);
-            score.without_operation += u64::from(end < first_operation);
+            score.without_operation += u64::from(end < first_operation.unwrap_or(u64::MAX));
         }
         (recorded, score)
     }

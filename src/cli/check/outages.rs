@@ -68,10 +68,10 @@ fn describe(score: &OutageScore) -> String {
         );
     }
     if let (all @ 1.., fitting) = score.fitting() {
-        let fitting = percent(fitting, all);
+        let (fitting, all) = (count(fitting), counted(all, "cause"));
         let _ = write!(
             text,
-            ". After a single operation, {fitting} % of the causes fit it"
+            ". After a single operation, {fitting} of {all} fit it"
         );
     }
     text + "."

@@ -228,15 +228,14 @@ impl OutageDetector {
         let expired_for = (report.leases.expiration)
             .and_then(|expiration| (time + early_stop).checked_sub(expiration.physical()));
         let is_renewed = self.batch.common_expiration().physical() > now + early_stop;
+        let is_new = !node.has_missed_renewal && sent >= recorded_until + MIN_REPORTED_MS;
         match expired_for {
-            Some(expired_for) if is_renewed && sent >= recorded_until + MIN_REPORTED_MS => {
-                if !node.has_missed_renewal {
-                    // A clock that has stepped shows a time that has not passed.
-                    let from = sent
-                        .saturating_sub(expired_for)
-                        .max(previous.max(recorded_until));
-                    self.record_missed_renewal(id, from, groups);
-                }
+            Some(expired_for) if is_renewed && is_new => {
+                // A clock that has stepped shows a time that has not passed.
+                let from = sent
+                    .saturating_sub(expired_for)
+                    .max(previous.max(recorded_until));
+                self.record_missed_renewal(id, from, groups);
             }
             None if node.has_missed_renewal => {
                 self.evidence.node_mut(id).has_missed_renewal = false;
@@ -635,15 +634,16 @@ impl OutageDetector {
     // Results
 
     fn publish_changes(&mut self, now: u64) {
-        let first = self.open_changes.len();
+        let mut changed = Vec::new();
         for outage in &mut self.open {
             if outage.assign_number(&mut self.last_number, now)
                 && std::mem::take(&mut outage.is_changed)
             {
-                self.open_changes.push(Arc::new(outage.record.clone()));
+                changed.push(Arc::new(outage.record.clone()));
             }
         }
-        for record in self.open_changes[first..].to_vec() {
+        for record in changed {
+            self.open_changes.push(record.clone());
             self.enqueue(record);
         }
     }
