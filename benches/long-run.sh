@@ -5,6 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 days=${DAYS:-15}
+# With one more hour, a run does not end during the daily fault at which it began.
+hours=$((24 * days + 1))
 leasehold=${LEASEHOLD:-$(cargo build --release >&2 && echo target/release/leasehold)}
 place=$(mktemp -d)
 trap 'kill -9 $(jobs -p) 2>/dev/null; rm -rf "$place"' EXIT
@@ -29,15 +31,15 @@ row '' '' '/ stored' '' '' '' '' ''
 scenario=("$place/scenario.toml")
 stored_batches=0 stored_outages=0
 for run in 1 2 3 4 5 6; do
-    length=$((run % 2 == 0 ? days : 2 * days))
-    "$leasehold" run "${scenario[@]}" --data "$data" --speed max --for "${length}d" --listen 127.0.0.1:0 \
+    length=$((run % 2 == 0 ? hours : 2 * hours))
+    "$leasehold" run "${scenario[@]}" --data "$data" --speed max --for "${length}h" --listen 127.0.0.1:0 \
         >"$place/summary" 2>"$place/log" &
     pid=$! scenario=() end=exit
     while sleep 0.5 && kill -0 $pid 2>/dev/null; do
         memory=$(awk '/VmHWM/ { print int($2 / 1024) }' /proc/$pid/status 2>/dev/null) || break
         url=$(sed -n 's/^listening on //p' "$place/log")
         status=$(curl -sf "$url/v1/status") || continue
-        if ((run % 2 == 1 && $(field elapsed_ms <<<"$status") >= days * 86400000)); then
+        if ((run % 2 == 1 && $(field elapsed_ms <<<"$status") >= hours * 3600000)); then
             kill -9 $pid
             end='kill -9' batches=$(field batches <<<"$status") outages=$(field outages <<<"$status")
             break
@@ -51,7 +53,7 @@ for run in 1 2 3 4 5 6; do
     began=$(millis)
     all_batches=$("$leasehold" sizes --data "$data" --by 1d --csv | awk -F, 'NR > 1 { sum += $3 } END { print sum }')
     between=$(millis)
-    all_outages=$("$leasehold" outages --data "$data" --json | grep -o '"number"' | wc -l)
+    all_outages=$("$leasehold" outages --data "$data" --json | grep -o '"to_ms": *[0-9]' | wc -l)
     ended=$(millis)
     new_batches=$((all_batches - stored_batches)) new_outages=$((all_outages - stored_outages))
     row $((run * days)) "$end" "$batches / $new_batches" "$outages / $new_outages" "$memory" \

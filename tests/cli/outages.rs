@@ -115,6 +115,22 @@ fn open_outage_survives_kill_and_ends_in_the_next_run() {
 }
 
 #[test]
+fn driver_that_becomes_active_finds_the_cause_of_a_listed_outage() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let scenario = "cluster = { tables = 4 }
+        operation = [
+            { at = '10s', do = 'stall-store', for = '1m' },
+            { at = '11s', do = 'restart-driver', down = '1s' },
+        ]";
+    fs::write(path.join("away.toml"), scenario).unwrap();
+    let run = "run away.toml --speed=50 --for=90s --listen=127.0.0.1:0";
+    stdout_of(path, &run.split(' ').collect::<Vec<_>>());
+    let outages = &json_of(path, "outages")["outages"];
+    assert_eq!(column(outages, "cause"), json!(["store-away"]));
+}
+
+#[test]
 fn outage_that_no_driver_can_record_is_listed_and_survives_kill() {
     let folder = tempdir().unwrap();
     let path = folder.path();

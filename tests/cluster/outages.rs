@@ -6,6 +6,7 @@ use leasehold::cluster::scenario::Scenario;
 use leasehold::metastorage::memory::MemoryStore;
 use leasehold::placement::outages::OutageCause::{self, *};
 use leasehold::sim::campaign::Campaign;
+use leasehold::sim::outages::OutageScore;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_both_node_kinds};
 
@@ -31,25 +32,44 @@ fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
     run_scenario(&(cluster + &operations.collect::<String>()))
 }
 
+fn score_of(scenario: &Scenario, seeds: u64) -> OutageScore {
+    let campaign = Campaign {
+        scenario,
+        store_factory: MemoryStore::new_crashable,
+        jobs: 2,
+        stop: &AtomicBool::new(false),
+    };
+    let summary = campaign.run(0..seeds, |_| true).unwrap();
+    assert_eq!(summary.failed, None);
+    summary.measures.outage_score
+}
+
 #[test]
 fn single_faults_are_listed_with_a_cause_that_fits() {
     let mut scenario = Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap();
     // `leasehold check` fixes the settings that the file has.
     scenario.swarm.as_mut().unwrap().fixed = vec!["network-delay", "store-latency"];
-    let campaign = Campaign {
-        scenario: &scenario,
-        store_factory: MemoryStore::new_crashable,
-        jobs: 2,
-        stop: &AtomicBool::new(false),
-    };
-    let summary = campaign.run(0..1_000, |_| true).unwrap();
-    assert_eq!(summary.failed, None);
-    let score = summary.measures.outage_score;
+    let score = score_of(&scenario, 1_000);
     let (listed, fitting) = score.fitting();
     assert!(score.long_periods > 200, "{score:#?}");
     assert!(100 * score.listed >= 99 * score.long_periods, "{score:#?}");
     assert!(100 * fitting >= 95 * listed, "{score:#?}");
     assert_eq!((score.without_operation, score.spurious), (0, 0));
+}
+
+/// Over a slow network, nodes can report before their new leases arrive, or before the driver knows that these are stored.
+#[test]
+fn end_of_an_outage_is_no_further_outage() {
+    for fault in ["stall-store", "pause-driver"] {
+        let scenario = format!(
+            "duration = '1m30s'
+             cluster = {{ tables = 4 }}
+             network = {{ network-delay = '10ms..200ms' }}
+             operation = [{{ at = '30s', do = '{fault}', for = '12s' }}]"
+        );
+        let score = score_of(&Scenario::parse(&scenario).unwrap(), 50);
+        assert_eq!((score.recorded, score.listed), (50, 50), "{fault}");
+    }
 }
 
 #[test]

@@ -228,7 +228,8 @@ impl OutageDetector {
         let expired_for = (report.leases.expiration)
             .and_then(|expiration| (time + early_stop).checked_sub(expiration.physical()));
         let is_renewed = self.batch.common_expiration().physical() > now + early_stop;
-        let is_new = !node.has_missed_renewal && sent >= recorded_until + MIN_REPORTED_MS;
+        let is_new = !node.has_missed_renewal
+            && sent >= recorded_until.max(node.served_again_at) + MIN_REPORTED_MS;
         match expired_for {
             Some(expired_for) if is_renewed && is_new => {
                 // A clock that has stepped shows a time that has not passed.
@@ -304,6 +305,9 @@ impl OutageDetector {
         (self.last_number, self.last_end_ms) = (stored.progress.number, stored.progress.end_ms);
         self.recorded_until = stored.progress.end_ms;
         for mut record in stored.open {
+            if std::mem::take(&mut record.is_preview) {
+                self.evidence.diagnose_preview(&mut record, now);
+            }
             let (text, setting) = ("a driver became active", Some(Setting::Takeover));
             record.add_step((self.evidence).step(now, StepKind::DriverActive, text, setting));
             self.last_number = self.last_number.max(record.outage.number);
@@ -380,7 +384,10 @@ impl OutageDetector {
         let time = now.saturating_sub(2 * timings.tick_ms);
         detector.find_expired(time, Groups { assignments, state });
         let records = detector.open.into_iter().map(|it| it.record);
-        records.max_by_key(|record| record.outage.partitions)
+        Some(OutageRecord {
+            is_preview: true,
+            ..records.max_by_key(|record| record.outage.partitions)?
+        })
     }
 
     fn early_stop_ms(&self) -> u64 {
@@ -397,12 +404,15 @@ impl OutageDetector {
         rows.filter(|row| row.is_accepted() && !self.is_waiting(row.group()))
     }
 
-    /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored.
+    /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
+    /// and that was written in time to renew the lease.
     fn expiration(&self, row: &Row) -> u64 {
         let stored = row.expiration(self.batch.common_expiration()).physical();
         let (holder, _) = self.batch.dictionary().node(row.holder());
         match (row.own_expiration(), self.evidence.node(holder).applied) {
-            (None, Some((time, applied))) if time > self.written_at => stored.max(applied),
+            (None, Some((time, applied))) if time > self.written_at && time <= stored => {
+                stored.max(applied)
+            }
             _ => stored,
         }
     }
@@ -536,7 +546,7 @@ impl OutageDetector {
 
     fn update_waiting(&mut self, outage: &mut OpenOutage, now: u64, groups: Groups<'_>) {
         let (mut offer, mut obstacle, mut restarted) = (None, None, None);
-        let (mut is_any_served, mut is_idle) = (false, true);
+        let (mut new_holders, mut is_idle) = (BTreeSet::new(), true);
         let (count, horizon) = (outage.waiting.len(), now + self.early_stop_ms());
         outage.waiting.retain(|group| {
             if let Some(row) = self.batch.get(*group) {
@@ -546,7 +556,7 @@ impl OutageDetector {
                 } else if self.expiration(row) > horizon
                     && !self.evidence.node(id).has_missed_renewal
                 {
-                    is_any_served = true;
+                    new_holders.insert(id);
                     return false;
                 }
                 if outage.record.outage.nodes.contains(name) && !outage.holders.contains(&id) {
@@ -562,6 +572,9 @@ impl OutageDetector {
             is_idle &= state == GroupState::WithoutReplica;
             state != GroupState::Dropped
         });
+        for holder in &new_holders {
+            self.evidence.node_mut(*holder).served_again_at = now;
+        }
         if outage.waiting.len() < count {
             self.expirations = None;
         }
@@ -604,7 +617,7 @@ impl OutageDetector {
         if obstacle == Some(OutageCause::NoReplica) {
             add_step(now, StepKind::NoReplica, "no replica was up", None);
         }
-        if is_any_served && !outage.waiting.is_empty() {
+        if !new_holders.is_empty() && !outage.waiting.is_empty() {
             let text = "first partitions served again";
             add_step(now, StepKind::FirstServed, text, None);
         }
@@ -699,6 +712,7 @@ impl OpenOutage {
             },
             timeline: Vec::new(),
             is_imported,
+            is_preview: false,
             groups: Arc::default(),
         })
     }

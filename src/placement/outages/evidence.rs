@@ -9,7 +9,7 @@ use crate::model::ids::{Incarnation, NodeId};
 use crate::model::lease::NodeReport;
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
-use crate::placement::outages::outage::{OutageCause, Step, StepKind};
+use crate::placement::outages::outage::{OutageCause, OutageRecord, Step, StepKind};
 use crate::placement::rules::Model;
 
 /// Maximum number of changes of the driver's state that are kept.
@@ -78,6 +78,8 @@ pub(super) struct NodeEvidence {
     pub has_missed_renewal: bool,
     /// End of its last outage. Earlier times that it reports are recorded already.
     pub recorded_until: u64,
+    /// When a batch last gave it leases of groups in an outage. Its reports lack them until that batch has arrived.
+    pub served_again_at: u64,
 }
 
 /// The cause of an outage, and the observations that show it.
@@ -262,7 +264,7 @@ impl Evidence {
         }
         if self.writes_lost_at >= Some(renewed_at) {
             diagnosis.cause = OutageCause::StoreLostWrites;
-        } else if lapse.is_left_out || !self.blame_driver(lapse, now, &mut diagnosis) {
+        } else if lapse.is_left_out || !self.blame_driver(lapse.expiration, now, &mut diagnosis) {
             self.blame_holder(lapse, renewed_at, &mut diagnosis);
         }
         if let Some(time) = self.activated_at.filter(|time| *time > renewed_at) {
@@ -272,9 +274,25 @@ impl Evidence {
         diagnosis
     }
 
+    /// Decides why all leases have expired, for an outage that was stored while no driver was active.
+    pub fn diagnose_preview(&self, record: &mut OutageRecord, now: u64) {
+        let mut diagnosis = Diagnosis {
+            cause: record.outage.cause,
+            from: record.outage.from_ms,
+            at_least: false,
+            steps: Vec::new(),
+        };
+        let expiration = record.time_of(StepKind::LeaseExpired);
+        self.blame_driver(expiration.unwrap_or(diagnosis.from), now, &mut diagnosis);
+        record.outage.cause = diagnosis.cause;
+        for step in diagnosis.steps {
+            record.add_step(step);
+        }
+    }
+
     /// Returns false if the driver has worked for most of the time in which the renewal was due.
-    fn blame_driver(&self, lapse: &Lapse, now: u64, diagnosis: &mut Diagnosis) -> bool {
-        let due = (lapse.expiration).saturating_sub(self.timings.due_within_ms());
+    fn blame_driver(&self, expiration: u64, now: u64, diagnosis: &mut Diagnosis) -> bool {
+        let due = expiration.saturating_sub(self.timings.due_within_ms());
         let (mut for_store, mut without_driver, mut steps) = (0, 0, Vec::new());
         for (state, from, to) in self.states(due, now) {
             let duration = to.saturating_sub(from.max(due));

@@ -148,6 +148,9 @@ pub struct OutageRecord {
     pub timeline: Vec<Step>,
     /// Whether it was found in the batches of a dump, without the observations of a driver.
     pub is_imported: bool,
+    /// Whether no driver has seen it yet. The next active driver finds its cause.
+    #[serde(default)]
+    pub is_preview: bool,
     /// The partitions. They are stored in a format of their own.
     #[serde(skip)]
     pub groups: Arc<BTreeSet<GroupId>>,

@@ -373,6 +373,7 @@ mod tests {
             },
             timeline: Vec::new(),
             is_imported: false,
+            is_preview: false,
             groups: Arc::new(groups),
         }
     }
