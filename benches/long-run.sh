@@ -36,7 +36,8 @@ for run in 1 2 3 4 5 6; do
         >"$place/summary" 2>"$place/log" &
     pid=$! scenario=() end=exit
     while sleep 0.5 && kill -0 $pid 2>/dev/null; do
-        memory=$(awk '/VmHWM/ { print int($2 / 1024) }' /proc/$pid/status 2>/dev/null) || break
+        peak=$(awk '/VmHWM/ { print int($2 / 1024) }' /proc/$pid/status 2>/dev/null) || break
+        memory=${peak:-$memory}
         url=$(sed -n 's/^listening on //p' "$place/log")
         status=$(curl -sf "$url/v1/status") || continue
         if ((run % 2 == 1 && $(field elapsed_ms <<<"$status") >= hours * 3600000)); then

@@ -69,6 +69,8 @@ pub struct PlacementDriver {
     may_take_over: bool,
     /// Time of the newest batch that this driver has written, or of its takeover.
     batch_time: HybridTimestamp,
+    /// Whether this driver has written the stored batch, at `batch_time`.
+    is_batch_own: bool,
     /// Requests to stop prolongation, for the next batch.
     stops: BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease. They get the first offer.
@@ -150,6 +152,7 @@ impl PlacementDriver {
             lost_leases: LostLeases::default(),
             may_take_over: true,
             batch_time: HybridTimestamp::MIN,
+            is_batch_own: false,
             stops: BTreeMap::new(),
             leaders: BTreeMap::new(),
             balancer: Balancer::default(),
@@ -541,6 +544,7 @@ impl PlacementDriver {
         let write = BatchWrite {
             epoch,
             previous_revision: self.leases.revision,
+            previous_time: self.is_batch_own.then_some(self.batch_time),
             delta_log: self.leases.delta_log.clone(),
             record_kind: self.choose_record_kind(storage, &batch, &changed),
             format: storage.format,
@@ -781,6 +785,7 @@ impl PlacementDriver {
         self.unstored_since = None;
         self.on_epoch_confirmed();
         (self.leases.revision, self.batch_time) = (revision, write.time);
+        self.is_batch_own = true;
         for (group, change) in &plan.changes {
             // The negotiation continues if only the expiration of its lease has changed.
             let negotiated = change.as_ref().zip(self.negotiations.get(group));
@@ -865,7 +870,7 @@ impl PlacementDriver {
         self.required_version = stored.required_version;
         self.view.topology = self.eligible_nodes();
         self.are_all_groups_reached = None;
-        self.leases.revision = stored.revision;
+        (self.leases.revision, self.is_batch_own) = (stored.revision, false);
         self.leases.snapshot_format = stored.snapshot_format;
         self.leases.load_stored(stored.delta_log, &self.view);
         (self.outages).load(self.leases.batch(), self.time_ms());

@@ -81,6 +81,7 @@ impl Simulation {
         let request = StoreRequest::Write(Box::new(BatchWrite {
             epoch: Epoch::default(),
             previous_revision: 0,
+            previous_time: None,
             naive_bytes: naive_size(&batch) as u64,
             delta_log: DeltaLog::default(),
             batch,
@@ -340,6 +341,7 @@ impl Simulation {
                 time: decode_time(&epoch).ok(),
             },
             previous_revision: state.revision,
+            previous_time: None,
             naive_bytes: naive_size(&batch) as u64,
             delta_log: state.delta_log,
             batch,

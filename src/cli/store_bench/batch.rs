@@ -59,6 +59,7 @@ impl BatchStrategy {
         BatchWrite {
             epoch: self.epoch,
             previous_revision: self.revision,
+            previous_time: None,
             delta_log: self.delta_log.clone(),
             batch: self.batch.clone(),
             changed: Vec::new(),

@@ -268,6 +268,11 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         ));
     }
     conditions.push(Condition::Absent(next_delta));
+    // A restored store uses revisions again, but the key of a size row belongs to one batch only.
+    if let Some(time) = write.previous_time {
+        let row = Condition::ModRevision(size_key(time), write.previous_revision);
+        conditions.push(row);
+    }
     conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
     Transaction {
         conditions,

@@ -3,7 +3,9 @@
 use leasehold::cluster::event::ClusterEvent;
 use leasehold::placement::messages::DriverEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_both_node_kinds, run_with_operations};
+use crate::recorded_run::{
+    RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations,
+};
 
 const LOSSES: [&str; 5] = [
     "do = 'restore-store'\nage = '5s'\ndown = '1s'",
@@ -24,6 +26,22 @@ fn loss_is_reported_and_serving_is_back_within_15_s() {
             assert!(is_reported(&run), "{loss}");
             run.assert_served_within(15.0);
         }
+    }
+}
+
+/// The other write gets the revision of the driver's lost batch. The checker would find that the driver overwrites it.
+#[test]
+fn write_after_a_restore_is_not_taken_for_the_lost_batch() {
+    for layout in ["full", "delta"] {
+        run_scenario(&format!(
+            "duration = '1m'
+             cluster = {{ tables = 4, partitions = 5 }}
+             store = {{ layout = '{layout}' }}
+             operation = [
+                 {{ at = '32s', do = 'restore-store', age = '2500ms', down = '1ms' }},
+                 {{ at = '32100ms', do = 'concurrent-write' }},
+             ]"
+        ));
     }
 }
 

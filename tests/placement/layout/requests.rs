@@ -105,6 +105,7 @@ fn write_batch(
     let write = BatchWrite {
         epoch: epoch_of(epoch),
         previous_revision: known.revision,
+        previous_time: None,
         naive_bytes: leasehold::codec::naive_size(&batch) as u64,
         delta_log: known.delta_log,
         changed,
