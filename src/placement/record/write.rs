@@ -273,6 +273,8 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         let row = Condition::ModRevision(size_key(time), write.previous_revision);
         conditions.push(row);
     }
+    // A repeated request is not stored again, even if its delta was deleted meanwhile.
+    conditions.push(Condition::Absent(size_key(write.time)));
     conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
     Transaction {
         conditions,

@@ -100,6 +100,20 @@ fn write_batch(
     record_kind: RecordKind,
     format: Format,
 ) -> StoreReply {
+    execute(
+        store,
+        write_request(store, epoch, known, batch, record_kind, format),
+    )
+}
+
+fn write_request(
+    store: &MemoryStore,
+    epoch: u64,
+    known: StoredState,
+    batch: LeaseBatch,
+    record_kind: RecordKind,
+    format: Format,
+) -> StoreRequest {
     let groups = known.delta_log.batch().rows().iter().map(|row| row.group());
     let changed = groups.filter(|group| batch.get(*group).is_none()).collect();
     let write = BatchWrite {
@@ -109,7 +123,8 @@ fn write_batch(
         naive_bytes: leasehold::codec::naive_size(&batch) as u64,
         delta_log: known.delta_log,
         changed,
-        time: batch.common_expiration(),
+        // Each write has a time of its own.
+        time: (batch.common_expiration()).plus_millis(store.revision().unwrap()),
         batch,
         record_kind,
         format,
@@ -120,7 +135,7 @@ fn write_batch(
             ..Cause::default()
         },
     };
-    execute(store, StoreRequest::Write(Box::new(write)))
+    StoreRequest::Write(Box::new(write))
 }
 
 fn is_written(reply: &StoreReply) -> bool {
@@ -184,6 +199,25 @@ fn only_the_first_of_two_writes_on_the_same_state_succeeds() {
             assert_eq!(store.revision(), Ok(revision));
         }
     }
+}
+
+#[test]
+fn repeated_write_is_not_stored_again_after_its_delta_was_deleted() {
+    let (store, epoch) = store_with_deltas();
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
+    let known = state(&store);
+    let batch = known.delta_log.batch().clone();
+    let request = write_request(
+        &store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    );
+    assert!(is_written(&execute(&store, request.clone())));
+    write(&store, vec![Op::Delete(delta_key(1))]);
+    assert!(is_conflict(&execute(&store, request)));
 }
 
 #[test]
