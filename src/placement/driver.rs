@@ -69,7 +69,7 @@ pub struct PlacementDriver {
     may_take_over: bool,
     /// Time of the newest batch that this driver has written, or of its takeover.
     batch_time: HybridTimestamp,
-    /// Whether this driver has written the stored batch, at `batch_time`.
+    /// Whether this driver has certainly written the stored batch, at `batch_time`.
     is_batch_own: bool,
     /// Requests to stop prolongation, for the next batch.
     stops: BTreeMap<GroupId, StopProlongation>,
@@ -717,6 +717,8 @@ impl PlacementDriver {
         let Some(plan) = self.pending_write.take() else {
             return;
         };
+        // A conflict with equal leases can also come from another writer's batch.
+        self.is_batch_own = matches!(reply, StoreReply::Written { .. });
         match reply {
             StoreReply::Written {
                 revision,
@@ -785,7 +787,6 @@ impl PlacementDriver {
         self.unstored_since = None;
         self.on_epoch_confirmed();
         (self.leases.revision, self.batch_time) = (revision, write.time);
-        self.is_batch_own = true;
         for (group, change) in &plan.changes {
             // The negotiation continues if only the expiration of its lease has changed.
             let negotiated = change.as_ref().zip(self.negotiations.get(group));

@@ -152,7 +152,7 @@ pub struct BatchWrite {
     pub epoch: Epoch,
     /// Revision of the previous batch; 0 if there is none.
     pub previous_revision: Revision,
-    /// Time of the previous batch, if this driver has written it.
+    /// Time of the previous batch, if this driver has certainly written it.
     pub previous_time: Option<HybridTimestamp>,
     /// The stored leases that the new batch is made of.
     pub delta_log: DeltaLog,
