@@ -431,6 +431,8 @@ fn no_violation_without_an_injected_bug() {
         FAR_NODE,
         DEAF_HOLDER,
         ISOLATED_DRIVER,
+        SLOW_DRIVER,
+        WRITE_CONFLICTS,
         MISSED_REVISIONS,
     ];
     for text in scenarios {

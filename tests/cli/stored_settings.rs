@@ -264,7 +264,7 @@ fn swarm_draws_no_given_setting() {
 fn swarm_draws_settings_that_fit_the_given_ones() {
     for flags in [
         "--lease-interval 2m --max-skew 20s --seeds 20..21",
-        "--detection 0s --seeds 9..10",
+        "--detection 0s --seeds 9..10 --for 190s",
         "--model ignite-3 --network-delay 1ms..600ms --seeds 47..48",
     ] {
         stdout_of(folder().path(), 0, &format!("check {flags}"));

@@ -195,7 +195,7 @@ fn forecast_of_a_day_allows_for_leases_that_get_older() {
         json(
             folder.path(),
             0,
-            &format!("{command} day.toml --data mine --json"),
+            &format!("{command} day.toml --data mine --lease-interval 1m --json"),
         )
     };
     let forecast = run("plan")["storage"]["formats"][1]["bytes_per_day"]

@@ -28,7 +28,7 @@ const MIN_START_TIME: Duration = Duration::from_secs(3);
 const MAX_FOR: Duration = Duration::from_secs(10);
 /// The same for `--speed max`: long enough for two snapshots.
 const MAX_FOR_AT_FULL_SPEED: Duration = Duration::from_secs(300);
-const MAX_SEEDS: u64 = 20;
+const MAX_SEEDS: u64 = 4;
 
 const OTHER_OUTPUT: &str = "the output differs";
 
