@@ -17,6 +17,16 @@ pub(crate) fn duration(millis: u64) -> String {
     }
 }
 
+/// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been longer.
+pub(crate) fn marked_duration(outage: &Outage, now: u64) -> String {
+    let mark = match (outage.to_ms, outage.at_least) {
+        (None, _) => ">",
+        (_, true) => "≥",
+        _ => "",
+    };
+    format!("{mark}{}", duration(outage.duration_ms(now)))
+}
+
 /// One line for each outage, and the meaning of its marks. `begin` is the title of the column of the begin, and how to
 /// write a time. An outage that has not ended counts until `now`.
 pub(crate) fn outage_table(
@@ -27,14 +37,7 @@ pub(crate) fn outage_table(
     let table = Table::of(outages)
         .right("#", |it| it.number.to_string())
         .left(begin.0, |it| begin.1(it.from_ms))
-        .right("duration", |it| {
-            let mark = match (it.to_ms, it.at_least) {
-                (None, _) => ">",
-                (_, true) => "≥",
-                _ => "",
-            };
-            format!("{mark}{}", duration(it.duration_ms(now)))
-        })
+        .right("duration", |it| marked_duration(it, now))
         .right("partitions", |it| count(it.partitions))
         .left("cause", |it| it.cause.to_string())
         .left("nodes", |it| match it.nodes.join(",") {

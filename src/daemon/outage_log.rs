@@ -13,6 +13,12 @@ use crate::placement::messages::DriverEvent;
 use crate::placement::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
 use crate::placement::record::outages;
 
+/// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
+const STORE_AGAIN_DIVISOR: u64 = 64;
+
+/// The same, at least; milliseconds of cluster time.
+const MIN_STORE_AGAIN_MS: u64 = 1_000;
+
 /// The outages in the view and in the log.
 pub struct OutageLog {
     view: Arc<View>,
@@ -20,9 +26,9 @@ pub struct OutageLog {
     is_simulated: bool,
     /// The outages that have not ended, by number.
     open: BTreeMap<u64, Arc<OutageRecord>>,
-    /// Whether one has begun since [`take_unstored`](Self::take_unstored).
-    has_new: bool,
-    /// The highest number and the latest end that were shown, or stored at the start.
+    /// Whether one has begun or changed since [`take_unstored`](Self::take_unstored).
+    has_changed: bool,
+    /// The highest number and the latest end that were shown, or stored at the start; the time of the last write.
     progress: OutageProgress,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
@@ -39,7 +45,7 @@ impl OutageLog {
             view,
             is_simulated,
             open: open.map(|it| (it.outage.number, Arc::new(it))).collect(),
-            has_new: false,
+            has_changed: false,
             active_driver: 0,
         }
     }
@@ -97,17 +103,23 @@ impl OutageLog {
         }
     }
 
-    /// The open outages of a simulated cluster, if one is new or the process ends. The process stores them itself, because its
-    /// drivers may be unable to. The next run would otherwise continue at a time before an outage that was shown.
+    /// The open outages of a simulated cluster, if one has changed or become longer, or if the process ends. The process
+    /// stores them itself, with the cluster time, because its drivers may be unable to. The next run would otherwise
+    /// continue at an earlier time, and make an outage shorter than it was shown.
     pub fn take_unstored(&mut self, is_ending: bool) -> Vec<(Arc<OutageRecord>, OutageProgress)> {
-        if !self.is_simulated || !(std::mem::take(&mut self.has_new) || is_ending) {
+        if !self.is_simulated || self.open.is_empty() {
             return Vec::new();
         }
         let time_ms = self.view.status().time;
-        let progress = OutageProgress {
-            time_ms,
-            ..self.progress
-        };
+        let is_longer = self.open.values().any(|record| {
+            let step = record.outage.duration_ms(time_ms) / STORE_AGAIN_DIVISOR;
+            time_ms >= self.progress.time_ms + step.max(MIN_STORE_AGAIN_MS)
+        });
+        if !(std::mem::take(&mut self.has_changed) || is_longer || is_ending) {
+            return Vec::new();
+        }
+        self.progress.time_ms = time_ms;
+        let progress = self.progress;
         self.open
             .values()
             .map(|record| (record.clone(), progress))
@@ -123,7 +135,7 @@ impl OutageLog {
             return;
         }
         self.progress.number = self.progress.number.max(number);
-        self.has_new |= is_new;
+        self.has_changed = true;
         if is_new {
             let at = utc(outage.from_ms);
             warn!(%at, cause, partitions, "outage {number} began");

@@ -81,6 +81,10 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     failure_of(path, &["outages", "--since", "1m", "--until", "2m"], 2);
     failure_of(path, &["outages", "table"], 2);
     failure_of(path, &["outages", "--node", "nodeX"], 2);
+    let (_, text) = output(path, &["outages", "table/201"]);
+    assert!(text.contains("table/201 has no lease"), "{text}");
+    let (_, text) = output(path, &["outages", "table/7", "--since", "1s"]);
+    assert_eq!(text, "No recorded outage matches.\n");
     stdout_of(path, &["verify"]);
 }
 
@@ -160,6 +164,36 @@ fn outage_that_no_driver_can_record_is_listed_and_survives_kill() {
     assert_eq!(column(outages, "from_ms"), json!([outage["from_ms"]]));
     let duration_ms = outages[0]["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
     assert!(duration_ms > 2_000, "{outages}");
+}
+
+#[test]
+fn outage_of_the_store_keeps_its_duration_and_cause_after_kill() {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let scenario = "cluster = { tables = 4 }
+        operation = [{ at = '10s', do = 'stall-store', for = '9d' }]";
+    fs::write(path.join("away.toml"), scenario).unwrap();
+    let run = ["run", "away.toml", "--speed=100", "--listen=127.0.0.1:0"];
+    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
+    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    let has_lasted = |minutes: std::ops::Range<u32>| {
+        let table = stdout_of(path, &["outages"]);
+        minutes
+            .into_iter()
+            .any(|it| table.contains(&format!(">{it}m")))
+    };
+    wait_until("it has lasted 4 minutes", || has_lasted(4..60));
+    drop(process);
+    assert!(has_lasted(1..60));
+
+    stdout_of(
+        path,
+        &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
+    );
+    let outage = &json_of(path, "outages")["outages"][0];
+    let duration_ms = outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
+    assert!(duration_ms > 60_000, "{outage}");
+    assert_eq!(outage["cause"], "store-away");
 }
 
 /// The periods in which any group was not served: begin, end and groups.

@@ -103,6 +103,7 @@ fn buckets_and_rows_cover_merged_history() {
     for (flags, expected) in [
         ("--by 0", "at least 1s"),
         ("--by 1ms", "at least 1s"),
+        ("--by 1month", "such as 30d"),
         ("--since 1m --until 5m", "the range is empty"),
     ] {
         let printed = failure(&sizes(flags), 2);

@@ -172,6 +172,16 @@ impl Leases {
     }
 }
 
+/// Whether a table, zone or partition has a lease now.
+pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
+    let listing = match source {
+        Source::Instance(client) => fetch_all(client, None, None)?,
+        Source::Store(store) => read_all(&**store, None, None)?,
+    };
+    let range = selection.range();
+    Ok((listing.leases.iter()).any(|it| range.contains(&it.lease.group)))
+}
+
 /// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
 fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandError> {
     let now = source.cluster_time()?;

@@ -6,10 +6,11 @@ use std::fmt::Write;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::outage_table::{duration, outage_table};
+use crate::cli::outage_table::{duration, marked_duration, outage_table};
 use crate::cli::output::{
     self, CommandError, count, counted, utc, utc_seconds, wrapped_list, wrapped_text,
 };
+use crate::cli::query::leases::has_lease;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs, read_error};
 use crate::cluster::scenario::ProcessNames;
@@ -23,7 +24,8 @@ const MAX_TABLES: usize = 12;
 
 /// Show when partitions were not served, and why
 ///
-/// Prints one line for each outage, also for those of earlier runs and of an imported history.
+/// Prints one line for each outage, also for those of earlier runs and of an imported history. They
+/// are sorted by their begin, and numbered in the order of their detection.
 /// Queries the instance that runs on the data directory. If there is none, reads the directory.
 ///
 /// The active driver records an outage when a lease has expired, or when a node reports that it did
@@ -57,7 +59,7 @@ pub(crate) struct Outages {
 impl Outages {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let source = self.source.open()?;
-        let now = source.cluster_time()?;
+        let now = cluster_time(&source)?;
         if let Some(number) = self.explain {
             let details = read_details(&source, number)?;
             return match self.json {
@@ -80,8 +82,15 @@ impl Outages {
             ProcessNames::check_node(node, source.nodes()?)
                 .map_err(|reason| CommandError::Usage(format!("--node: {reason}")))?;
         }
+        if let (Some(group), []) = (self.group, &list.outages[..])
+            && matches!(has_lease(&source, group), Ok(false))
+        {
+            output::warn(format_args!(
+                "{group} has no lease: it does not exist, or was dropped"
+            ));
+        }
         // A slow store may have taken seconds.
-        let now = source.cluster_time()?;
+        let now = cluster_time(&source)?;
         if self.json {
             return output::print_json(&json!(list));
         }
@@ -100,6 +109,16 @@ impl Outages {
         }
         output::print(&text)
     }
+}
+
+/// The time until which an open outage counts. An outage can be stored long after the last heartbeat.
+fn cluster_time(source: &Source) -> Result<u64, CommandError> {
+    let time = source.cluster_time()?;
+    let Source::Store(store) = source else {
+        return Ok(time);
+    };
+    let stored = outages::read_stored(&**store).map_err(|error| read_error(error.into()))?;
+    Ok(time.max(stored.progress.time_ms))
 }
 
 pub(super) fn read_list(
@@ -137,12 +156,14 @@ fn summarize(outages: &[Outage], now: u64) -> String {
         return String::new();
     };
     let durations = outages.iter().map(|it| it.duration_ms(now));
+    let is_exact = outages.iter().all(|it| it.to_ms.is_some() && !it.at_least);
     let mut text = format!(
-        "{}, {} in total. `--explain {}` shows the longest, {}.\n",
+        "{}, {}{} in total. `--explain {}` shows the longest, {}.\n",
         counted(outages.len() as u64, "outage"),
+        if is_exact { "" } else { "≥" },
         duration(durations.fold(0, u64::saturating_add)),
         longest.number,
-        duration(longest.duration_ms(now)),
+        marked_duration(longest, now),
     );
     let mut causes = BTreeMap::<_, u64>::new();
     for outage in outages {
@@ -150,6 +171,7 @@ fn summarize(outages: &[Outage], now: u64) -> String {
     }
     if causes.len() < outages.len() {
         let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));
+        let causes = ["by cause:".to_owned()].into_iter().chain(causes);
         let _ = writeln!(text, "{}", wrapped_list(causes));
     }
     text

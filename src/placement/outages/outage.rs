@@ -183,7 +183,9 @@ impl OutageRecord {
             _ => "",
         };
         let assumption = match self.is_imported {
-            true => "A maximum clock skew of 500 ms is assumed.",
+            true => {
+                "Ignite's nodes stop serving one maximum clock skew before their leases expire; 500 ms is assumed."
+            }
             false => "",
         };
         let sentences = [cause.description(), limits, assumption];

@@ -36,8 +36,8 @@ const MAX_TABLE_BUCKETS: u64 = 32;
 /// naive format. A bucket shows its largest number of leases, and its bar the stored bytes. The
 /// sums and the rates per day are those of the selected batches.
 ///
-/// Rows that are older than the setting retain-sizes, by default a day, exist only as sums of 10
-/// minutes.
+/// The sizes of each batch are stored with it, as a "size row". Rows that are older than the setting
+/// retain-sizes, by default a day, exist only as sums of 10 minutes.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
@@ -48,7 +48,8 @@ const MAX_TABLE_BUCKETS: u64 = 32;
 pub(crate) struct Sizes {
     #[command(flatten)]
     source: SourceArgs,
-    /// Sum up the batches in buckets of this width, for example 10m, 1h or 1d
+    /// Sum up the batches in buckets of this width, for example 10m, 1h or 1d. Buckets begin at
+    /// multiples of it since 1970-01-01 UTC, so weeks begin on Thursday
     #[arg(long, value_name = "DURATION", value_parser = parse_width)]
     by: Option<u64>,
     #[command(flatten)]
@@ -74,8 +75,14 @@ pub(crate) struct Sizes {
 }
 
 fn parse_width(text: &str) -> Result<u64, String> {
+    // The average lengths, with which durations are parsed.
+    const MONTH_MS: u64 = 2_630_016_000;
+    const YEAR_MS: u64 = 31_557_600_000;
     match parse_millis(text)? {
         ..MIN_BUCKET_MS => Err(ReportError::TooNarrow.to_string()),
+        width if width.is_multiple_of(MONTH_MS) || width.is_multiple_of(YEAR_MS) => {
+            Err("months and years differ in length: use days, such as 30d".to_owned())
+        }
         width => Ok(width),
     }
 }
@@ -107,7 +114,8 @@ impl Sizes {
         let automatic = BucketWidth::ForCount(MAX_TABLE_BUCKETS);
         let width = self.by.map_or(automatic, BucketWidth::Millis);
         let report = source.size_report(since, until, width)?;
-        if let Some(merged) = report.merged {
+        let has_sums = self.by.is_some() || !self.csv;
+        if let Some(merged) = report.merged.filter(|_| has_sums) {
             warn_if_range_is_exceeded(merged, since, until);
         }
         let is_long = report.summary.rows > MAX_TABLE_ROWS || report.merged.is_some();
@@ -191,7 +199,7 @@ impl Sizes {
         if summary.rows == 0 {
             return print(match self.range.is_unlimited() {
                 true => "No batch is stored.\n",
-                false if self.last.is_some() => "No single row is stored in this range.\n",
+                false if self.last.is_some() => "No batch of this range has a row of its own.\n",
                 false => "No batch is stored in this range.\n",
             });
         }
@@ -228,7 +236,7 @@ fn newest_time(source: &Source) -> Result<u64, CommandError> {
 
 fn warn_of_merged_rows(merged: MergedRange) {
     warn(format_args!(
-        "the rows of {} until {} UTC are merged: --by shows their sums",
+        "the rows of {} until {} UTC\nare merged: --by shows their sums",
         counted(merged.batches, "batch"),
         utc(merged.last_time)
     ));

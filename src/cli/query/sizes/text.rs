@@ -118,6 +118,12 @@ fn duration(millis: u64) -> String {
 pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     write_totals(out, summary)?;
     write!(out, "\n{}", purposes(summary))?;
+    if summary.bytes_by_purpose.snapshots != summary.snapshot_bytes {
+        writeln!(
+            out,
+            "Without deltas each batch is a snapshot, and counts for what it has changed."
+        )?;
+    }
     if let (Some(first), Some(last)) = (summary.first, summary.last) {
         write!(out, "\n{}", ends(first, last))?;
     }
