@@ -64,6 +64,17 @@ bugs! {
     SlowDriverKept "a driver with a slow link to the store is not replaced",
     IsolatedDriverKept "a driver that reaches no node is not replaced",
     ClockLowerBound "a node takes the earliest time that the driver's clock can show, not the latest",
+    EarlyRelease "a holder stops serving when its lease is denied, and the next lease begins at once",
+    DoneNotRemembered "a node reports Done without moving its clock, which can then step back",
+    DoneWhileServing "a node reports Done while a request under the lease is running",
+    DoneNotCompared "Done ends all leases of a node, also those with a later stored expiration",
+    StartBeforeDone "the next lease starts at the driver's time, which can be before the expiration",
+    DownAsDone "a node that has left the topology counts as done",
+    DoneNotStored "Done is not stored with the batch that relies on it",
+    RouteByPrimary "requests are routed by `primary`, which names no node shortly before the expiration",
+    StopWithoutStart "a late request not to prolong a lease ends the holder's next lease",
+    ClockNotMovedToStart "a successor serves while its clock shows less than the start of its lease",
+    SuccessorNotChecked "a prepared successor gets the lease although it has left the topology",
 }
 
 #[cfg(test)]

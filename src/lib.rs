@@ -59,6 +59,7 @@
 //!
 //! * `decode`: decode a batch of Apache Ignite 3, and compare its size in all formats
 //! * `lease`: drive a [`PlacementDriver`] by hand through the life of a lease
+//! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
 //! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
 //!
 //! docs/ARCHITECTURE.md explains the modules. They are reachable by path for the tests, the benchmarks and the
@@ -113,7 +114,7 @@ pub use crate::codec::{
 pub use crate::model::batch::{LeaseBatch, Row};
 pub use crate::model::hlc::HybridTimestamp;
 pub use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-pub use crate::model::lease::Lease;
+pub use crate::model::lease::{Lease, LeaseId};
 
 // The protocol: the placement driver and a node, as state machines.
 pub use crate::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse};
@@ -124,6 +125,16 @@ pub use crate::placement::messages::{ClockReadings, Input as DriverInput, Output
 pub use crate::placement::record::{StoredState, execute_request, read as read_leases};
 pub use crate::placement::replica::{Input as ReplicaInput, Output as ReplicaOutput, Replica};
 pub use crate::placement::storage_policy::{RetentionConfig, StorageFormat};
+
+// A node in a program of one's own.
+#[cfg(feature = "program")]
+pub use crate::daemon::node::{
+    NodeError,
+    embedded::{EmbeddedNode, NodeOptions, RequestGuard},
+    events::{LeaseEvent, LeaseEvents},
+};
+#[cfg(feature = "program")]
+pub use crate::daemon::tls::{Tls, TlsFiles};
 
 // Stores.
 pub use crate::metastorage::memory::MemoryStore;

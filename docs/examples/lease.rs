@@ -7,8 +7,8 @@ use std::error::Error;
 
 use leasehold::{
     Assignment, ClockReadings, DriverInput, DriverOutput, GrantDecision, GroupId, Incarnation,
-    LeaseGrantedResponse, MemoryStore, NodeId, PlacementDriver, ReaderVersion, Topology,
-    execute_request, read_leases,
+    LeaseGranted, LeaseGrantedResponse, MemoryStore, NodeId, PlacementDriver, ReaderVersion,
+    Topology, execute_request, read_leases,
 };
 
 /// Time at which the program begins, milliseconds since the Unix epoch.
@@ -28,17 +28,23 @@ fn step(driver: &mut PlacementDriver, store: &MemoryStore, time: u64, input: Dri
                 let reply = execute_request(store, ReaderVersion::default(), request, None);
                 DriverInput::Reply(id, reply)
             }
-            DriverOutput::Offer(node, offer) => {
-                println!("{time:>6} ms: offer of {}, accepted", offer.group);
-                DriverInput::Answer(LeaseGrantedResponse {
-                    group: offer.group,
-                    start: offer.start,
-                    node,
-                    decision: GrantDecision::Accepted,
-                    sent: offer.sent,
-                })
+            DriverOutput::Offers(node, offers) => {
+                let accept = |offer: LeaseGranted| {
+                    println!("{time:>6} ms: offer of {}, accepted", offer.group);
+                    LeaseGrantedResponse {
+                        group: offer.group,
+                        start: offer.start,
+                        node,
+                        decision: GrantDecision::Accepted,
+                        sent: offer.sent,
+                    }
+                };
+                DriverInput::Answers(offers.into_iter().map(accept).collect())
             }
-            DriverOutput::StopAnswer(..) | DriverOutput::Event(_) => continue,
+            // Without an answer to Prepare, the next lease is offered like the first.
+            DriverOutput::Prepare(..) | DriverOutput::StopAnswer(..) | DriverOutput::Event(_) => {
+                continue;
+            }
         };
         step(driver, store, time, reply);
     }

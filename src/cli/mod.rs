@@ -42,8 +42,8 @@ use crate::cli::output::{CommandError, USAGE_EXIT_CODE};
 use crate::cli::plan::Plan;
 use crate::cli::query::leases::Leases;
 use crate::cli::query::load::Hot;
+use crate::cli::query::nodes::Nodes;
 use crate::cli::query::outages::Outages;
-use crate::cli::query::peers::Peers;
 use crate::cli::query::sizes::Sizes;
 use crate::cli::query::verify::Verify;
 use crate::cli::run::Run;
@@ -75,7 +75,7 @@ enum Command {
     Outages(Outages),
     Leases(Leases),
     Hot(Hot),
-    Peers(Peers),
+    Nodes(Nodes),
     Verify(Verify),
     Backup(Backup),
     Restore(Restore),
@@ -102,7 +102,7 @@ impl Command {
             Self::Outages(command) => command.run(),
             Self::Leases(command) => command.run(),
             Self::Hot(command) => command.run(),
-            Self::Peers(command) => command.run(),
+            Self::Nodes(command) => command.run(),
             Self::Verify(command) => command.run(),
             Self::Backup(command) => command.run(),
             Self::Restore(command) => command.run(),

@@ -2,20 +2,17 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::pin::pin;
 
 use clap::Args;
-use tokio::sync::oneshot;
 
 use crate::cli::args::tls::{TlsArgs, server_url};
 use crate::cli::args::{self, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, count, counted, print_message};
+use crate::daemon::node::NodeError;
+use crate::daemon::node::embedded::{EmbeddedNode, NodeOptions};
 use crate::daemon::node::handle::NodeSummary;
-use crate::daemon::node::{NodeError, NodeRuntime};
-use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, SUPPORTED_VERSIONS};
-use crate::node::NodeConfig;
 use crate::server::node::{NodeService, serve};
 
 /// Run one node of a cluster of real processes
@@ -25,7 +22,7 @@ use crate::server::node::{NodeService, serve};
 /// reconnects. Over HTTP it lists its leases, has metrics, and accepts client requests (see
 /// docs/HTTP.md).
 ///
-/// After SIGTERM or Ctrl-C the node serves until its leases have expired. A second signal ends it
+/// After SIGTERM or Ctrl-C the node serves until its leases expire, and hands them over. A second signal ends it
 /// immediately.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -67,44 +64,30 @@ impl Node {
         let access = args::access_for_address(self.listen, self.token_file.as_deref(), &self.tls)?;
         let mut drivers = Vec::new();
         for text in &self.driver {
-            let url = server_url(text, access.token.as_deref(), &access.tls)?;
-            if drivers.contains(&url) {
-                return Err(CommandError::Usage(format!(
-                    "--driver has {url} twice: remove one"
-                )));
-            }
-            drivers.push(url);
+            drivers.push(server_url(text, access.token.as_deref(), &access.tls)?.to_string());
         }
-        let config = NodeConfig {
-            batching: BatchingConfig::default(),
-            sample_every: 1,
-            drivers: drivers.len(),
-            host: self.protocol.host(),
-            versions: self.protocol.versions(SUPPORTED_VERSIONS),
-        };
         let (runtime, mut signals) = live::start_runtime(1)?;
-        let supports_binary = config.versions.max >= BINARY_STATISTICS_VERSION;
         let (listener, address) = runtime.block_on(args::listen(self.listen))?;
+        let versions = self.protocol.versions(SUPPORTED_VERSIONS);
+        let (node, _) = EmbeddedNode::start(NodeOptions {
+            name: self.name.clone(),
+            drivers,
+            token: access.token.clone(),
+            tls: access.tls.clone(),
+            host: self.protocol.host(),
+            versions,
+            listen_address: Some(address),
+        })?;
         print_message(&format!(
             "{}; listening on {}",
             self.name,
             args::local_url(address, &access.tls)
         ));
-        let (leave, left) = oneshot::channel();
-        let token = access.token.as_deref();
-        let (node, handle) = NodeRuntime::new(
-            self.name.as_str().into(),
-            config,
-            drivers,
-            token,
-            &access.tls,
-            address,
-            left,
-        );
+        let handle = node.handle();
         let service = NodeService {
             node: handle.clone(),
             access,
-            supports_binary,
+            supports_binary: versions.max >= BINARY_STATISTICS_VERSION,
         };
         let result = runtime.block_on(async {
             let shown = handle.clone();
@@ -112,18 +95,16 @@ impl Node {
                 bar.set_message(status_line(&shown.summary()));
             }));
             let server = tokio::spawn(serve(listener, service));
-            let mut node = pin!(node.run());
-            let mut leave = Some(leave);
-            let result = loop {
-                tokio::select! {
-                    result = &mut node => break result,
-                    signal = signals.wait() => {
-                        let Some(leave) = leave.take() else {
+            let result = tokio::select! {
+                result = node.ended() => result,
+                signal = signals.wait() => {
+                    print_message(&format!("{signal}, ending when its leases are handed over"));
+                    tokio::select! {
+                        result = node.leave() => result,
+                        signal = signals.wait() => {
                             print_message(&format!("{signal} again, ending immediately"));
-                            break Ok(());
-                        };
-                        print_message(&format!("{signal}, ending when its leases have expired"));
-                        let _ = leave.send(());
+                            Ok(())
+                        }
                     }
                 }
             };
@@ -139,7 +120,10 @@ impl Node {
 
 impl From<NodeError> for CommandError {
     fn from(error: NodeError) -> Self {
-        Self::Failed(error.to_string())
+        match error {
+            NodeError::InvalidOptions(reason) => Self::Usage(reason),
+            error => Self::Failed(error.to_string()),
+        }
     }
 }
 

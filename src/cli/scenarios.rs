@@ -27,6 +27,7 @@ built_in! {
     "steady"
     "table-churn"
     "rolling-restart"
+    "handover"
     "failover"
     "hot-spot"
     "day"

@@ -12,11 +12,14 @@ use crate::model::workload::SplitMix64;
 /// Maximum number of distances between the nodes of a replica set.
 const MAX_DISTANCES: usize = 8;
 
+/// Minimum number of slots once the nodes have changed. Groups of one slot have the same replicas.
+const MIN_SLOTS: usize = 16_384;
+
 /// Tables and zones by kind and id, each with its number of partitions.
 pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 
 /// The existing tables and zones. Each partition is a replication group.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Catalog {
     seed: u64,
     objects: Objects,
@@ -25,8 +28,12 @@ pub struct Catalog {
     last_table: i32,
     /// All replica sets. Groups share them.
     sets: Vec<Arc<[Replica]>>,
-    /// Number of sets, from the first, among which new groups draw theirs.
-    drawn_sets: usize,
+    /// The set of each slot. A group draws its slot.
+    slots: Vec<usize>,
+    /// The nodes that have replicas.
+    nodes: Vec<NodeName>,
+    /// Number of replicas of a group, if there are enough nodes.
+    replicas: usize,
     /// Groups whose replicas are not the drawn ones, or are moving.
     moved: BTreeMap<GroupId, AssignedSets>,
     /// Leaders of groups that are not led by their first replica.
@@ -45,7 +52,7 @@ impl Catalog {
     /// nodes at a fixed distance. Sets with the same first node therefore differ in the others.
     pub fn new(seed: u64, nodes: Vec<NodeName>, replicas: usize) -> Self {
         let count = nodes.len();
-        let replicas = replicas.min(count);
+        let (wanted, replicas) = (replicas, replicas.min(count));
         // At these distances, all nodes of a set are different.
         let distances = (1..count.max(2))
             .filter(|distance| (1..replicas).all(|step| step * distance % count != 0));
@@ -72,7 +79,9 @@ impl Catalog {
             objects: BTreeMap::new(),
             group_count: 0,
             last_table: 0,
-            drawn_sets: sets.len(),
+            slots: (0..sets.len()).collect(),
+            nodes,
+            replicas: wanted,
             sets,
             moved: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -119,7 +128,7 @@ impl Catalog {
             let alternatives = if assignments.contains_key(&group) {
                 0
             } else {
-                self.drawn_sets
+                self.slots.len()
             };
             let others = (1..alternatives).map(|step| (own + step) % alternatives);
             let has_holder = |set: &usize| {
@@ -223,7 +232,10 @@ impl Catalog {
     /// Starts to move the replicas of a group to the next set.
     pub fn start_move(&mut self, group: GroupId) {
         let mut assigned = self.assigned_sets(group);
-        assigned.pending = Some((assigned.stable + 1) % self.drawn_sets.max(1));
+        assigned.pending = self
+            .slots
+            .get((assigned.stable + 1) % self.slots.len().max(1))
+            .copied();
         self.moved.insert(group, assigned);
     }
 
@@ -241,13 +253,64 @@ impl Catalog {
     }
 
     fn assigned_sets(&self, group: GroupId) -> AssignedSets {
-        self.moved.get(&group).copied().unwrap_or_else(|| {
-            let drawn = SplitMix64::new(self.seed ^ group.packed()).below(self.drawn_sets as u64);
-            AssignedSets {
-                stable: drawn as usize,
+        self.moved
+            .get(&group)
+            .copied()
+            .unwrap_or_else(|| AssignedSets {
+                stable: self.slots.get(self.slot(group)).copied().unwrap_or(0),
                 pending: None,
-            }
-        })
+            })
+    }
+
+    fn slot(&self, group: GroupId) -> usize {
+        SplitMix64::new(self.seed ^ group.packed()).below(self.slots.len() as u64) as usize
+    }
+
+    /// The nodes that have replicas.
+    pub fn nodes(&self) -> &[NodeName] {
+        &self.nodes
+    }
+
+    /// Places the replicas on other nodes. Returns the groups whose replicas change.
+    ///
+    /// Only the replicas of removed nodes move, and as many as the new nodes get. Each slot ranks the nodes by a hash
+    /// (rendezvous hashing: Thaler and Ravishankar, 1998). So if a catalog begins without nodes, its placement depends only on
+    /// the present ones, not on the order in which they came and went.
+    pub fn set_nodes(&mut self, nodes: Vec<NodeName>) -> Vec<GroupId> {
+        if nodes == self.nodes {
+            return Vec::new();
+        }
+        let before = self.assignments();
+        // A group stays in the set that it has drawn.
+        let copies = MIN_SLOTS.div_ceil(self.slots.len().max(1));
+        let slots = self
+            .slots
+            .iter()
+            .flat_map(|set| std::iter::repeat_n(*set, copies));
+        self.slots = slots.collect();
+        self.slots
+            .resize(self.slots.len().max(MIN_SLOTS), usize::MAX);
+
+        let old_sets = std::mem::take(&mut self.sets);
+        let mut placement = Placement::new(&self.nodes, &nodes, self.replicas, &old_sets);
+        let mut moved = std::mem::take(&mut self.moved);
+        for (group, assigned) in &mut moved {
+            let slot = self.slot(*group);
+            assigned.stable = placement.place(slot, assigned.stable);
+            assigned.pending = assigned.pending.map(|set| placement.place(slot, set));
+        }
+        for (slot, set) in self.slots.iter_mut().enumerate() {
+            *set = placement.place(slot, *set);
+        }
+        (self.sets, self.moved) = (placement.sets, moved);
+        self.nodes = nodes;
+        let mut leaders = std::mem::take(&mut self.leaders);
+        leaders.retain(|group, leader| self.assignment(*group).has_replica_on(leader));
+        self.leaders = leaders;
+        let changed = before
+            .into_iter()
+            .filter(|(group, old)| self.assignment(*group) != *old);
+        changed.map(|(group, _)| group).collect()
     }
 
     /// The leader of a group's consensus; `None` during an election and if all replicas are away.
@@ -293,6 +356,83 @@ impl Catalog {
     }
 }
 
+/// Fits replica sets to other nodes.
+struct Placement<'a> {
+    /// The nodes, each with the hash of its name and whether it is new.
+    nodes: Vec<(&'a NodeName, u64, bool)>,
+    replicas: usize,
+    /// For each old set, the indexes of the nodes that are left.
+    old_sets: Vec<Vec<usize>>,
+    /// The new sets, and their indexes by the indexes of their nodes.
+    sets: Vec<Arc<[Replica]>>,
+    indexes: BTreeMap<Vec<usize>, usize>,
+}
+
+impl<'a> Placement<'a> {
+    fn new(
+        old: &[NodeName],
+        new: &'a [NodeName],
+        replicas: usize,
+        old_sets: &[Arc<[Replica]>],
+    ) -> Self {
+        let hash = |name: &str| {
+            (name.bytes()).fold(0, |state, byte| {
+                SplitMix64::new(state ^ u64::from(byte)).next()
+            })
+        };
+        let indexes: BTreeMap<_, _> = new.iter().zip(0..).collect();
+        let left = |set: &Arc<[Replica]>| {
+            let voters = set.iter().filter(|replica| replica.is_voter);
+            voters
+                .filter_map(|it| indexes.get(&it.name).copied())
+                .collect()
+        };
+        Self {
+            nodes: new
+                .iter()
+                .map(|name| (name, hash(name), !old.contains(name)))
+                .collect(),
+            replicas,
+            old_sets: old_sets.iter().map(left).collect(),
+            sets: Vec::new(),
+            indexes: BTreeMap::new(),
+        }
+    }
+
+    /// The set that replaces an old one in a slot.
+    fn place(&mut self, slot: usize, old_set: usize) -> usize {
+        let rank = |node: &usize| SplitMix64::new(self.nodes[*node].1 ^ slot as u64).next();
+        let mut set = self.old_sets.get(old_set).cloned().unwrap_or_default();
+        let size = self.replicas.max(set.len()).min(self.nodes.len());
+        let mut best: Vec<_> = (0..self.nodes.len())
+            .map(|node| (rank(&node), node))
+            .collect();
+        if size < best.len() {
+            best.select_nth_unstable(size);
+            best.truncate(size);
+        }
+        best.sort_unstable();
+        for (_, node) in best.iter().filter(|(_, node)| self.nodes[*node].2) {
+            if set.len() == size
+                && let Some(worst) = set.iter().copied().max_by_key(rank)
+            {
+                set.retain(|node| *node != worst);
+            }
+            set.push(*node);
+        }
+        for (_, node) in best {
+            if set.len() < size && !set.contains(&node) {
+                set.push(node);
+            }
+        }
+        *self.indexes.entry(set).or_insert_with_key(|set| {
+            let names = set.iter().map(|node| self.nodes[*node].0.clone());
+            self.sets.push(Assignment::stable(names).stable);
+            self.sets.len() - 1
+        })
+    }
+}
+
 fn groups(kind: GroupKind, object: i32, partitions: u32) -> impl Iterator<Item = GroupId> {
     let first = GroupId::first_of(kind, object);
     (0..partitions).map(move |partition| first.with_partition(partition))
@@ -303,6 +443,55 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    /// The replicas that are on another node than before.
+    fn moved_replicas(before: &Catalog, after: &Catalog) -> usize {
+        let moved = |group| {
+            let (old, new) = (before.assignment(group), after.assignment(group));
+            (new.stable.iter())
+                .filter(|it| !old.has_replica_on(&it.name))
+                .count()
+        };
+        before.groups().map(moved).sum()
+    }
+
+    #[test]
+    fn only_the_replicas_of_an_added_or_removed_node_move() {
+        let nodes = |count| {
+            (1..=count)
+                .map(|n| format!("n{n}").into())
+                .collect::<Vec<NodeName>>()
+        };
+        let replicas_on = |catalog: &Catalog, name: &str| {
+            let groups = catalog.groups();
+            groups
+                .filter(|it| catalog.assignment(*it).has_replica_on(&name.into()))
+                .count()
+        };
+        let mut five = Catalog::new(7, nodes(5), 3);
+        five.create(GroupKind::Table, 1, 6_000);
+        let mut six = five.clone();
+        assert_eq!(six.set_nodes(nodes(6)).len(), replicas_on(&six, "n6"));
+        assert_eq!(moved_replicas(&five, &six), replicas_on(&six, "n6"));
+        assert!(replicas_on(&six, "n6").abs_diff(3_000) < 150);
+        let mut four = five.clone();
+        four.set_nodes(nodes(4));
+        assert_eq!(moved_replicas(&five, &four), replicas_on(&five, "n5"));
+        assert!(four.assignments().values().all(|it| it.stable.len() == 3));
+
+        let from_nothing = |steps: &[usize]| {
+            let mut catalog = Catalog::new(7, Vec::new(), 3);
+            catalog.create(GroupKind::Table, 1, 500);
+            steps
+                .iter()
+                .for_each(|count| drop(catalog.set_nodes(nodes(*count))));
+            catalog
+        };
+        assert_eq!(
+            moved_replicas(&from_nothing(&[5]), &from_nothing(&[1, 2, 7, 5])),
+            0
+        );
+    }
 
     #[test]
     fn replica_sets_have_distinct_nodes_and_vary_by_first_node() {

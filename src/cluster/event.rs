@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cluster::members::MemberState;
 use crate::cluster::queue::{Micros, TraceHash};
 use crate::cluster::scenario::{Operation, Process};
 use crate::cluster::serving::{ServingStart, UnservedPeriod};
@@ -15,7 +16,7 @@ use crate::model::batch::Row;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-use crate::model::lease::{LeaseGranted, LeaseGrantedResponse};
+use crate::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::messages::{self, DriverEvent, RequestId, StoreReply, StoreRequest};
 use crate::placement::record::watch::LeaseEvent;
@@ -58,11 +59,19 @@ pub enum Event {
     },
     /// The store restarts after a crash.
     StoreUp,
-    /// An input arrives at a node's replica.
+    /// A list of inputs arrives at a node's replica.
     Node {
         index: usize,
         id: NodeId,
-        input: replica::Input,
+        inputs: Vec<replica::Input>,
+    },
+    /// Leases may have expired on the clock of a node that watches the store.
+    Expiration { index: usize, id: NodeId },
+    /// A node's requests to these groups end.
+    RequestsEnd {
+        index: usize,
+        id: NodeId,
+        groups: Vec<GroupId>,
     },
     /// A stored batch arrives at a node.
     Watch {
@@ -90,6 +99,12 @@ pub enum Event {
     NodeUp(usize),
     /// A node crashes.
     NodeDown(usize),
+    /// A node announces its stop. It comes back after the downtime, with another release if one is given.
+    NodeLeaves {
+        index: usize,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    },
     /// The membership service detects that a node has started.
     Joined { index: usize, id: NodeId },
     /// The membership service detects that a node is down.
@@ -120,9 +135,11 @@ impl Event {
     pub(crate) fn process(&self) -> Option<Process> {
         match self {
             Self::Driver { index, .. } | Self::Tick { index, .. } => Some(Process::Driver(*index)),
-            Self::Node { index, .. } | Self::Watch { index, .. } | Self::Progress { index, .. } => {
-                Some(Process::Node(*index))
-            }
+            Self::Node { index, .. }
+            | Self::Expiration { index, .. }
+            | Self::RequestsEnd { index, .. }
+            | Self::Watch { index, .. }
+            | Self::Progress { index, .. } => Some(Process::Node(*index)),
             Self::Connection(event) => event.process(),
             Self::Request(_) => Some(Process::Store),
             _ => None,
@@ -169,10 +186,13 @@ impl Event {
                     ]);
                 }
             }
-            Self::Node { index, id, input } => {
+            Self::Node { index, id, inputs } => {
                 hash.add_words(&[4, *index as u64, id.halves().0]);
-                digest_node_input(input, hash);
+                (inputs.iter()).for_each(|input| digest_node_input(input, hash));
             }
+            Self::Expiration { index, .. } => hash.add_words(&[27, *index as u64]),
+            Self::RequestsEnd { index, .. } => hash.add_words(&[28, *index as u64]),
+            Self::NodeLeaves { index, .. } => hash.add_words(&[29, *index as u64]),
             Self::Watch { index, id, batch } => hash.add_words(&[
                 5,
                 *index as u64,
@@ -283,13 +303,16 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
         } => {
             hash.add_words(&[6, epoch.unwrap_or(0), heartbeat.unwrap_or(0)]);
         }
-        Input::Answer(answer) => hash.add_words(&[
-            7,
-            answer.group.packed(),
-            answer.start.packed(),
-            answer.node.halves().0,
-            answer.sent.packed(),
-        ]),
+        Input::Answers(answers) => {
+            for answer in answers {
+                let (group, node) = (answer.group.packed(), answer.node.halves().0);
+                hash.add_words(&[7, group, answer.start.packed(), node, answer.sent.packed()]);
+            }
+        }
+        Input::Ready(ready) => {
+            hash.add_words(&[14, ready.node.halves().0, ready.leases.len() as u64])
+        }
+        Input::Draining(nodes) => hash.add_words(&[15, nodes.len() as u64]),
         Input::StopProlongation(stop) => {
             hash.add_words(&[8, stop.group.packed(), stop.holder.halves().0])
         }
@@ -321,6 +344,8 @@ fn digest_node_input(input: &replica::Input, hash: &mut TraceHash) {
         Input::Offered { offer, .. } => [1, offer.group.packed(), offer.start.packed()],
         Input::CaughtUp(group, start) => [2, group.packed(), start.packed()],
         Input::Resign(group, _) => [4, group.packed(), 0],
+        Input::Prepare(prepare) => [5, prepare.leases.len() as u64, prepare.sent.packed()],
+        Input::Prepared(leases) => [6, leases.len() as u64, 0],
     });
 }
 
@@ -387,13 +412,6 @@ pub struct WatchedBatch {
 }
 
 impl WatchedBatch {
-    /// Id of the node that has accepted the lease of a group.
-    pub(crate) fn holder(&self, group: GroupId) -> Option<NodeId> {
-        let batch = &self.update.batch;
-        let row = batch.get(group).filter(|row| row.is_accepted())?;
-        Some(batch.dictionary().node(row.holder()).0)
-    }
-
     /// Groups whose lease a node has accepted.
     pub(crate) fn held_by(&self, id: NodeId) -> Vec<GroupId> {
         let batch = &self.update.batch;
@@ -531,6 +549,16 @@ pub enum ClusterEvent {
     Healed,
     /// The node with this index answered an offer. Its replica is in the state of that moment.
     OfferAnswered(usize, LeaseGrantedResponse),
+    /// A node is ready for the leases after some others.
+    Ready(Ready),
+    /// The node with this index and id is done with the leases that expire until a time.
+    Done(usize, NodeId, HybridTimestamp),
+    /// A holder requests that its lease is not prolonged.
+    StopRequested(StopProlongation),
+    /// A node has a new state.
+    MemberState(NodeName, MemberState),
+    /// An operation of the scenario was refused, for this reason.
+    OperationRefused(String),
     /// A node, given by index and id, has seen leases begin and end.
     TrackerEvents(usize, NodeId, Vec<TrackerEvent>),
     /// Nodes serve groups that no node served before this event.

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{ClusterEvent, Event};
-use crate::cluster::process::{REPORT_INTERVAL, node_index};
+use crate::cluster::members::{MemberState, NodeCommand, NodeCommandError};
+use crate::cluster::process::{NodeProcess, ProcessClock, node_index, report_interval};
 use crate::cluster::scenario::{Operation, Process, ProcessSelector};
-use crate::model::ids::{Incarnation, NodeId};
+use crate::driver::{Driver, DriverInput};
+use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::topology::{Assignments, ReaderVersion};
+use crate::placement::lost_leases::Members;
 use crate::placement::messages::Input;
 
 impl Cluster {
     pub(super) fn start_node(&mut self, index: usize) {
-        if self.nodes[index].id().is_some() {
+        if self.nodes[index].id().is_some() || !self.is_member(index) {
             return;
         }
         if self.ctx.scenario.rules().elects_any_replica {
@@ -44,6 +47,7 @@ impl Cluster {
         self.close_connections(node);
         self.network.reset_stream(node);
         self.nodes[index].stop(&mut self.ctx, id);
+        self.is_serving_outdated = true;
     }
 
     /// Adds a node to the topology, if it can be reached.
@@ -68,7 +72,13 @@ impl Cluster {
         let node = &self.nodes[index];
         if self.topology.id_of(&node.name) == Some(id) {
             let name = node.name.clone();
-            self.topology.remove_node(&name);
+            match node.leaving_since.is_some() && self.ctx.scenario.rules().hands_over_leases {
+                true => self.topology.set_leaving(Incarnation {
+                    name: name.clone(),
+                    id,
+                }),
+                false => self.topology.remove_node(&name),
+            }
             self.publish_topology();
             self.report_leaders_after_election(&name);
         }
@@ -87,14 +97,154 @@ impl Cluster {
         );
     }
 
-    /// A node is about to stop: it leaves the topology, and serves until its leases expire.
-    pub(super) fn start_leaving(&mut self, index: usize) {
-        let node = &mut self.nodes[index];
-        node.leaving_since = node.leaving_since.or(Some(self.ctx.now));
-        if let Some(id) = node.id() {
-            self.on_node_left(index, id);
+    /// A graceful restart, with another release if one is given. The node leaves the topology, and stops when it is done with
+    /// its leases. If the model has no handover, it stops at once.
+    pub(super) fn shut_down_node(
+        &mut self,
+        index: usize,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    ) {
+        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let reader_version = reader_version.unwrap_or(node.reader_version);
+        let Some(id) = node.id() else {
+            node.reader_version = reader_version;
+            return self.ctx.schedule(now + downtime, Event::NodeUp(index));
+        };
+        node.leaving_since = node.leaving_since.or(Some(now));
+        node.restart = Some((downtime, reader_version));
+        self.on_node_left(index, id);
+        self.step_connected_node(index, |node, now| node.leave(now));
+        if !self.ctx.scenario.rules().hands_over_leases {
+            self.stop_node(index);
+        } else if let Some((replica, physical)) = self.nodes[index].watching(now) {
+            replica.leave(physical, self.ctx.scenario.timings.lease_interval_ms);
+            self.finish_expired(index);
         }
-        self.step_connected_node(index, |node, _| node.leave());
+    }
+
+    /// Schedules the restart of a node as one of several. Returns when the next one may begin.
+    pub(super) fn schedule_restart(
+        &mut self,
+        index: usize,
+        at: Micros,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    ) -> Micros {
+        let timings = &self.ctx.scenario.timings;
+        let mut next_at = at + downtime + self.settling_time();
+        if self.ctx.scenario.rules().hands_over_leases {
+            next_at += (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
+            self.ctx.schedule(
+                at,
+                Event::NodeLeaves {
+                    index,
+                    downtime,
+                    reader_version,
+                },
+            );
+        } else if let Some(reader_version) = reader_version {
+            let process = Process::Node(index);
+            self.ctx.schedule(
+                at,
+                Event::Upgraded {
+                    process,
+                    reader_version,
+                },
+            );
+            self.ctx.schedule(at + downtime, Event::NodeUp(index));
+        } else {
+            self.restart_node(index, at - self.ctx.now, downtime);
+        }
+        next_at
+    }
+
+    /// Whether a node is part of the cluster.
+    pub(super) fn is_member(&self, index: usize) -> bool {
+        self.member_states.of(&self.nodes[index].name) != MemberState::Removed
+    }
+
+    /// Indexes of the nodes that are part of the cluster.
+    pub(super) fn member_indexes(&self) -> Vec<usize> {
+        (0..self.nodes.len())
+            .filter(|it| self.is_member(*it))
+            .collect()
+    }
+
+    /// Drains, resumes, adds or removes a node. An added node starts at once.
+    pub(super) fn change_node(
+        &mut self,
+        command: NodeCommand,
+        name: &str,
+    ) -> Result<(), NodeCommandError> {
+        let known = self.names.node(name).ok();
+        let name = known.map_or(name.into(), |index| self.nodes[index].name.clone());
+        let mut states = self.member_states.clone();
+        states.apply(command, &name, self.names.nodes())?;
+        if command == NodeCommand::Remove {
+            let is_up = |name: &NodeName| self.topology().id_of(name).is_some();
+            states.check_removal(&name, &self.catalog, is_up)?;
+        }
+        let state = states.of(&name);
+        let index = self.names.add_node(&name);
+        if index == self.nodes.len() {
+            let clock = ProcessClock::new(0, self.ctx.scenario.clock_bound_ms());
+            (self.nodes).push(NodeProcess::new(index, name, clock, &self.ctx.scenario));
+            self.network.add_receiver(Process::Node(index));
+        }
+        if state == MemberState::Joining {
+            self.set_member_state(index, MemberState::Member);
+            self.start_node(index);
+        } else {
+            self.set_member_state(index, state);
+        }
+        Ok(())
+    }
+
+    /// Completes the removal of the nodes that no lease names any more.
+    pub(super) fn finish_removals(&mut self) {
+        let driver = self.main_driver().map(Driver::placement);
+        let removing = self.member_states.with_state(MemberState::Removing);
+        let drained = removing.filter(|name| driver.is_some_and(|it| it.is_drained(name)));
+        let indexes: Vec<_> = drained
+            .filter_map(|name| node_index(&self.nodes, name))
+            .collect();
+        for index in indexes {
+            self.set_member_state(index, MemberState::Removed);
+            self.stop_node(index);
+        }
+    }
+
+    /// Sets the state of a node, places the replicas, and informs the drivers.
+    fn set_member_state(&mut self, index: usize, state: MemberState) {
+        let name = self.nodes[index].name.clone();
+        self.member_states.set(&name, state);
+        self.ctx.emit(ClusterEvent::MemberState(name, state));
+        for driver in 0..self.drivers.len() {
+            self.step_driver(driver, DriverInput::Members(self.members()));
+        }
+        self.stream_to_drivers(None, &Input::Draining(self.member_states.draining()));
+        let nodes = self.member_states.with_replicas(self.names.nodes());
+        let groups = self.catalog.set_nodes(nodes);
+        self.publish_assignments(&groups);
+    }
+
+    /// The processes of the cluster, for the drivers.
+    fn members(&self) -> Members {
+        let nodes = self.member_indexes().into_iter();
+        let nodes: Arc<[_]> = nodes.map(|index| self.nodes[index].name.clone()).collect();
+        Members {
+            node_count: nodes.len(),
+            nodes,
+            removed: self
+                .member_states
+                .with_state(MemberState::Removed)
+                .cloned()
+                .collect(),
+            removals: self.member_states.removals(),
+            has_other_drivers: self.drivers.len() > 1,
+            min_wait_ms: 0,
+        }
     }
 
     /// Removes nodes from the topology that have been unreachable for too long. They join again, under the
@@ -115,8 +265,10 @@ impl Cluster {
 
     /// Sends the periodic reports of the nodes that watch the store.
     pub(super) fn send_node_reports(&mut self) {
-        self.ctx
-            .schedule(self.ctx.now + REPORT_INTERVAL, Event::NodeReports);
+        self.ctx.schedule(
+            self.ctx.now + report_interval(&self.ctx.scenario),
+            Event::NodeReports,
+        );
         for index in 0..self.nodes.len() {
             self.send_node_report(index);
         }
@@ -146,9 +298,9 @@ impl Cluster {
 
     pub(super) fn start_driver(&mut self, index: usize, assignments: Arc<Assignments>) {
         self.network.reset_stream(Process::Driver(index));
+        let members = self.members();
         let driver = &mut self.drivers[index];
-
-        driver.start(&self.ctx, assignments);
+        driver.start(&self.ctx, assignments, members);
         // The topology has the driver's release before the driver starts its work, so that other drivers write
         // a format that it can read.
         let previous = self.topology.min_reader_version();
@@ -156,7 +308,11 @@ impl Cluster {
         if self.topology.min_reader_version() != previous {
             self.publish_topology();
         }
-        self.drivers[index].schedule_first_inputs(&mut self.ctx, &self.topology);
+        self.drivers[index].schedule_first_inputs(
+            &mut self.ctx,
+            &self.topology,
+            self.member_states.draining(),
+        );
     }
 
     pub(super) fn stop_driver(&mut self, index: usize) {
@@ -199,22 +355,23 @@ impl Cluster {
         let downtime = micros(operation.down());
         let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;
         let mut at = self.ctx.now;
-        let nodes = (0..self.nodes.len()).map(|index| (Process::Node(index), Event::NodeUp(index)));
-        let drivers =
-            (0..self.drivers.len()).map(|index| (Process::Driver(index), Event::DriverUp(index)));
-        for (process, restart) in nodes.chain(drivers) {
-            if !target.covers(process) {
-                continue;
+        for index in self.member_indexes() {
+            if target.covers(Process::Node(index)) {
+                at = self.schedule_restart(index, at, downtime, Some(reader_version));
             }
-            let stop = Event::Upgraded {
-                process,
-                reader_version,
-            };
-            self.ctx.schedule(at, stop);
-            self.ctx.schedule(at + downtime, restart);
-            at += downtime + self.settling_time();
-            if matches!(process, Process::Driver(_)) {
-                at += takeover;
+        }
+        for index in 0..self.drivers.len() {
+            let process = Process::Driver(index);
+            if target.covers(process) {
+                self.ctx.schedule(
+                    at,
+                    Event::Upgraded {
+                        process,
+                        reader_version,
+                    },
+                );
+                self.ctx.schedule(at + downtime, Event::DriverUp(index));
+                at += downtime + self.settling_time() + takeover;
             }
         }
     }

@@ -15,6 +15,7 @@
 //! * [`network`]: link faults, delays of messages, ordered streams from the store;
 //! * `connections`: connections between drivers and nodes that get their leases from a driver, not from the store;
 //! * [`catalog`]: tables, replicas and group leaders;
+//! * [`members`]: which nodes are draining or removed;
 //! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
@@ -28,6 +29,7 @@ mod connections;
 pub mod context;
 pub mod event;
 mod lifecycle;
+pub mod members;
 pub mod network;
 pub mod operations;
 mod packets;
@@ -51,6 +53,7 @@ pub(crate) use crate::cluster::clients::{READ_COST, WRITE_COST};
 use crate::cluster::connections::Connections;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedBatch};
+use crate::cluster::members::{MemberState, MemberStates};
 use crate::cluster::network::{LinkState, MessageCounts, Network};
 use crate::cluster::process::{DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess};
 use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario};
@@ -59,7 +62,7 @@ use crate::driver::{Driver, DriverInput};
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
-use crate::model::ids::NodeId;
+use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::topology::{Assignments, Topology};
 use crate::placement::leadership::Role;
@@ -85,6 +88,8 @@ pub struct Cluster {
     connections: Connections,
     clients: Clients,
     catalog: Catalog,
+    /// Nodes that the scenario adds later count as removed until then.
+    member_states: MemberStates,
     serving: ServingState,
     /// Whether a node has applied leases since `serving` was updated.
     is_serving_outdated: bool,
@@ -115,6 +120,8 @@ pub struct RestoredState {
     pub leases: LeaseBatch,
     /// Number of operations that have chosen the next node in turn.
     pub next_node_index: usize,
+    /// The nodes that are draining or being removed.
+    pub member_states: MemberStates,
 }
 
 impl Cluster {
@@ -139,7 +146,11 @@ impl Cluster {
         let mut ctx = Context::new(scenario, started_at);
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
-        let names = scenario.process_names();
+        let names = scenario.all_process_names();
+        let mut member_states = state.member_states.clone();
+        for name in names.nodes().iter().skip(shape.nodes as usize) {
+            member_states.set(name, MemberState::Removed);
+        }
         let max_offset_ms = scenario.clocks.max_offset_ms;
         let bound_ms = scenario.clock_bound_ms();
         let mut clock = || ProcessClock::new(ctx.rng.random_range(0..=max_offset_ms), bound_ms);
@@ -151,7 +162,7 @@ impl Cluster {
             .collect();
         let mut catalog = Catalog::new(
             scenario.seed,
-            names.nodes().to_vec(),
+            member_states.with_replicas(names.nodes()),
             shape.replicas as usize,
         );
         catalog.create_all(&state.objects.clone().unwrap_or_else(|| shape.objects()));
@@ -170,6 +181,7 @@ impl Cluster {
             connections: Connections::default(),
             clients: Clients::new(scenario.seed, started_at),
             catalog,
+            member_states,
             serving: ServingState::default(),
             topology: Topology::default(),
             is_serving_outdated: false,
@@ -185,7 +197,8 @@ impl Cluster {
 
     /// Starts all processes, and schedules the first periodic events and the operations.
     fn start(&mut self, state: &RestoredState) {
-        for (index, node) in self.nodes.iter_mut().enumerate() {
+        for index in self.member_indexes() {
+            let node = &mut self.nodes[index];
             let drawn = self.ctx.draw_node_id();
             let id = state.node_ids.get(index).copied().unwrap_or(drawn);
             let incarnation = node.start(&self.ctx, id);
@@ -353,18 +366,19 @@ impl Cluster {
             Event::Synced { revision, .. } => self.store.on_sync(&self.ctx, revision),
             Event::WatchSent { event, .. } => self.on_watch(&event),
             Event::StoreUp => self.start_store(),
-            Event::Node {
-                index,
-                id,
-                input:
+            Event::Node { index, id, inputs } => match &inputs[..] {
+                [
                     replica::Input::Offered {
                         offer,
                         leader: None,
                     },
-            } if !offer.force && !self.ctx.scenario.rules().repeats_offers => {
-                self.keep_offer_during_election(index, id, offer)
-            }
-            Event::Node { index, id, input } => self.step_node(index, id, input),
+                ] if !offer.force && !self.ctx.scenario.rules().repeats_offers => {
+                    self.keep_offer_during_election(index, id, offer.clone())
+                }
+                _ => self.step_node(index, id, inputs),
+            },
+            Event::Expiration { index, .. } => self.finish_expired(index),
+            Event::RequestsEnd { index, groups, .. } => self.end_requests(index, &groups),
             Event::Watch { index, batch, .. } => {
                 // A driver may wait for the confirmation of this batch before it publishes the new leases.
                 if self.nodes[index].on_batch(&mut self.ctx, &batch)
@@ -372,6 +386,7 @@ impl Cluster {
                 {
                     self.send_node_report(index);
                 }
+                self.finish_expired(index);
             }
             // Only clients that look up the primary of a later time wait for its content.
             Event::Progress { index, .. } => self.nodes[index].detect_pause(self.ctx.now),
@@ -384,6 +399,15 @@ impl Cluster {
             Event::NodeDown(index) => {
                 if self.healed_at.is_none() {
                     self.stop_node(index);
+                }
+            }
+            Event::NodeLeaves {
+                index,
+                downtime,
+                reader_version,
+            } => {
+                if self.healed_at.is_none() {
+                    self.shut_down_node(index, downtime, reader_version);
                 }
             }
             Event::Joined { index, id } => self.on_node_joined(index, id),
@@ -453,6 +477,8 @@ impl Cluster {
                 driver.is_some_and(|it| it.running.is_some() && it.generation == *generation)
             }
             Event::Node { index, id, .. }
+            | Event::Expiration { index, id }
+            | Event::RequestsEnd { index, id, .. }
             | Event::Watch { index, id, .. }
             | Event::Progress { index, id, .. }
             | Event::Joined { index, id } => {
@@ -541,7 +567,18 @@ impl Cluster {
         self.names.name(ProcessSelector::One(process))
     }
 
-    /// All nodes, up or down.
+    /// Which nodes are draining or removed.
+    pub fn member_states(&self) -> &MemberStates {
+        &self.member_states
+    }
+
+    /// The groups whose lease a draining node keeps, because no other node can take it.
+    pub fn kept_by(&self, node: &str) -> &[GroupId] {
+        self.main_driver()
+            .map_or(&[], |driver| driver.placement().kept_by(node))
+    }
+
+    /// All nodes: up, down or removed.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
     }

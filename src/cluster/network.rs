@@ -134,6 +134,11 @@ impl Network {
         }
     }
 
+    /// Adds a receiver of streams.
+    pub fn add_receiver(&mut self, process: Process) {
+        self.streams.entry(process).or_default();
+    }
+
     pub fn add_fault(&mut self, fault: LinkFault) {
         self.faults.push(fault);
     }

@@ -10,13 +10,15 @@ use thiserror::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::catalog::Catalog;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
+use crate::cluster::context::{Micros, micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
+use crate::cluster::members::{NodeCommand, NodeCommandError};
 use crate::cluster::network::{FaultKind, LinkFault};
-use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess};
+use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess, local_time};
 use crate::cluster::scenario::{
     Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, StoreSettings,
 };
+use crate::model::batch::Row;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
 use crate::placement::leadership::Role;
 use crate::placement::messages::Input;
@@ -53,16 +55,16 @@ impl Cluster {
             }
             Action::StopNode => {
                 let node = self.select_node(operation);
-                self.shut_down_node(node, downtime);
+                self.shut_down_node(node, downtime, None);
             }
             Action::StartNode => {
                 let node = self.select_node(operation);
                 self.start_node(node);
             }
             Action::RollingRestart => {
-                let interval = downtime + self.settling_time();
-                for node in 0..self.nodes.len() {
-                    self.restart_node(node, node as Micros * interval, downtime);
+                let mut at = self.ctx.now;
+                for node in self.member_indexes() {
+                    at = self.schedule_restart(node, at, downtime, None);
                 }
             }
             Action::RestartStorm => {
@@ -161,6 +163,20 @@ impl Cluster {
                     self.clients.add_hotspot(self.ctx.now, &held, operation);
                 }
             }
+            Action::DrainNode | Action::ResumeNode | Action::AddNode | Action::RemoveNode => {
+                if let (Some(command), Some(name)) =
+                    (operation.action.node_command(), &operation.node)
+                    && let Err(error) = self.change_node(command, name)
+                {
+                    (self.ctx).emit(ClusterEvent::OperationRefused(format!(
+                        "{operation}: {error}"
+                    )));
+                }
+            }
+            Action::LongRequests => {
+                let node = self.select_node(operation);
+                self.begin_requests(node, end);
+            }
         }
     }
 
@@ -175,7 +191,8 @@ impl Cluster {
         let named = name.and_then(|name| self.names.node(name).ok());
         named.unwrap_or_else(|| {
             self.next_node_index += 1;
-            (self.next_node_index - 1) % self.nodes.len()
+            let members = self.member_indexes();
+            members[(self.next_node_index - 1) % members.len()]
         })
     }
 
@@ -200,17 +217,35 @@ impl Cluster {
             .schedule(stopped_at + downtime, Event::NodeUp(node));
     }
 
-    /// A graceful restart: the node stops after its last lease has expired on every clock. If the model has no
-    /// handover, it stops at once.
-    fn shut_down_node(&mut self, node: usize, downtime: Micros) {
-        if !self.ctx.scenario.rules().hands_over_leases {
-            self.start_leaving(node);
-            return self.restart_node(node, 0, downtime);
+    /// Lets a node begin a request to each group that it serves.
+    fn begin_requests(&mut self, index: usize, end: Micros) {
+        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let Some((replica, physical)) = node.replica(now).filter(|_| !node.is_paused()) else {
+            return;
+        };
+        let id = replica.incarnation().id;
+        let groups: Vec<_> = replica.served_rows(physical).map(Row::group).collect();
+        for group in &groups {
+            if let Some((replica, physical)) = node.watching(now) {
+                replica.begin_request(*group, physical);
+            } else if let Some(node) = node.connected() {
+                node.begin_request(local_time(now), *group);
+            }
         }
-        let timings = &self.ctx.scenario.timings;
-        let delay = (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
-        self.start_leaving(node);
-        self.restart_node(node, delay, downtime);
+        self.ctx
+            .schedule(end, Event::RequestsEnd { index, id, groups });
+    }
+
+    pub(super) fn end_requests(&mut self, index: usize, groups: &[GroupId]) {
+        if let Some((replica, _)) = self.nodes[index].watching(self.ctx.now) {
+            groups.iter().for_each(|group| replica.end_request(*group));
+        }
+        self.finish_expired(index);
+        self.step_connected_node(index, |node, now| {
+            groups
+                .iter()
+                .for_each(|group| node.end_request(now, *group))
+        });
     }
 
     fn crash_driver(&mut self, operation: &Operation) {
@@ -325,7 +360,7 @@ impl Cluster {
     }
 
     /// Sends the replicas of these groups to all drivers.
-    fn publish_assignments(&mut self, groups: &[GroupId]) {
+    pub(super) fn publish_assignments(&mut self, groups: &[GroupId]) {
         let change = |group: &GroupId| {
             let exists = self.catalog.contains(*group);
             (*group, exists.then(|| self.catalog.assignment(*group)))
@@ -352,9 +387,9 @@ impl Cluster {
             let drawn = self.ctx.rng.random_range(0..2 * replicas.len().max(1));
             let candidate = replicas.get(drawn).map(|replica| replica.name.clone());
             let candidate = candidate.filter(|_| self.ctx.scenario.rules().hands_over_leases);
-            let input = replica::Input::Resign(group, candidate);
-            let event = Event::Node { index, id, input };
-            self.ctx.schedule(self.ctx.now, event);
+            let inputs = vec![replica::Input::Resign(group, candidate)];
+            self.ctx
+                .schedule(self.ctx.now, Event::Node { index, id, inputs });
         }
     }
 
@@ -381,13 +416,13 @@ impl Cluster {
     }
 
     fn heal_nodes(&mut self) {
-        let count = self.nodes.len();
-        let lost = self.draw_lost(count, 3);
-        for index in 0..count {
+        let members = self.member_indexes();
+        let lost = self.draw_lost(members.len(), 3).map(|drawn| members[drawn]);
+        for index in members {
             let node = &mut self.nodes[index];
-            node.silent_until = 0;
-            // A node with connections can't take back the announcement of its end.
-            if node.leaving_since.take().is_some() && node.uses_push() {
+            (node.silent_until, node.restart) = (0, None);
+            // A node can't take back the announcement of its end.
+            if node.leaving_since.is_some() {
                 self.stop_node(index);
             }
             if lost == Some(index) {
@@ -444,6 +479,8 @@ pub enum AdminCommand {
         /// The preferred next holder.
         candidate: Option<NodeName>,
     },
+    /// Drain, resume, add or remove a node.
+    Node(NodeCommand, NodeName),
     /// Store the leases in full now, and use these settings from now on.
     SetStoreSettings(StoreSettings),
 }
@@ -460,6 +497,7 @@ impl fmt::Display for AdminCommand {
             }
             Self::DropTable(id) => write!(f, "drop table {id}"),
             Self::ReleaseLease { group, .. } => write!(f, "release the lease of {group}"),
+            Self::Node(command, name) => write!(f, "{command} {name}"),
             Self::SetStoreSettings(store) => {
                 write!(
                     f,
@@ -498,6 +536,16 @@ pub enum AdminError {
     Unavailable(String),
 }
 
+impl From<NodeCommandError> for AdminError {
+    fn from(error: NodeCommandError) -> Self {
+        match error {
+            NodeCommandError::InvalidName => Self::Invalid(error.to_string()),
+            NodeCommandError::Unknown(_) => Self::NotFound(error.to_string()),
+            NodeCommandError::Conflict(reason) => Self::Conflict(reason),
+        }
+    }
+}
+
 /// Admin commands.
 impl Cluster {
     /// Executes a command at a time, but not after the next event. Appends the outputs that result at once.
@@ -522,7 +570,19 @@ impl Cluster {
         match command {
             AdminCommand::RunOperation(operation) => {
                 self.check_operation(&operation)?;
-                self.run_operation(&operation);
+                match (operation.action.node_command(), &operation.node) {
+                    (Some(command), Some(name)) => self.change_node(command, name)?,
+                    _ => self.run_operation(&operation),
+                }
+            }
+            AdminCommand::Node(command, name) => {
+                if !self.ctx.scenario.rules().hands_over_leases {
+                    let reason = format!(
+                        "`{command}` needs --model leasehold: it is not simulated for Ignite"
+                    );
+                    return Err(AdminError::Conflict(reason));
+                }
+                self.change_node(command, &name)?;
             }
             AdminCommand::CreateTables { tables, partitions } => {
                 self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
@@ -564,10 +624,13 @@ impl Cluster {
                 "`{operation}` finds no such driver running: see `drivers` in /v1/status"
             ));
         }
-        let name = operation.node.as_deref();
+        let name = (operation.node.as_deref()).filter(|_| action.node_command().is_none());
         let node = name.and_then(|name| self.nodes.get(self.names.node(name).ok()?));
         let must_be_up = action != Action::StartNode;
         match node {
+            Some(node) if !self.is_member(node.index) => {
+                conflict(format!("{} was removed: add it first", node.name))
+            }
             Some(node) if node.id().is_some() != must_be_up => {
                 let state = if must_be_up { "down" } else { "up" };
                 conflict(format!("{} is already {state}", node.name))
@@ -605,9 +668,9 @@ impl Cluster {
             Some((index, node.id()?))
         });
         let (index, id) = holder.ok_or_else(not_served)?;
-        let input = replica::Input::Resign(group, candidate);
-        let event = Event::Node { index, id, input };
-        self.ctx.schedule(self.ctx.now, event);
+        let inputs = vec![replica::Input::Resign(group, candidate)];
+        self.ctx
+            .schedule(self.ctx.now, Event::Node { index, id, inputs });
         Ok(())
     }
 

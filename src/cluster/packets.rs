@@ -1,5 +1,6 @@
 //! Carries packets between the drivers and nodes that have connections, as sockets do between processes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
@@ -108,6 +109,14 @@ impl Cluster {
             return;
         };
         call(node, now);
+        let has_left = node.has_left(now);
+        if has_left {
+            for (driver, bytes) in last_bytes(node, self.drivers.len(), now, wall_clock) {
+                if let Some(id) = self.connections.at_node(index, driver) {
+                    (self.connections).send(&mut self.ctx, &self.network, id, at, bytes.into());
+                }
+            }
+        }
         let mut opened = Vec::new();
         while let Some(driver) = node.poll_connect(now) {
             let to = Process::Driver(driver);
@@ -157,7 +166,9 @@ impl Cluster {
         for output in outputs {
             self.on_connected_node_output(index, output);
         }
-        if has_failed {
+        if has_left {
+            self.stop_node(index);
+        } else if has_failed {
             self.restart_node(index, 0, 0);
         }
     }
@@ -191,10 +202,37 @@ impl Cluster {
                 }
                 self.ctx.emit(ClusterEvent::OfferAnswered(index, answer));
             }
+            NodeOutput::Ready(ready) => self.ctx.emit(ClusterEvent::Ready(ready)),
+            NodeOutput::Done(until) => {
+                if let Some(id) = self.nodes[index].id() {
+                    self.ctx.emit(ClusterEvent::Done(index, id, until));
+                }
+            }
             NodeOutput::Window(statistics) if self.ctx.scenario.load.requests > 0 => {
                 self.report_load(index, Arc::from(statistics))
             }
             NodeOutput::Window(_) => {}
         }
     }
+}
+
+/// Ends a node that has left. Returns its last packets for each driver in one piece, as a socket usually delivers them.
+fn last_bytes(
+    node: &mut Node,
+    drivers: usize,
+    now: u64,
+    wall_clock: u64,
+) -> BTreeMap<usize, Vec<u8>> {
+    let mut bytes = BTreeMap::<_, Vec<_>>::new();
+    let mut transmit = |node: &mut Node| {
+        for driver in 0..drivers {
+            while let Some(packet) = node.poll_transmit(now, wall_clock, driver) {
+                bytes.entry(driver).or_default().extend_from_slice(&packet);
+            }
+        }
+    };
+    transmit(node);
+    node.close("the node has ended");
+    transmit(node);
+    bytes
 }

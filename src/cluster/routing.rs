@@ -1,6 +1,5 @@
 //! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::RngExt;
@@ -8,17 +7,18 @@ use rand::RngExt;
 use crate::cluster::Cluster;
 use crate::cluster::context::{Context, MICROS_PER_MILLI};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
-use crate::cluster::process::node_index;
+use crate::cluster::process::{NodeProcess, node_index};
 use crate::cluster::scenario::Process;
 use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
 use crate::model::batch::Row;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
-use crate::model::lease::{LeaderReport, LeaseGranted};
+use crate::model::lease::{LeaderReport, LeaseGranted, Prepare, StopProlongation};
 use crate::placement::messages::{DriverEvent, Input, Output};
 use crate::placement::record::watch::LeaseEvent;
-use crate::placement::replica;
+use crate::placement::replica::{self, DelayedInputs};
+use crate::placement::tracker::route;
 use crate::sketch::statistics::KeySnapshot;
 
 impl Cluster {
@@ -57,7 +57,8 @@ impl Cluster {
                 let driver = &mut self.drivers[index];
                 driver.send_request(&mut self.ctx, &mut self.network, id, request);
             }
-            Output::Offer(id, offer) => self.offer_lease(index, id, offer),
+            Output::Offers(id, offers) => self.offer_leases(index, id, offers),
+            Output::Prepare(id, prepare) => self.prepare_node(index, id, prepare),
             Output::StopAnswer(_, answer) => {
                 let is_accepted = answer.expiration.is_some();
                 self.ctx.emit(ClusterEvent::StopAnswered(is_accepted));
@@ -75,27 +76,48 @@ impl Cluster {
         }
     }
 
-    /// Offers a lease to a node that watches the store.
-    fn offer_lease(&mut self, driver: usize, id: NodeId, offer: LeaseGranted) {
-        let Some(index) = self
-            .nodes
-            .iter()
-            .position(|node| node.id() == Some(id) && !node.uses_push())
-        else {
-            return;
+    /// Offers leases to a node that watches the store.
+    fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
+        let with_leader = |offer: LeaseGranted| replica::Input::Offered {
+            leader: self.leader(offer.group),
+            offer,
         };
-        let leader = self.leader(offer.group);
-        let event = Event::Node {
-            index,
-            id,
-            input: replica::Input::Offered { offer, leader },
+        let inputs: Vec<_> = offers.into_iter().map(with_leader).collect();
+        match self.ctx.scenario.rules().hands_over_leases {
+            true => self.send_to_node(driver, id, inputs),
+            false => {
+                (inputs.into_iter()).for_each(|input| self.send_to_node(driver, id, vec![input]))
+            }
+        }
+    }
+
+    /// Prepares a node that watches the store. It can't catch up with a group that elects a leader after a failure.
+    fn prepare_node(&mut self, driver: usize, id: NodeId, prepare: Prepare) {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let is_electing = |node: &NodeProcess| {
+            node.leaving_since.is_none()
+                && node
+                    .away_since()
+                    .is_some_and(|since| self.ctx.now < since + election)
         };
-        self.network.send(
-            &mut self.ctx,
-            Process::Driver(driver),
-            Process::Node(index),
-            event,
-        );
+        let has_elections = self.nodes.iter().any(is_electing);
+        let leases = (prepare.leases.iter())
+            .filter(|lease| !has_elections || self.leader(lease.group).is_some());
+        let leases: Arc<[_]> = leases.copied().collect();
+        if !leases.is_empty() {
+            let input = replica::Input::Prepare(Prepare { leases, ..prepare });
+            self.send_to_node(driver, id, vec![input]);
+        }
+    }
+
+    /// Sends one message from a driver to a node, if that is up and watches the store.
+    fn send_to_node(&mut self, driver: usize, id: NodeId, inputs: Vec<replica::Input>) {
+        let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
+        if let Some(index) = self.nodes.iter().position(is_receiver) {
+            let (from, to) = (Process::Driver(driver), Process::Node(index));
+            let event = Event::Node { index, id, inputs };
+            self.network.send(&mut self.ctx, from, to, event);
+        }
     }
 
     /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
@@ -111,52 +133,94 @@ impl Cluster {
         let next_end = ends
             .filter(|end| leader.is_none() && *end > self.ctx.now)
             .min();
-        let input = replica::Input::Offered { offer, leader };
+        let inputs = vec![replica::Input::Offered { offer, leader }];
         match next_end {
-            Some(end) => self.ctx.schedule(end, Event::Node { index, id, input }),
-            None => self.step_node(index, id, input),
+            Some(end) => self.ctx.schedule(end, Event::Node { index, id, inputs }),
+            None => self.step_node(index, id, inputs),
         }
     }
 
-    /// Gives a node an input, and carries out its outputs.
-    pub(super) fn step_node(&mut self, index: usize, id: NodeId, input: replica::Input) {
-        if let (replica::Input::Resign(group, candidate), true) =
-            (&input, self.nodes[index].uses_push())
-        {
-            return self.step_connected_node(index, |node, now| {
-                node.resign(now, *group, candidate.clone())
-            });
+    /// Gives a node a list of inputs, and carries out its outputs.
+    pub(super) fn step_node(&mut self, index: usize, id: NodeId, inputs: Vec<replica::Input>) {
+        let mut outputs = Vec::new();
+        for input in inputs {
+            match (self.nodes[index].watching(self.ctx.now), input) {
+                (Some((replica, physical)), input) => replica.step(physical, input, &mut outputs),
+                (None, replica::Input::Resign(group, candidate)) => {
+                    self.ctx.emit(ClusterEvent::StopRequested(StopProlongation {
+                        group,
+                        start: None,
+                        holder: id,
+                        candidate: candidate.clone(),
+                    }));
+                    self.step_connected_node(index, |node, now| node.resign(now, group, candidate));
+                }
+                (None, _) => {}
+            }
         }
-        for output in self.nodes[index].step(self.ctx.now, input) {
+        let (mut answers, mut delayed) = (Vec::new(), DelayedInputs::default());
+        for output in outputs {
             match output {
                 replica::Output::Answer(answer) => {
-                    let answered = ClusterEvent::OfferAnswered(index, answer.clone());
-                    self.ctx.emit(answered);
-                    self.send_to_active_drivers(index, Input::Answer(answer));
+                    self.ctx
+                        .emit(ClusterEvent::OfferAnswered(index, answer.clone()));
+                    answers.push(answer);
+                }
+                replica::Output::Ready(ready) => {
+                    self.ctx.emit(ClusterEvent::Ready(ready.clone()));
+                    self.send_to_active_drivers(index, Input::Ready(ready));
                 }
                 replica::Output::Stop(stop) => {
-                    self.send_to_active_drivers(index, Input::StopProlongation(stop))
+                    self.ctx.emit(ClusterEvent::StopRequested(stop.clone()));
+                    self.send_to_active_drivers(index, Input::StopProlongation(stop));
                 }
                 replica::Output::TakeLeadership(group) => {
                     let name = self.nodes[index].name.clone();
                     self.catalog.set_leader(group, name);
                 }
-                replica::Output::CatchUp(group, start) => {
-                    let max = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
-                    let node = Process::Node(index);
-                    let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max);
-                    let delay = (self.network).shared_delay(&mut self.ctx, (node, node), draw);
-                    let input = replica::Input::CaughtUp(group, start);
-                    let event = Event::Node { index, id, input };
-                    self.ctx.schedule(self.ctx.now + delay, event);
-                }
-                replica::Output::Wait(group, start, ms) => {
-                    let input = replica::Input::CaughtUp(group, start);
-                    let event = Event::Node { index, id, input };
-                    let at = self.ctx.now + ms * MICROS_PER_MILLI;
-                    self.ctx.schedule(at, event);
-                }
+                other => delayed.add(other),
             }
+        }
+        if !answers.is_empty() {
+            self.send_to_active_drivers(index, Input::Answers(answers));
+        }
+        let (node, now) = (Process::Node(index), self.ctx.now);
+        let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
+        let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
+        let catch_up = || (self.network).shared_delay(&mut self.ctx, (node, node), draw);
+        for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
+            self.ctx
+                .schedule(now + delay, Event::Node { index, id, inputs });
+        }
+    }
+
+    /// Lets a node that watches the store report Done, and stop if it has left. Sets its timer if a lease expires before the
+    /// next safe time.
+    pub(super) fn finish_expired(&mut self, index: usize) {
+        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let is_running = self.ctx.scenario.rules().hands_over_leases && !node.is_paused();
+        let (id, clock) = (node.id(), node.clock.micros(now));
+        let (Some(id), Some((replica, physical))) = (id.filter(|_| is_running), node.watching(now))
+        else {
+            return;
+        };
+        let done_until = replica.finish_expired(physical);
+        let (has_left, next) = (replica.has_left(physical), replica.next_expiration());
+        let delay = next.map(|it| (it.ceiling_ms() * MICROS_PER_MILLI).saturating_sub(clock));
+        let max_delay = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
+        if let Some(at) = delay
+            .filter(|delay| *delay < max_delay)
+            .map(|delay| now + delay)
+            && std::mem::replace(&mut node.timer_at, at) != at
+        {
+            self.ctx.schedule(at, Event::Expiration { index, id });
+        }
+        if let Some(until) = done_until {
+            self.ctx.emit(ClusterEvent::Done(index, id, until));
+            self.send_node_report(index);
+        }
+        if has_left {
+            self.stop_node(index);
         }
     }
 
@@ -238,6 +302,16 @@ impl Cluster {
             self.stream_to_node(index, batch.clone());
         }
 
+        // A prepared successor takes the leadership with the lease.
+        for change in batch.update.changes.iter() {
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && new.accepted
+                && new.start != old.start
+                && self.catalog.contains(new.group)
+            {
+                self.catalog.set_leader(new.group, new.holder_name.clone());
+            }
+        }
         let leases = (batch.update.changes.iter()).filter_map(|change| change.new.as_ref());
         let denied = leases.filter(|lease| !lease.prolongable);
         self.report_leaders_of(denied.map(|lease| lease.group).collect());
@@ -248,6 +322,8 @@ impl Cluster {
         let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
         self.check_membership();
+        (0..self.nodes.len()).for_each(|index| self.finish_expired(index));
+        self.finish_removals();
         let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
         let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
             return;
@@ -272,15 +348,11 @@ impl Cluster {
                 }
             }
         }
-        let nodes = self.nodes.iter().enumerate();
-        let indexes: BTreeMap<NodeId, usize> = nodes
-            .filter_map(|(index, node)| Some((node.id()?, index)))
-            .collect();
-
+        let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
         for request in (self.clients).draw_requests(&self.ctx, self.catalog.objects()) {
-            let latest = self.store.latest();
-            let holder = latest.and_then(|latest| latest.holder(request.group));
-            let index = holder.and_then(|id| indexes.get(&id).copied());
+            let batch = self.store.latest().map(|latest| &latest.update.batch);
+            let node = batch.and_then(|batch| route(batch, request.group, time));
+            let index = node.and_then(|name| node_index(&self.nodes, name));
             let is_served =
                 index.is_some_and(|index| self.nodes[index].serve_request(self.ctx.now, &request));
             self.clients.unserved += u64::from(!is_served);

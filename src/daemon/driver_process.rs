@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, StoreCall};
+use crate::cluster::members::{MemberState, NodeCommand};
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
@@ -20,7 +21,7 @@ use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::metadata_sync::{Change, MetadataSync};
 use crate::daemon::sockets::{Socket, SocketEvent};
 use crate::daemon::state_machine::{LeasesByHolder, StateMachine, driver_state};
-use crate::daemon::view::{NodeStatus, Status, UnservedPeriod, View};
+use crate::daemon::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
 use crate::driver::clock::ClockState;
 use crate::driver::membership::Member;
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
@@ -28,7 +29,7 @@ use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::{Lease, StopProlongation};
-use crate::model::topology::{Assignments, ReaderVersion};
+use crate::model::topology::ReaderVersion;
 use crate::placement::lost_leases::Members;
 use crate::placement::messages::{DriverEvent, Input, Output, StoreReply};
 use crate::placement::record::watch::LeaseEvent;
@@ -76,11 +77,13 @@ impl DriverProcess {
         let members = Members {
             nodes: Arc::default(),
             node_count: 0,
+            removed: Arc::default(),
+            removals: 0,
             has_other_drivers,
             min_wait_ms,
         };
-        let mut config = scenario.driver_config(0, ReaderVersion::default());
-        (config.connections.host, config.members) = (host, Some(members.clone()));
+        let mut config = scenario.driver_config(0, ReaderVersion::default(), members.clone());
+        config.connections.host = host;
         let now = wall_clock();
         let mut process = Self {
             driver: Driver::new(scenario.placement_driver(ReaderVersion::default()), config),
@@ -130,7 +133,9 @@ impl DriverProcess {
                     self.emit(ClusterEvent::Driver(0, event));
                 }
                 // The node has lost its connection. The driver repeats the offer.
-                DriverOutput::Placement(Output::Offer(..) | Output::StopAnswer(..))
+                DriverOutput::Placement(
+                    Output::Offers(..) | Output::Prepare(..) | Output::StopAnswer(..),
+                )
                 | DriverOutput::Topology(_) => {}
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),
@@ -194,6 +199,15 @@ impl DriverProcess {
             self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
         }
         self.step(DriverInput::Placement(Input::Tick));
+        for name in self
+            .metadata
+            .member_states
+            .with_state(MemberState::Removing)
+        {
+            if self.driver.placement().is_drained(name) {
+                let _ = self.metadata_changes.send(Change::RemoveNode(name.clone()));
+            }
+        }
     }
 
     // Tables, nodes and settings
@@ -209,6 +223,18 @@ impl DriverProcess {
                 true => ClusterEvent::TablesCreated(after - before),
                 false => ClusterEvent::TablesDropped(before - after),
             });
+        }
+        for name in self
+            .metadata
+            .node_names()
+            .into_iter()
+            .chain(metadata.node_names())
+            .collect::<BTreeSet<_>>()
+        {
+            let state = metadata.member_states.of(&name);
+            if state != self.metadata.member_states.of(&name) {
+                self.emit(ClusterEvent::MemberState(name, state));
+            }
         }
         let has_new_settings = metadata.settings != self.metadata.settings;
         (self.catalog, self.metadata) = (catalog, metadata);
@@ -236,30 +262,33 @@ impl DriverProcess {
         Ok(())
     }
 
-    /// A name is never forgotten: a store that has lost it may have lost leases of that node too.
+    /// A name is forgotten only if its node was removed: a store that has lost it may have lost leases of that node too.
     fn update_members(&mut self) {
+        let states = &self.metadata.member_states;
         let stored = self.metadata.nodes.iter().map(|node| &node.name);
-        let names: BTreeSet<_> = self.members.nodes.iter().chain(stored).cloned().collect();
+        let is_member = |name: &&NodeName| {
+            !matches!(states.of(name), MemberState::Removed | MemberState::Joining)
+        };
+        let names: BTreeSet<_> = (self.members.nodes.iter().filter(is_member).chain(stored))
+            .cloned()
+            .collect();
         self.members.node_count = names.len().max(self.metadata.node_count());
         self.members.nodes = names.into_iter().collect();
+        self.members.removed = states.with_state(MemberState::Removed).cloned().collect();
+        self.members.removals = states.removals();
         self.scenario.node_names = self.members.nodes.to_vec();
         self.scenario.cluster.nodes = self.members.node_count as u32;
+        let draining = states.draining();
         self.step(DriverInput::Members(self.members.clone()));
+        self.step(DriverInput::Placement(Input::Draining(draining)));
     }
 
-    /// Places the replicas on the stored nodes. A group keeps one on its leaseholder.
+    /// Gives the active driver the replicas that have changed. A holder that loses its replica hands the lease over.
     fn update_assignments(&mut self) {
-        let (Some((.., leases)), Ok(mut catalog)) = (
-            self.driver.placement().stored_leases(),
-            self.metadata.to_catalog(),
-        ) else {
+        if !self.driver.placement().role().is_active() {
             return;
-        };
-        let mut accepted = leases.clone();
-        let offered = leases.rows().iter().filter(|row| !row.is_accepted());
-        accepted.apply(&offered.map(|row| (row.group(), None)).collect());
-        catalog.restore_placement(&Assignments::new(), &accepted);
-        let known = self.driver.placement().assignments();
+        }
+        let (known, catalog) = (self.driver.placement().assignments(), &self.catalog);
         let dropped = known
             .keys()
             .filter(|group| !catalog.contains(**group))
@@ -272,6 +301,23 @@ impl DriverProcess {
             .chain(dropped)
             .collect();
         self.step(DriverInput::Placement(Input::Assignments(changes)));
+    }
+
+    /// Checks what the stored metadata does not show: that a removal leaves each group a replica that is up.
+    fn check_command(&self, command: &AdminCommand) -> Result<(), AdminError> {
+        match command {
+            AdminCommand::Node(NodeCommand::Remove, name) if self.catalog.nodes().len() > 1 => {
+                let is_up = |node: &NodeName| self.driver.topology().id_of(node).is_some();
+                Ok((self.metadata.member_states).check_removal(name, &self.catalog, is_up)?)
+            }
+            AdminCommand::SetStoreSettings(store) => {
+                let (mut scenario, store) = (self.scenario.clone(), *store);
+                scenario.cluster.replicas = scenario.cluster.replicas.min(scenario.cluster.nodes);
+                let valid = Scenario { store, ..scenario }.validate();
+                valid.map_err(|error| AdminError::Invalid(error.to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Requests in the name of the holder that a lease is not prolonged.
@@ -315,7 +361,9 @@ impl DriverProcess {
                 && self.driver.topology().is_alive(lease.holder_id)
         };
         let Some(Lease {
-            holder_id: holder, ..
+            holder_id: holder,
+            start,
+            ..
         }) = lease.filter(is_served)
         else {
             return conflict(format!("no node serves {group} at the moment"));
@@ -323,6 +371,7 @@ impl DriverProcess {
         self.step(DriverInput::Placement(Input::StopProlongation(
             StopProlongation {
                 group,
+                start: Some(start),
                 holder,
                 candidate,
             },
@@ -440,22 +489,27 @@ impl StateMachine for DriverProcess {
         reply: AdminReply,
     ) -> Vec<ClusterOutput> {
         self.advance_to(at);
-        let result = match command {
-            AdminCommand::RunOperation(operation) => Err(AdminError::Conflict(format!(
-                "`{operation}` needs a simulated cluster, but these are real processes: use `leasehold run`. Here, /v1/tables changes tables and /v1/leases moves leases"
-            ))),
-            AdminCommand::ReleaseLease { group, candidate } => self.release_lease(group, candidate),
-            command => {
-                if let AdminCommand::SetStoreSettings(store) = command {
-                    if let Err(error) = (Scenario {
-                        store,
-                        ..self.scenario.clone()
-                    })
-                    .validate()
-                    {
-                        let _ = reply.send(Err(AdminError::Invalid(error.to_string())));
-                        return Vec::new();
+        let command = match command {
+            AdminCommand::RunOperation(operation) => {
+                match (operation.action.node_command(), &operation.node) {
+                    (Some(command), Some(name)) => {
+                        AdminCommand::Node(command, name.as_str().into())
                     }
+                    _ => AdminCommand::RunOperation(operation),
+                }
+            }
+            command => command,
+        };
+        let result = match (self.check_command(&command), command) {
+            (Err(error), _) => Err(error),
+            (_, AdminCommand::RunOperation(operation)) => Err(AdminError::Conflict(format!(
+                "`{operation}` needs a simulated cluster, but these are real processes: use `leasehold run`. Here, /v1/tables changes tables, and /v1/nodes and /v1/leases move leases"
+            ))),
+            (_, AdminCommand::ReleaseLease { group, candidate }) => {
+                self.release_lease(group, candidate)
+            }
+            (_, command) => {
+                if let AdminCommand::SetStoreSettings(store) = command {
                     self.scenario.store = store;
                     self.step(DriverInput::Placement(Input::SetStorageFormat(
                         store.storage_format(),
@@ -474,12 +528,20 @@ impl StateMachine for DriverProcess {
         let holder = self.driver.members().get(&lease.holder_name);
         !lease.prolongable
             || !self.catalog.contains(lease.group)
+            || !self
+                .catalog
+                .assignment(lease.group)
+                .has_replica_on(&lease.holder_name)
             || holder.is_some_and(|holder| holder.has_left(lease.holder_id))
     }
 
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
         let members = self.driver.members();
-        let names: BTreeSet<_> = self.members.nodes.iter().chain(members.keys()).collect();
+        let states = &self.metadata.member_states;
+        let known = self.members.nodes.iter().chain(members.keys());
+        let names: BTreeSet<_> = (known.chain(states.with_state(MemberState::Joining)))
+            .filter(|name| states.of(name) != MemberState::Removed)
+            .collect();
         let reporting = members.values().filter(|member| member.status.is_some());
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
         let served = |member: &Member| member.status.map_or(0, |status| status.served);
@@ -505,7 +567,9 @@ impl StateMachine for DriverProcess {
                 name: name.clone(),
                 id: member.filter(|_| state != "down").map(|member| member.id),
                 state: state.to_owned(),
+                membership: states.of(name),
                 leases: member.map_or(0, served),
+                kept: KeptLeases::of(self.driver.placement().kept_by(name)),
                 starts: 0,
                 clock_ahead_ms: ahead_ms.saturating_neg() as f64,
             }

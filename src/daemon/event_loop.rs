@@ -34,8 +34,8 @@ const TASK_INTERVAL: Duration = Duration::from_millis(50);
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Real time by which an event must be late to count as a stall.
-const STALL_THRESHOLD: Duration = Duration::from_secs(1);
+/// Real time by which an event must be late to count as a stall, milliseconds. Less with short leases.
+const STALL_THRESHOLD_MS: u64 = 1_000;
 
 /// How long to wait for queued messages of other processes after a stall.
 const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
@@ -193,7 +193,7 @@ impl EventLoop {
         if is_time_shared {
             self.machine.advance_to(self.cluster_time());
         }
-        if lag < STALL_THRESHOLD {
+        if lag < Duration::from_millis(self.machine.scenario().timings.scaled(STALL_THRESHOLD_MS)) {
             return false;
         }
         let stall = humantime::format_duration(Duration::from_millis(lag.as_millis() as u64));
@@ -294,6 +294,7 @@ impl EventLoop {
         };
         match event {
             ClusterEvent::NodeUp(_)
+            | ClusterEvent::MemberState(..)
             | ClusterEvent::TablesCreated(_)
             | ClusterEvent::TablesDropped(_) => self.store.update_metadata(cluster),
             ClusterEvent::Driver(_, DriverEvent::StateLost(_)) => self.store.rewrite_metadata(),

@@ -13,7 +13,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, UPGRADE};
 use hyper::http::request::Builder;
 use hyper::upgrade::{self, Upgraded};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -213,7 +213,19 @@ impl HttpClient {
         server: &ServerUrl,
         path: &str,
     ) -> Result<Response<Incoming>, HttpError> {
-        let request = Request::get(format!("{server}{path}"));
+        self.request(Method::GET, server, path).await
+    }
+
+    /// Sends a request without a body.
+    async fn request(
+        &self,
+        method: Method,
+        server: &ServerUrl,
+        path: &str,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{server}{path}"));
         self.send(request, Bytes::new()).await
     }
 
@@ -321,7 +333,22 @@ impl BlockingHttpClient {
     /// # Errors
     /// Those of [`HttpClient::get`].
     pub fn get(&self, server: &ServerUrl, path: &str) -> Result<BodyReader, HttpError> {
-        let response = self.runtime.block_on(self.client.get(server, path))?;
+        self.request(Method::GET, server, path)
+    }
+
+    /// The same with any method.
+    ///
+    /// # Errors
+    /// Those of [`HttpClient::get`].
+    pub fn request(
+        &self,
+        method: Method,
+        server: &ServerUrl,
+        path: &str,
+    ) -> Result<BodyReader, HttpError> {
+        let response = self
+            .runtime
+            .block_on(self.client.request(method, server, path))?;
         let (head, body) = response.into_parts();
         Ok(BodyReader {
             runtime: Arc::clone(&self.runtime),

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Cluster;
 use crate::cluster::catalog::{Catalog, Objects};
 use crate::cluster::context::Micros;
+use crate::cluster::members::{MemberState, MemberStates};
 use crate::cluster::scenario::{ClusterShape, MAX_GROUPS, Scenario};
 use crate::cluster::settings::{Origin, Settings};
 use crate::daemon::DaemonError;
@@ -13,7 +14,7 @@ use crate::daemon::imported::ImportedCluster;
 use crate::daemon::stored_settings::{self, StoredSettings};
 use crate::metastorage::store::{Condition, Metastorage, Revision, StoreError, Transaction};
 use crate::model::batch::{LeaseBatch, Row};
-use crate::model::ids::{GroupKind, Incarnation, NodeId};
+use crate::model::ids::{GroupKind, Incarnation, NodeId, NodeName};
 use crate::placement::record;
 
 /// Store key of the metadata.
@@ -29,6 +30,9 @@ pub struct ClusterMetadata {
     /// If the nodes are processes: the number that the drivers expect at least. Each is added when it first connects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_nodes: Option<u32>,
+    /// The nodes that are joining, draining or removed. Those that are joining or removed are not among `nodes`.
+    #[serde(default, skip_serializing_if = "MemberStates::is_empty")]
+    pub member_states: MemberStates,
     /// The tables and zones. Missing in stores of early releases.
     #[serde(default)]
     pub tables: Option<Vec<ObjectRange>>,
@@ -95,6 +99,7 @@ impl ClusterMetadata {
             seed,
             nodes: Vec::new(),
             min_nodes: None,
+            member_states: MemberStates::new(),
             tables: None,
             last_table: 0,
             replicas: None,
@@ -175,10 +180,32 @@ impl ClusterMetadata {
         self.nodes.len().max(self.min_nodes.unwrap_or(0) as usize)
     }
 
-    /// The stored tables and zones, with replicas on the stored nodes.
+    pub(super) fn node_names(&self) -> Vec<NodeName> {
+        self.nodes.iter().map(|node| node.name.clone()).collect()
+    }
+
+    /// Adds a node that has connected, unless it is known or was removed.
+    pub(super) fn add_node(&mut self, node: &Incarnation) {
+        let is_known = self.nodes.iter().any(|known| known.name == node.name);
+        if !is_known && self.member_states.of(&node.name) != MemberState::Removed {
+            self.nodes.push(node.clone());
+            self.member_states.set(&node.name, MemberState::Member);
+        }
+    }
+
+    /// Completes the removal of a node, unless it was resumed meanwhile.
+    pub(super) fn remove_node(&mut self, name: &NodeName) {
+        if self.member_states.of(name) == MemberState::Removing {
+            self.min_nodes = (self.min_nodes).map(|min| min.min(self.node_count() as u32 - 1));
+            self.nodes.retain(|node| node.name != *name);
+            self.member_states.set(name, MemberState::Removed);
+        }
+    }
+
+    /// The stored tables and zones, with replicas on the stored nodes. All drivers find the same replicas.
     pub(super) fn to_catalog(&self) -> Result<Catalog, DaemonError> {
-        let names = self.nodes.iter().map(|node| node.name.clone()).collect();
-        let mut catalog = Catalog::new(self.seed, names, self.replicas.unwrap_or(1) as usize);
+        let mut catalog = Catalog::new(self.seed, Vec::new(), self.replicas.unwrap_or(1) as usize);
+        catalog.set_nodes(self.member_states.with_replicas(&self.node_names()));
         catalog.create_all(&self.objects()?.unwrap_or_default());
         catalog.reserve_table_ids(self.last_table);
         Ok(catalog)
@@ -230,9 +257,12 @@ impl ClusterMetadata {
     pub fn update_from(&mut self, cluster: &Cluster) {
         let before = std::mem::take(&mut self.nodes);
         let nodes = cluster.nodes().iter().enumerate();
+        self.member_states = cluster.member_states().only_draining();
         self.nodes = nodes
+            .filter(|(_, node)| cluster.member_states().of(&node.name) != MemberState::Removed)
             .map(|(index, node)| {
-                let id = node.id().or(before.get(index).map(|node| node.id));
+                let known = || Some(before.iter().find(|it| it.name == node.name)?.id);
+                let id = node.id().or_else(known);
                 Incarnation {
                     name: node.name.clone(),
                     id: id.unwrap_or(NodeId::from_halves(self.seed, index as u64)),
@@ -260,11 +290,13 @@ impl ClusterMetadata {
         };
         let mut settings = scenario.clone();
         settings.seed = self.seed;
-        let names = self.nodes.iter().map(|node| node.name.clone());
-        settings.node_names = names.collect();
+        settings.node_names = self.node_names();
         let cluster = &mut settings.cluster;
         cluster.nodes = self.node_count() as u32;
-        cluster.replicas = self.replicas.unwrap_or(cluster.replicas);
+        cluster.replicas = self
+            .replicas
+            .unwrap_or(cluster.replicas)
+            .min(cluster.nodes.max(1));
         let requested = self.requested_shape;
         let requested = requested.unwrap_or_else(|| RequestedShape::of(&objects, *cluster));
         cluster.tables = requested.tables;

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use tracing::{debug, warn};
 
+use crate::cluster::members::MemberState;
 use crate::cluster::operations::{AdminCommand, AdminError, AdminResult, new_table_ids};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::DaemonError;
 use crate::daemon::commands::{AdminReply, Command, CommandQueue, DriverCommand, outcome_unknown};
 use crate::daemon::metadata::ClusterMetadata;
 use crate::metastorage::store::Metastorage;
-use crate::model::ids::{GroupKind, Incarnation};
+use crate::model::ids::{GroupKind, Incarnation, NodeName};
 
 /// How often the metadata is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,7 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) enum Change {
     /// Add a node, unless its name is known.
     AddNode(Incarnation),
-    /// Create or drop tables, or change the settings of the store.
+    /// Complete the removal of a node.
+    RemoveNode(NodeName),
+    /// Create or drop tables, change the state of a node, or change the settings of the store.
     Admin(AdminCommand, AdminReply),
 }
 
@@ -63,43 +66,52 @@ impl MetadataSync {
 
     fn run(mut self, changes: &Receiver<Change>) {
         loop {
-            let admin = match changes.recv_timeout(POLL_INTERVAL) {
-                Ok(Change::Admin(command, reply)) => Some((command, reply)),
-                Ok(Change::AddNode(node)) => {
-                    self.nodes.retain(|known| known.name != node.name);
-                    self.nodes.push(node);
-                    None
-                }
+            let change = match changes.recv_timeout(POLL_INTERVAL) {
+                Ok(change) => Some(change),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let result = self.update(admin.as_ref()).unwrap_or_else(|error| {
+            if let Some(Change::AddNode(node)) = &change {
+                self.nodes.retain(|known| known.name != node.name);
+                self.nodes.push(node.clone());
+            }
+            let result = self.update(change.as_ref()).unwrap_or_else(|error| {
                 debug!(%error, "the metadata can't be read or written");
                 Err(outcome_unknown(&error.to_string()))
             });
-            if let Some((_, reply)) = admin {
+            if let Some(Change::Admin(_, reply)) = change {
                 // The receiver may be gone.
                 let _ = reply.send(result);
             }
         }
     }
 
-    /// Reads the metadata, adds the nodes, applies a command, and stores the result if it differs.
+    /// Reads the metadata, adds the nodes, applies a change, and stores the result if it differs.
     fn update(
         &mut self,
-        admin: Option<&(AdminCommand, AdminReply)>,
+        change: Option<&Change>,
     ) -> Result<Result<AdminResult, AdminError>, DaemonError> {
         loop {
             let (stored, revision) = ClusterMetadata::read_with_revision(&*self.store)?.unzip();
             let mut metadata = stored.clone().unwrap_or_else(|| self.metadata.clone());
-            for node in &self.nodes {
-                if metadata.nodes.iter().all(|known| known.name != node.name) {
-                    metadata.nodes.push(node.clone());
+            // A node that is added again must connect again.
+            let was_removed = |name: &NodeName| {
+                [&metadata, &self.metadata]
+                    .iter()
+                    .any(|it| it.member_states.of(name) == MemberState::Removed)
+            };
+            let is_new =
+                |node: &Incarnation| matches!(change, Some(Change::AddNode(new)) if new == node);
+            self.nodes
+                .retain(|node| !was_removed(&node.name) || is_new(node));
+            self.nodes.iter().for_each(|node| metadata.add_node(node));
+            let result = match change {
+                Some(Change::RemoveNode(name)) => {
+                    metadata.remove_node(name);
+                    Ok(AdminResult::Started)
                 }
-            }
-            let result = match admin {
                 // After its client's time-out a command is dropped, unless the driver uses its settings already.
-                Some((command, reply))
+                Some(Change::Admin(command, reply))
                     if !reply.is_closed()
                         || matches!(command, AdminCommand::SetStoreSettings(_)) =>
                 {
@@ -143,6 +155,11 @@ fn apply(
             0 => Err(AdminError::NotFound(format!("there is no table {id}"))),
             _ => Ok(AdminResult::Started),
         },
+        AdminCommand::Node(command, ref name) => {
+            let nodes = metadata.node_names();
+            let result = metadata.member_states.apply(command, name, &nodes);
+            result.map(|()| AdminResult::Started).map_err(Into::into)
+        }
         AdminCommand::SetStoreSettings(settings) => {
             let before = metadata.to_settings(store)?.to_scenario()?;
             let after = Scenario {

@@ -36,7 +36,7 @@ const LAG_BUCKETS: [f64; 9] = [0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.25, 1
 pub struct Metrics {
     /// Leases granted.
     pub granted: Counter,
-    /// Leases that load balancing began to move.
+    /// Leases that began to move for balance or a drain.
     pub moved: Counter,
     /// Client requests to groups without a leaseholder.
     pub unserved: Counter,
@@ -113,7 +113,7 @@ impl Metrics {
             registry.register(name, help, counter.clone());
         };
         counter("leases_granted", "Leases granted", &self.granted);
-        let help = "Leases that load balancing began to move";
+        let help = "Leases that began to move for balance or a drain";
         counter("leases_moved", help, &self.moved);
         let help = "Client requests to partitions without a leaseholder";
         counter("requests_unserved", help, &self.unserved);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::cluster::members::MemberStates;
 use crate::cluster::scenario::{InitialState, Scenario};
 use crate::cluster::settings::{Origin, Settings};
 use crate::cluster::{Cluster, RestoredState};
@@ -221,6 +222,7 @@ pub fn recover_cluster(
 ) -> Result<Recovered<Cluster>, DaemonError> {
     let stored = ClusterMetadata::read(store)?;
     let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
+    store.set_lease_interval(scenario.timings.lease_interval_ms);
     let imported = ImportedCluster::read(store)?;
     let data = StoredData::read(store)?;
     // An outage can be stored long after the last batch.
@@ -256,6 +258,10 @@ pub fn recover_cluster(
         objects: resolved.map(|resolved| resolved.objects),
         last_table: stored.as_ref().map_or(0, |stored| stored.last_table),
         next_node_index,
+        member_states: (stored
+            .as_ref()
+            .filter(|it| it.nodes.len() == scenario.cluster.nodes as usize))
+        .map_or(MemberStates::new(), |it| it.member_states.only_draining()),
         ..RestoredState::default()
     };
     if let (Some(mut imported), Some(stored)) = (imported, &stored) {
@@ -312,6 +318,7 @@ pub fn recover_driver(
     }
     let resolved = resolve_settings(store, &mut scenario, &overrides, stored.as_ref())?;
     scenario.validate_for_several_processes()?;
+    store.set_lease_interval(scenario.timings.lease_interval_ms);
     let mut metadata = ClusterMetadata::for_start(
         store,
         stored.as_ref(),
@@ -328,12 +335,23 @@ pub fn recover_driver(
     catalog.create_all(&objects);
     catalog.reserve_table_ids(stored.as_ref().map_or(0, |stored| stored.last_table));
     metadata.set_tables(&catalog);
-    metadata.replicas = Some(scenario.cluster.replicas);
+    // After a removal there can be fewer nodes than replicas, until one is added.
+    let kept_replicas =
+        (stored.as_ref().filter(|_| !overrides.change_cluster)).and_then(|it| it.replicas);
+    metadata.replicas = kept_replicas.or(Some(scenario.cluster.replicas));
     let min_nodes = stored.as_ref().and_then(|stored| stored.min_nodes);
     metadata.min_nodes = given_nodes.or(min_nodes).or(Some(scenario.cluster.nodes));
     // The nodes of a simulated cluster do not exist.
     if let (Some(stored), Some(_)) = (&stored, min_nodes) {
         metadata.nodes.clone_from(&stored.nodes);
+        metadata.member_states.clone_from(&stored.member_states);
+        let (expected, known) = (metadata.node_count(), metadata.nodes.len());
+        if expected > known && metadata.member_states.removals() > 0 {
+            tracing::warn!(
+                "--nodes is {expected}, but the cluster has {known} after a removal, so new leases wait after each takeover: \
+                 start the driver with --nodes {known}"
+            );
+        }
     }
     let data = StoredData::read(store)?;
     if stored.as_ref() != Some(&metadata) && !metadata.replace(store, revision)? {

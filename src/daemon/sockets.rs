@@ -145,3 +145,16 @@ async fn read(
         post(SocketEvent::Received(buffer.split().freeze(), permit));
     }
 }
+
+/// Name of this machine.
+#[cfg(unix)]
+pub(crate) fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
+/// Name of this machine.
+#[cfg(not(unix))]
+pub(crate) fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_else(|_| "localhost".to_owned())
+}

@@ -6,11 +6,12 @@ use crate::cluster::Cluster;
 use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{CallId, ClusterOutput};
+use crate::cluster::members::MemberState;
 use crate::cluster::operations::AdminCommand;
 use crate::cluster::process::NodeProcess;
 use crate::cluster::scenario::Scenario;
 use crate::daemon::commands::{AdminReply, DriverCommand};
-use crate::daemon::view::{NodeStatus, Status, UnservedPeriod, View};
+use crate::daemon::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
 use crate::placement::leadership::Role;
@@ -156,13 +157,16 @@ impl StateMachine for Cluster {
                 name: node.name.clone(),
                 id: node.id(),
                 state: state.to_owned(),
+                membership: self.member_states().of(&node.name),
+                kept: KeptLeases::of(self.kept_by(&node.name)),
                 leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
-                // It has started with the cluster.
-                starts: 1,
+                // The first nodes have started with the cluster.
+                starts: u64::from(node.index < self.scenario().cluster.nodes as usize),
                 clock_ahead_ms: ahead as f64 / 1e3,
             }
         };
         status.nodes = self.nodes().iter().map(node_status).collect();
+        (status.nodes).retain(|node| node.membership != MemberState::Removed);
         status.drivers = self.driver_roles().map(driver_state).collect();
         status.without_candidate = self.groups_without_candidate() as u64;
         status.served = status.groups - self.serving().unserved_count() as u64;

@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
 
 use crate::cluster::catalog::Objects;
 use crate::cluster::context::MICROS_PER_MILLI;
+use crate::cluster::members::MemberState;
 use crate::cluster::scenario::{Scenario, StoreSettings};
 use crate::cluster::serving;
 use crate::daemon::clock::uptime;
@@ -503,12 +504,37 @@ pub struct NodeStatus {
     /// `unknown`: it does not report to this driver, but may still serve.
     #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "unknown", "down"]))]
     pub state: String,
+    /// Its part in the cluster. A removed node is not listed.
+    #[serde(default)]
+    pub membership: MemberState,
+    /// If it is draining: the leases that no other node can take. A standby driver does not know them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<KeptLeases>,
     /// Accepted leases that it holds. For a node process, those under which it reports to serve.
     pub leases: u64,
     /// Number of its starts since this process started.
     pub starts: u64,
     /// Difference between its clock and cluster time, milliseconds; negative if the clock is behind.
     pub clock_ahead_ms: f64,
+}
+
+/// The leases that a draining node keeps, because no other replica is up and not draining.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeptLeases {
+    /// Their number.
+    pub count: u64,
+    /// The groups of the first 100.
+    pub groups: Vec<GroupId>,
+}
+
+impl KeptLeases {
+    /// `None` if there are none.
+    pub(super) fn of(groups: &[GroupId]) -> Option<Self> {
+        (!groups.is_empty()).then(|| Self {
+            count: groups.len() as u64,
+            groups: groups.iter().take(100).copied().collect(),
+        })
+    }
 }
 
 impl NodeStatus {

@@ -236,7 +236,9 @@ impl ViewUpdater {
         };
         match event {
             DriverEvent::BatchStored { cause, .. } => {
-                metrics.granted.inc_by(cause.granted.into());
+                metrics
+                    .granted
+                    .inc_by((cause.granted + cause.handed_over).into());
                 metrics.renewals.inc_by(cause.renewal.into());
                 count_write(metrics, "committed");
             }
@@ -642,6 +644,10 @@ fn log_event(event: &ClusterEvent) {
         ClusterEvent::Driver(driver, event) => log_driver_event(*driver, event),
         ClusterEvent::NodeUp(node) => info!(node = %node.name, id = %node.id, "node up"),
         ClusterEvent::NodeDown(name) => info!(node = %name, "node down"),
+        ClusterEvent::MemberState(node, state) => {
+            info!(%node, state = state.name(), "node changed")
+        }
+        ClusterEvent::OperationRefused(reason) => warn!("operation refused: {reason}"),
         ClusterEvent::TablesCreated(groups) => info!(groups, "tables created"),
         ClusterEvent::TablesDropped(groups) => info!(groups, "tables dropped"),
         ClusterEvent::DriverClock(driver, ClockState::Wrong(ahead_ms)) => {
@@ -669,6 +675,7 @@ fn log_event(event: &ClusterEvent) {
         // One for each lease.
         ClusterEvent::OfferAnswered(..)
         | ClusterEvent::OfferReceived(..)
+        | ClusterEvent::Ready(_)
         | ClusterEvent::TrackerEvents(..)
         | ClusterEvent::LeasesApplied(..) => {}
         event => debug!(?event, "cluster event"),

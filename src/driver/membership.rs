@@ -105,6 +105,19 @@ impl Membership {
             .extend((member.is_up != was_up).then(|| (node.clone(), !was_up)));
     }
 
+    /// Forgets a node that was removed from the cluster. One that is up first counts as leaving, because it has not failed.
+    pub fn remove(&mut self, now: u64, name: &NodeName) {
+        match self.members.get(name).filter(|member| member.is_up) {
+            Some(&Member { id, .. }) => {
+                let name = name.clone();
+                self.record_leaving(now, &Incarnation { name, id });
+            }
+            None => {
+                self.members.remove(name);
+            }
+        }
+    }
+
     /// Marks the nodes as down that have not been heard since a time.
     pub fn expire(&mut self, since: u64) {
         for (name, member) in self

@@ -103,7 +103,7 @@ pub struct Driver {
     watchers: Topology,
     /// These, and the connected nodes that are up.
     topology: Topology,
-    /// The highest number of nodes that a node has reported.
+    /// The highest number of added nodes that a node has reported.
     reported_node_count: usize,
     clock: DriverClock,
     /// The clocks at the last step.
@@ -199,6 +199,7 @@ impl Driver {
                 let timeout_ms = self.config.detection_ms + self.config.connections.heartbeat_ms;
                 self.membership
                     .expire(now.saturating_sub(timeout_ms * MICROS_PER_MILLI));
+                self.refuse_removed_nodes(now);
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
@@ -217,8 +218,10 @@ impl Driver {
                 self.step_placement(clocks, input, out);
             }
             DriverInput::Members(members) => {
-                self.config.members = Some(members);
-                self.update_members();
+                if self.config.members.is_some() {
+                    self.config.members = Some(members);
+                    self.update_members();
+                }
             }
             DriverInput::Connected(id, certified_names) => {
                 self.endpoint.add_connection(now, id);
@@ -309,11 +312,13 @@ impl Driver {
         bytes: &[u8],
         out: &mut Vec<DriverOutput>,
     ) {
-        let mut messages = Vec::new();
+        let node_of = |endpoint: &Endpoint| Some(endpoint.peer(id)?.node.clone());
+        let (known, mut messages) = (node_of(&self.endpoint), Vec::new());
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
         self.ready.insert(id);
-        let Some(node) = self.endpoint.peer(id).map(|hello| hello.node.clone()) else {
+        // Messages count also if the same bytes end the connection. A node that leaves sends its Done last.
+        let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
             return;
         };
         for message in messages {
@@ -336,10 +341,9 @@ impl Driver {
                     self.on_heartbeat(clocks, &node, &heartbeat, out)
                 }
                 NodeMessage::OfferAnswers(answers) => {
-                    for answer in answers {
-                        self.step_placement(clocks, Input::Answer(answer), out);
-                    }
+                    self.step_placement(clocks, Input::Answers(answers), out)
                 }
+                NodeMessage::Ready(ready) => self.step_placement(clocks, Input::Ready(ready), out),
                 NodeMessage::StopProlongations(stops) => {
                     for stop in stops {
                         self.step_placement(clocks, Input::StopProlongation(stop), out);
@@ -361,7 +365,12 @@ impl Driver {
         heartbeat: &Heartbeat,
         out: &mut Vec<DriverOutput>,
     ) {
-        let node_count = heartbeat.node_count.min(MAX_NODES as u64) as usize;
+        let members = self.config.members.as_ref();
+        if members.is_some_and(|it| it.removed.contains(&node.name)) {
+            return;
+        }
+        let removals = members.map_or(0, |it| it.removals);
+        let node_count = heartbeat.node_count.min((MAX_NODES + removals) as u64) as usize;
         if node_count > self.reported_node_count {
             self.reported_node_count = node_count;
             self.update_members();
@@ -386,16 +395,31 @@ impl Driver {
         }
     }
 
+    /// Forgets removed nodes. The active driver closes their connections; a standby may not know yet that one was added again.
+    fn refuse_removed_nodes(&mut self, now: u64) {
+        let removed = self.config.members.iter().flat_map(|it| it.removed.iter());
+        for name in removed {
+            self.membership.remove(now, name);
+            if self.placement.role().is_active() {
+                let reason = format!(
+                    "`{name}` was removed from the cluster: `leasehold nodes add {name}` adds it again"
+                );
+                self.ready.extend(self.endpoint.remove_peer(name, &reason));
+            }
+        }
+    }
+
     /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
     fn update_members(&mut self) {
         let Some(mut members) = self.config.members.clone() else {
             return;
         };
         self.endpoint.set_config(ConnectionConfig {
-            node_count: members.nodes.len() as u64,
+            node_count: (members.nodes.len() + members.removals) as u64,
             ..self.config.connections.clone()
         });
-        members.node_count = members.node_count.max(self.reported_node_count);
+        let reported = self.reported_node_count.saturating_sub(members.removals);
+        members.node_count = members.node_count.max(reported);
         self.placement.set_members(members);
     }
 
@@ -412,20 +436,14 @@ impl Driver {
 
     fn update_topology(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         self.topology = self.watchers.clone();
-        for (name, member) in self
-            .membership
-            .members()
-            .iter()
-            .filter(|(_, member)| member.is_up)
-        {
-            // The node does not read the store, so it does not limit the format.
-            self.topology.add_node(
-                Incarnation {
-                    name: name.clone(),
-                    id: member.id,
-                },
-                ReaderVersion::default(),
-            );
+        for (name, member) in self.membership.members() {
+            let (name, id) = (name.clone(), member.id);
+            if member.is_up {
+                // The node does not read the store, so it does not limit the format.
+                (self.topology).add_node(Incarnation { name, id }, ReaderVersion::default());
+            } else if member.is_leaving {
+                self.topology.set_leaving(Incarnation { name, id });
+            }
         }
         out.push(DriverOutput::Topology(self.topology.clone()));
         self.check_clock(clocks, out);
@@ -447,15 +465,17 @@ impl Driver {
             .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));
         for output in outputs {
             let connection = match &output {
-                Output::Offer(node, lease) => {
+                Output::Offers(node, leases) => {
                     // A node has no consensus groups: it leads the groups that it is offered.
-                    let leader = self.members().iter().find(|(_, member)| member.id == *node);
-                    let offer = Offer {
+                    let mut members = self.membership.members().iter();
+                    let leader = members.find(|(_, member)| member.id == *node);
+                    let offers = leases.iter().map(|lease| Offer {
                         lease: lease.clone(),
                         leader: leader.map(|(name, _)| name.clone()),
-                    };
-                    self.endpoint.offer(clocks.monotonic, *node, offer)
+                    });
+                    self.endpoint.offer(clocks.monotonic, *node, offers)
                 }
+                Output::Prepare(node, prepare) => self.endpoint.prepare(*node, prepare.clone()),
                 _ => None,
             };
             self.ready.extend(connection);

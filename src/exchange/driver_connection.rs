@@ -11,16 +11,17 @@ use crate::exchange::compression::Locality;
 use crate::exchange::config::ConnectionConfig;
 use crate::exchange::connection::{Batcher, CloseReason, Connection};
 use crate::exchange::message::{
-    Heartbeat, Hello, LeasesMessage, MAX_ROWS_PER_PACKET, NodeMessage, Offer, Welcome, write_offers,
+    Heartbeat, Hello, LeasesMessage, MAX_ROWS_PER_PACKET, NodeMessage, Offer, Welcome,
+    write_offers, write_prepare,
 };
-use crate::exchange::packet::{PacketKind, negotiate};
+use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, negotiate};
 use crate::exchange::stats::{Peer, PeerState};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::diff::{DictionaryMapping, pair_rows};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
-use crate::model::lease::Lease;
+use crate::model::lease::{Lease, Prepare};
 
 /// The driver's side of a connection.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub(crate) struct DriverConnection {
     /// The update that is being sent: its latest message, and the changes that are still to be sent.
     unsent: Option<(LeasesMessage, vec::IntoIter<HeldLeaseChange>)>,
     offers: Batcher<Offer>,
+    /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
+    prepare: Option<Prepare>,
     /// `requested_at` of a heartbeat that needs a reply, or 0.
     pending_time_request: u64,
 }
@@ -49,6 +52,7 @@ impl DriverConnection {
             last_sent: None,
             unsent: None,
             offers: Batcher::new(batching),
+            prepare: None,
             pending_time_request: 0,
         }
     }
@@ -132,6 +136,11 @@ impl DriverConnection {
         self.offers.push(now, offer);
     }
 
+    /// Queues a Prepare, unless the node is of a release without handovers.
+    pub fn prepare(&mut self, prepare: Prepare) {
+        self.prepare = Some(prepare).filter(|_| self.inner.version >= Some(HANDOVER_VERSION));
+    }
+
     /// If the send queue is empty, fills it with everything that is due. `time` is cluster time, and `latest` has
     /// the leases to publish.
     pub fn fill_queue(
@@ -165,6 +174,11 @@ impl DriverConnection {
             (self.inner).send(PacketKind::Offers, |out| {
                 write_offers(version, &offers, out)
             });
+        }
+        if let Some(Prepare { leases, sent }) = self.prepare.take() {
+            for leases in leases.chunks(MAX_ROWS_PER_PACKET) {
+                (self.inner).send(PacketKind::Prepare, |out| write_prepare(sent, leases, out));
+            }
         }
         let last_sent = self.last_sent.as_ref();
         if self.unsent.is_none()

@@ -10,6 +10,7 @@ use crate::exchange::driver_connection::{DriverConnection, PublishedLeases, Stor
 use crate::exchange::message::{Hello, NodeMessage, Offer};
 use crate::exchange::stats::{Label, Peer, PeerState, TrafficCounts};
 use crate::model::ids::{NodeId, NodeName};
+use crate::model::lease::Prepare;
 
 /// Time after which a sender whose connection is full checks its time-outs, microseconds.
 pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
@@ -108,6 +109,14 @@ impl Endpoint {
         }
     }
 
+    /// Forgets a node, and refuses its connection if it has one. Returns that connection.
+    pub fn remove_peer(&mut self, name: &NodeName, reason: &str) -> Option<ConnectionId> {
+        let id = self.peers.remove(name)?.id;
+        let (connection, _) = self.connection_to(id)?;
+        self.refuse(connection, reason);
+        Some(connection)
+    }
+
     /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
     /// handshake, its earlier connections are closed.
     pub fn receive(
@@ -159,13 +168,28 @@ impl Endpoint {
         self.peers.insert(peer.name.clone(), peer);
     }
 
-    /// Offers a lease to a node. Returns the connection to use, or `None` if the node is not connected.
-    pub fn offer(&mut self, now: u64, node: NodeId, offer: Offer) -> Option<ConnectionId> {
-        let mut connections = self.connections.iter_mut();
-        let (id, connection) = connections
-            .find(|(_, connection)| connection.is_node(node) && connection.inner.is_open())?;
-        connection.offer(now, offer);
-        Some(*id)
+    /// Offers leases to a node. Returns the connection to use, or `None` if the node is not connected.
+    pub fn offer(
+        &mut self,
+        now: u64,
+        node: NodeId,
+        offers: impl IntoIterator<Item = Offer>,
+    ) -> Option<ConnectionId> {
+        let (id, connection) = self.connection_to(node)?;
+        (offers.into_iter()).for_each(|offer| connection.offer(now, offer));
+        Some(id)
+    }
+
+    /// Prepares a node for leases. Returns the connection to use, or `None` if the node is not connected.
+    pub fn prepare(&mut self, node: NodeId, prepare: Prepare) -> Option<ConnectionId> {
+        let (id, connection) = self.connection_to(node)?;
+        connection.prepare(prepare);
+        Some(id)
+    }
+
+    fn connection_to(&mut self, node: NodeId) -> Option<(ConnectionId, &mut DriverConnection)> {
+        let mut connections = self.connections.iter_mut().map(|(id, it)| (*id, it));
+        connections.find(|(_, it)| it.is_node(node) && it.inner.is_open())
     }
 
     /// Returns the next bytes to send on a connection, if any. `time` is cluster time, microseconds since the

@@ -8,15 +8,15 @@ use crate::exchange::compression::Locality;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::connection::{Batcher, CloseReason, Connection};
 use crate::exchange::message::{
-    DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome,
+    DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome, write_lease_ids,
     write_offer_answers, write_stop_prolongations,
 };
-use crate::exchange::packet::{PacketKind, Version};
+use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, Version};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseUpdate, diff};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::lease::{Lease, LeaseGrantedResponse, StopProlongation};
+use crate::model::lease::{Lease, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation};
 
 /// Heartbeat interval until the driver sends its own setting, milliseconds.
 const INITIAL_HEARTBEAT_INTERVAL: u64 = 1_000;
@@ -32,6 +32,8 @@ pub enum NodeEvent {
     Leases(LeaseUpdate),
     /// Leases offered to the node.
     Offers(Vec<Offer>),
+    /// Leases whose successor the node is to be.
+    Prepare(Prepare),
 }
 
 /// The node's side of a connection. `now` is the node's monotonic clock in all methods, microseconds.
@@ -95,6 +97,7 @@ impl NodeConnection {
                     events.push(NodeEvent::Time(heartbeat));
                 }
                 DriverMessage::Offers(offers) => events.push(NodeEvent::Offers(offers)),
+                DriverMessage::Prepare(prepare) => events.push(NodeEvent::Prepare(prepare)),
                 DriverMessage::Leases(message) => match replica.apply(message) {
                     Ok(update) => events.extend(update.map(NodeEvent::Leases)),
                     Err(error) => cancel(CloseReason::ProtocolError(error)),
@@ -116,13 +119,21 @@ impl NodeConnection {
     }
 
     /// Sets what heartbeats say about the node.
-    pub fn set_status(&mut self, node_count: u64, status: NodeStatus) {
+    pub fn set_status(&mut self, node_count: u64, mut status: NodeStatus) {
+        (status.done_until).take_if(|_| self.version() < Some(HANDOVER_VERSION));
         self.status = Some((node_count, status));
     }
 
     /// Replies to an offer.
     pub fn answer_offer(&mut self, now: u64, answer: LeaseGrantedResponse) {
         self.offer_answers.push(now, answer);
+    }
+
+    /// Answers a Prepare of this connection.
+    pub fn ready(&mut self, leases: &[LeaseId]) {
+        if self.version() >= Some(HANDOVER_VERSION) {
+            (self.inner).send(PacketKind::Ready, |out| write_lease_ids(leases, out));
+        }
     }
 
     /// Asks the driver not to prolong a lease.

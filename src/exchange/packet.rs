@@ -55,11 +55,15 @@ pub enum PacketKind {
     Block = 9,
     /// Reserved: earlier releases sent it between processes that no longer exist.
     Messages = 10,
+    /// Driver → node: leases whose successor the node is to be.
+    Prepare = 11,
+    /// Node → driver: the node is ready for the leases after these.
+    Ready = 12,
 }
 
 impl PacketKind {
     /// All kinds, in the order of their codes.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Hello,
         Self::Welcome,
         Self::Heartbeat,
@@ -71,6 +75,8 @@ impl PacketKind {
         Self::Leaving,
         Self::Block,
         Self::Messages,
+        Self::Prepare,
+        Self::Ready,
     ];
 
     /// Name in metrics and reports.
@@ -87,6 +93,8 @@ impl PacketKind {
             Self::Leaving => "leaving",
             Self::Block => "block",
             Self::Messages => "messages",
+            Self::Prepare => "prepare",
+            Self::Ready => "ready",
         }
     }
 
@@ -316,6 +324,7 @@ fn verify(part: &'static str, stored: u32, bytes: &[u8]) -> Result<(), PacketErr
 ///
 /// * 0: leases as plain records, always complete, uncompressed
 /// * 1: columns with optional compression, only changes
+/// * 2: adds the handover: Prepare, Ready and Done. A request not to prolong a lease has its start
 ///
 /// `tests/data/exchange/` has the bytes of each version. They must not change: a new layout needs a new
 /// version.
@@ -324,8 +333,11 @@ pub type Version = u8;
 /// From this version on nodes can send key statistics in binary form; older ones send JSON.
 pub const BINARY_STATISTICS_VERSION: Version = 1;
 
+/// From this version on nodes take part in handovers.
+pub const HANDOVER_VERSION: Version = 2;
+
 /// Versions supported by this release.
-pub const SUPPORTED_VERSIONS: VersionRange = VersionRange { min: 0, max: 1 };
+pub const SUPPORTED_VERSIONS: VersionRange = VersionRange { min: 0, max: 2 };
 
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -445,7 +457,7 @@ mod tests {
         };
         assert_eq!(
             read_header(9, 0).to_string(),
-            "packet version 9 is not supported, only 0 to 1: upgrade this side"
+            "packet version 9 is not supported, only 0 to 2: upgrade this side"
         );
         assert_eq!(read_header(0, 99), PacketError::UnknownKind(99));
         assert_eq!(read(b"GET / HTTP"), Err(PacketError::Magic(b'G', b'E')));

@@ -116,6 +116,10 @@ impl Metastorage for FaultyStore {
         self.store.is_shared()
     }
 
+    fn set_lease_interval(&self, lease_interval_ms: u64) {
+        self.store.set_lease_interval(lease_interval_ms);
+    }
+
     fn defers_sync(&self) -> bool {
         self.store.defers_sync()
     }

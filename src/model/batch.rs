@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::model::dictionary::{Dictionary, DictionaryBuilder, UsedEntries};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::lease::{Lease, LeaseState};
+use crate::model::lease::{Lease, LeaseId, LeaseState};
 
 /// Leases sorted by group, at most one for each group.
 ///
@@ -328,6 +328,12 @@ const ACCEPTED: u64 = 1 << FLAGS_SHIFT;
 const PROLONGABLE: u64 = 2 << FLAGS_SHIFT;
 
 impl Row {
+    /// Group and start of the lease.
+    pub fn id(&self) -> LeaseId {
+        let (group, start) = (self.group(), self.start());
+        LeaseId { group, start }
+    }
+
     /// Indexes of holders and candidates are below this.
     pub const INDEX_LIMIT: u32 = 1 << FLAGS_SHIFT;
 

@@ -67,6 +67,11 @@ impl HybridTimestamp {
         self.0.get() >> LOGICAL_BITS
     }
 
+    /// The first millisecond at which a clock shows at least this timestamp.
+    pub const fn ceiling_ms(self) -> u64 {
+        self.physical() + (self.logical() > 0) as u64
+    }
+
     /// Logical part.
     #[inline]
     pub const fn logical(self) -> u16 {

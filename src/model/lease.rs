@@ -171,6 +171,33 @@ pub enum GrantDecision {
     Redirect(NodeName),
 }
 
+/// Identifies a lease.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct LeaseId {
+    /// The group.
+    pub group: GroupId,
+    /// Start of the lease.
+    pub start: HybridTimestamp,
+}
+
+/// Driver → node: the node is to get the next leases of some groups. Repeated until it answers [`Ready`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Prepare {
+    /// The present leases of these groups.
+    pub leases: Arc<[LeaseId]>,
+    /// Time of sending on the driver's clock.
+    pub sent: HybridTimestamp,
+}
+
+/// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it no right to serve.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ready {
+    /// The sender.
+    pub node: NodeId,
+    /// The leases of a [`Prepare`].
+    pub leases: Arc<[LeaseId]>,
+}
+
 /// Node → all drivers, at least every second. From it, a driver detects that the node's clock is wrong, or that
 /// offers or renewals do not arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -190,6 +217,9 @@ pub struct NodeReport {
     pub is_leaving: bool,
     /// A recent time in which the node's process did not run.
     pub pause: Option<Pause>,
+    /// **Done**: the node will never again act under a lease whose expiration is at most this time. That stays true, so a
+    /// late or repeated report is harmless.
+    pub done_until: Option<HybridTimestamp>,
 }
 
 /// A time in which a node's process did not run, as part of a [`NodeReport`].
@@ -254,6 +284,8 @@ mod packed_groups {
 pub struct StopProlongation {
     /// The group.
     pub group: GroupId,
+    /// Start of the lease, so that a late request does not end a later one. An older release sends none.
+    pub start: Option<HybridTimestamp>,
     /// The sender, which must be the leaseholder.
     pub holder: NodeId,
     /// Proposed holder of the next lease.

@@ -9,7 +9,16 @@ use crate::model::duration::millis_text as text;
 pub const MICROS_PER_MILLI: u64 = 1_000;
 
 /// Shortest lease interval, milliseconds.
-pub const MIN_LEASE_INTERVAL_MS: u64 = 2_000;
+pub const MIN_LEASE_INTERVAL_MS: u64 = 500;
+
+/// Leases below this interval are **short**: the fixed times of the protocol shrink with them. Milliseconds.
+pub const SHORT_LEASE_MS: u64 = 2_000;
+
+/// A time that is fixed for leases of at least [`SHORT_LEASE_MS`], and shorter in proportion below. Any unit.
+pub fn scaled(time: u64, lease_interval_ms: u64) -> u64 {
+    let interval_ms = lease_interval_ms.clamp(MIN_LEASE_INTERVAL_MS, SHORT_LEASE_MS);
+    time.saturating_mul(interval_ms).div_ceil(SHORT_LEASE_MS)
+}
 
 /// Longest lease interval, milliseconds.
 pub const MAX_LEASE_INTERVAL_MS: u64 = 120_000;
@@ -51,6 +60,11 @@ impl Default for Timings {
 }
 
 impl Timings {
+    /// A fixed time, [`scaled`] to the lease interval.
+    pub fn scaled(&self, time: u64) -> u64 {
+        scaled(time, self.lease_interval_ms)
+    }
+
     /// The driver prolongs leases that expire within this time: half the lease interval.
     pub const fn due_within_ms(&self) -> u64 {
         self.lease_interval_ms / 2
@@ -87,6 +101,7 @@ impl Timings {
             tick_ms,
             heartbeat_ms: self.heartbeat_ms.min(max_tick_ms),
             takeover_ms: self.takeover_ms.min(max_takeover_ms),
+            safe_time_ms: self.safe_time_ms.min(lease_interval_ms / 8),
             ..self
         }
     }
@@ -96,14 +111,19 @@ impl Timings {
         // The second one is for ticks of 500 ms, which a longer interval does not make longer.
         let short = max_skew_ms.saturating_mul(5).saturating_add(1_250);
         let long = max_skew_ms.saturating_mul(4).saturating_add(2_000);
-        short.min(long).max(MIN_LEASE_INTERVAL_MS)
+        // Below 2 s the allowance for the store is a quarter of the interval.
+        let scaled = max_skew_ms.saturating_mul(40).div_ceil(3);
+        match scaled < SHORT_LEASE_MS {
+            true => scaled.next_multiple_of(20).max(MIN_LEASE_INTERVAL_MS),
+            false => short.min(long),
+        }
     }
 
     /// A node is unreachable if the driver has had no sign for this long that its offers arrive.
     /// The driver repeats offers at least every [`due_within_ms`](Self::due_within_ms), and nodes
     /// send reports every second.
     pub fn unreachable_after_ms(&self) -> u64 {
-        self.lease_interval_ms.max(5_000)
+        self.lease_interval_ms.max(self.scaled(5_000))
     }
 
     /// Checks the constraints. The error contains the violated formula.
@@ -126,7 +146,10 @@ impl Timings {
             true => Ok(()),
             false => Err(TimingsError(error)),
         };
-        let (shortest, longest) = (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS);
+        let (shortest, longest) = match is_restricted {
+            true => (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS),
+            false => (SHORT_LEASE_MS, MAX_LEASE_INTERVAL_MS),
+        };
         let given = format!("lease-interval = {}", text(interval));
         check(
             interval >= shortest,
@@ -188,14 +211,16 @@ impl Timings {
             };
             check(is_valid, error)
         };
+        let allowance = self.scaled(500);
         let min = tick
             .saturating_add(skew.saturating_mul(2))
-            .saturating_add(500)
+            .saturating_add(allowance)
             .saturating_mul(2);
         check(
             interval >= min || !is_restricted,
             format!(
-                "{given} must be at least 2 x (tick + 2 x max-skew + 500ms) = {}",
+                "{given} must be at least 2 x (tick + 2 x max-skew + {}) = {}",
+                text(allowance),
                 text(min)
             ),
         )?;

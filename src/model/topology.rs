@@ -14,6 +14,8 @@ use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 pub struct Topology {
     nodes: BTreeMap<NodeName, (NodeId, ReaderVersion)>,
     drivers: BTreeMap<NodeName, ReaderVersion>,
+    /// Nodes that are not up, because they have announced their end.
+    leaving: BTreeMap<NodeName, NodeId>,
 }
 
 impl Topology {
@@ -28,7 +30,19 @@ impl Topology {
 
     /// Adds a node. Replaces an earlier incarnation of it.
     pub fn add_node(&mut self, node: Incarnation, version: ReaderVersion) {
+        self.leaving.remove(&node.name);
         self.nodes.insert(node.name, (node.id, version));
+    }
+
+    /// Removes a node that has announced its end.
+    pub fn set_leaving(&mut self, node: Incarnation) {
+        self.nodes.remove(&node.name);
+        self.leaving.insert(node.name, node.id);
+    }
+
+    /// Whether a node is not up because it has announced its end.
+    pub fn is_leaving(&self, node: &Incarnation) -> bool {
+        self.leaving.get(&node.name) == Some(&node.id)
     }
 
     /// Removes a node.

@@ -93,6 +93,12 @@ impl ClusterClock {
         })
     }
 
+    /// The local time from which [`cluster_time`](Self::cluster_time) is at least `time`.
+    pub fn local_time(&self, time: u64) -> Option<u64> {
+        const ANY_LOCAL_TIME: u64 = 1 << 62;
+        (ANY_LOCAL_TIME.checked_add(time)?).checked_sub(self.cluster_time(ANY_LOCAL_TIME)?)
+    }
+
     /// Whether a sample has arrived recently, if one is requested at every `interval`.
     pub fn is_current(&self, local: u64, interval: u64) -> bool {
         let max_age = self

@@ -27,12 +27,12 @@ use crate::exchange::packet::{Version, VersionRange};
 use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
-use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Request, window_at};
-use crate::model::timings::MICROS_PER_MILLI;
+use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, window_at};
+use crate::model::timings::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
 use crate::node::clock::{ClusterClock, Sample};
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::outages::PauseDetector;
-use crate::placement::replica::{Input, Output, Replica};
+use crate::placement::replica::{DelayedInputs, Input, Output, Replica};
 use crate::sketch::statistics::KeySnapshot;
 
 /// Time until the node connects to a driver again, microseconds.
@@ -62,6 +62,10 @@ pub enum NodeOutput {
     Offered(LeaseGranted),
     /// It has answered an offer.
     Answered(LeaseGrantedResponse),
+    /// It is ready for the leases after some others.
+    Ready(Ready),
+    /// It is done with the leases that expire until this time.
+    Done(HybridTimestamp),
     /// A load window has ended.
     Window(Box<KeySnapshot>),
 }
@@ -111,12 +115,12 @@ struct HeldLeases {
     replica: Replica,
     /// The driver that has sent them, while its connection is open and its clock does not step.
     driver: Option<usize>,
-    /// The driver that has sent the last offers. It gets the answers, also if it has stored no newer leases.
+    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
     offered_by: Option<usize>,
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
-    timers: BTreeMap<(u64, u64), Input>,
+    timers: BTreeMap<(u64, u64), Vec<Input>>,
     timer_count: u64,
     /// Number of served groups, and the cluster time in milliseconds until which that number holds.
     served: (u64, u64),
@@ -150,6 +154,11 @@ impl Node {
     /// What the node has done since the last call.
     pub fn take_outputs(&mut self) -> Vec<NodeOutput> {
         std::mem::take(&mut self.outputs)
+    }
+
+    /// Whether [`take_outputs`](Self::take_outputs) has any.
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts another one.
@@ -191,8 +200,10 @@ impl Node {
 
     /// A connection is closed, or could not be opened. The leases stay valid until they expire.
     pub fn on_closed(&mut self, now: u64, driver: usize) {
+        let interval_ms =
+            (self.held.as_ref()).map_or(SHORT_LEASE_MS, |it| it.welcome.lease_interval_ms);
         if let Some(link) = self.links.get_mut(driver) {
-            *link = Link::Closed(now + RECONNECT_DELAY);
+            *link = Link::Closed(now + scaled(RECONNECT_DELAY, interval_ms));
         }
         if let Some(held) = &mut self.held {
             held.driver.take_if(|followed| *followed == driver);
@@ -223,21 +234,25 @@ impl Node {
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
                 NodeEvent::Leases(update) => self.on_leases(now, driver, update),
                 NodeEvent::Offers(offers) => {
-                    if let Some(held) = &mut self.held {
-                        held.offered_by = Some(driver);
-                    }
-                    for offer in offers {
-                        self.step_replica(
-                            now,
-                            Input::Offered {
-                                offer: offer.lease,
-                                leader: offer.leader,
-                            },
-                        );
-                    }
+                    let offers = offers.into_iter().map(|offer| Input::Offered {
+                        offer: offer.lease,
+                        leader: offer.leader,
+                    });
+                    self.on_offers(now, driver, offers.collect());
+                }
+                NodeEvent::Prepare(prepare) => {
+                    self.on_offers(now, driver, vec![Input::Prepare(prepare)])
                 }
             }
         }
+        self.finish_expired(now);
+    }
+
+    fn on_offers(&mut self, now: u64, driver: usize, inputs: Vec<Input>) {
+        if let Some(held) = &mut self.held {
+            held.offered_by = Some(driver);
+        }
+        self.step_replica(now, inputs);
     }
 
     /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
@@ -315,6 +330,7 @@ impl Node {
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
+            status.done_until = report.done_until;
             if report.leases.expiration > status.sent {
                 status.ahead_of_cluster_ms =
                     Some(clock.ahead_of(&held.clock)? / MICROS_PER_MILLI as i64);
@@ -373,6 +389,9 @@ impl Node {
         let held = self.held.get_or_insert_with(|| {
             let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
             replica.set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
+            if self.is_leaving {
+                replica.leave(start_time / MICROS_PER_MILLI, 0);
+            }
             HeldLeases {
                 replica,
                 driver: None,
@@ -423,46 +442,65 @@ impl Node {
             .push(NodeOutput::Applied(Arc::new(update), changes));
     }
 
-    /// Ignores the input until the node follows a driver. The driver repeats its offers.
-    fn step_replica(&mut self, now: u64, input: Input) {
+    /// Ignores the inputs until the node follows a driver. The driver repeats its offers.
+    fn step_replica(&mut self, now: u64, inputs: Vec<Input>) {
         let Some(held) = &mut self.held else {
             return;
         };
         let Some(time) = held.time(now) else { return };
-        if let Input::Offered { offer, .. } = &input {
-            self.outputs.push(NodeOutput::Offered(offer.clone()));
-        }
         let mut outputs = Vec::new();
-        held.replica.step(time, input, &mut outputs);
+        for input in inputs {
+            if let Input::Offered { offer, .. } = &input {
+                self.outputs.push(NodeOutput::Offered(offer.clone()));
+            }
+            held.replica.step(time, input, &mut outputs);
+        }
+        let mut delayed = DelayedInputs::default();
         for output in outputs {
             let driver = match output {
-                Output::Answer(_) => held.offered_by,
-                _ => held.driver,
+                Output::Stop(_) => held.driver,
+                _ => held.offered_by,
             };
             let link = driver.and_then(|driver| open_link(&mut self.links, driver));
-            match (output, link) {
-                (Output::Answer(answer), link) => {
+            let connection = link.map(|link| &mut link.connection);
+            match output {
+                Output::Answer(answer) => {
                     self.outputs.push(NodeOutput::Answered(answer.clone()));
-                    if let Some(link) = link {
-                        link.connection.answer_offer(now, answer);
+                    if let Some(connection) = connection {
+                        connection.answer_offer(now, answer);
                     }
                 }
-                (Output::Stop(stop), Some(link)) => link.connection.stop_prolongation(now, stop),
+                Output::Ready(ready) => {
+                    if let Some(connection) = connection {
+                        connection.ready(&ready.leases);
+                    }
+                    self.outputs.push(NodeOutput::Ready(ready));
+                }
+                Output::Stop(stop) => {
+                    if let Some(connection) = connection {
+                        connection.stop_prolongation(now, stop);
+                    }
+                }
                 // A node has no consensus groups: it leads the groups that it is offered.
-                (Output::Stop(_) | Output::TakeLeadership(_), _) => {}
-                (Output::CatchUp(group, start), _) => {
-                    let delay = self.random.random_range(
-                        0..=held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI),
-                    );
-                    held.schedule(now.saturating_add(delay), Input::CaughtUp(group, start));
-                }
-                (Output::Wait(group, start, delay_ms), _) => {
-                    held.schedule(
-                        now.saturating_add(delay_ms.saturating_mul(MICROS_PER_MILLI)),
-                        Input::CaughtUp(group, start),
-                    );
-                }
+                other => delayed.add(other),
             }
+        }
+        let max_catch_up = held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI);
+        for (delay, inputs) in delayed.into_lists(|| self.random.random_range(0..=max_catch_up)) {
+            held.timer_count += 1;
+            (held.timers).insert((now.saturating_add(delay), held.timer_count), inputs);
+        }
+    }
+
+    /// Sends Done to all drivers, if leases have expired.
+    fn finish_expired(&mut self, now: u64) {
+        let done_until = self.held.as_mut().and_then(|held| {
+            let time = held.time(now)?;
+            held.replica.finish_expired(time)
+        });
+        if let Some(until) = done_until {
+            self.connections().for_each(|it| it.request_heartbeat(now));
+            self.outputs.push(NodeOutput::Done(until));
         }
     }
 
@@ -471,9 +509,10 @@ impl Node {
         self.detect_pause(now);
         self.connections()
             .for_each(|connection| connection.check_timeouts(now));
-        while let Some(input) = self.held.as_mut().and_then(|held| held.next_due(now)) {
-            self.step_replica(now, input);
+        while let Some(inputs) = self.held.as_mut().and_then(|held| held.next_due(now)) {
+            self.step_replica(now, inputs);
         }
+        self.finish_expired(now);
         self.close_window(now);
     }
 
@@ -494,7 +533,14 @@ impl Node {
             Link::Closed(at) => Some(*at),
             _ => None,
         });
-        reconnects.chain(timer.map(|((at, _), _)| *at)).min()
+        let expiration = self.held.as_ref().and_then(|held| {
+            let time = held.replica.next_expiration()?.ceiling_ms();
+            held.clock.local_time(time * MICROS_PER_MILLI)
+        });
+        (reconnects
+            .chain(timer.map(|((at, _), _)| *at))
+            .chain(expiration))
+        .min()
     }
 
     // Serving
@@ -516,6 +562,25 @@ impl Node {
                 .record(request.group, request.cost, || &request.key);
         }
         is_served
+    }
+
+    /// Begins a request, if the node may serve its group. Returns the lease, and the local time at which it expires. The node
+    /// is not done with the lease until [`end_request`](Self::end_request).
+    pub fn begin_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+        let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
+        let lease = held.replica.begin_request(group, held.time(now)?)?;
+        let deadline = held
+            .clock
+            .local_time(lease.expiration.physical() * MICROS_PER_MILLI);
+        Some((lease, deadline.unwrap_or(now)))
+    }
+
+    /// Ends a request.
+    pub fn end_request(&mut self, now: u64, group: GroupId) {
+        if let Some(held) = &mut self.held {
+            held.replica.end_request(group);
+        }
+        self.finish_expired(now);
     }
 
     /// The leases under which the node serves, ascending by group: all, or those after a group.
@@ -553,14 +618,24 @@ impl Node {
 
     /// Gives up the lease of a group, in favour of the candidate if there is one.
     pub fn resign(&mut self, now: u64, group: GroupId, candidate: Option<NodeName>) {
-        self.step_replica(now, Input::Resign(group, candidate));
+        self.step_replica(now, vec![Input::Resign(group, candidate)]);
     }
 
     /// Prepares the end of the node: it gets no new leases, and those that it has are not prolonged.
-    pub fn leave(&mut self) {
+    pub fn leave(&mut self, now: u64) {
         if !std::mem::replace(&mut self.is_leaving, true) {
             self.connections().for_each(NodeConnection::leave);
         }
+        if let Some(held) = &mut self.held
+            && let Some(time) = held.time(now)
+        {
+            held.replica.leave(time, held.welcome.lease_interval_ms);
+        }
+    }
+
+    /// Whether the node may end: it is leaving, and done with all its leases.
+    pub fn has_left(&self, now: u64) -> bool {
+        self.is_leaving && (self.replica(now)).is_none_or(|(replica, time)| replica.has_left(time))
     }
 
     /// Whether the node is going to end.
@@ -568,8 +643,9 @@ impl Node {
         self.is_leaving
     }
 
-    /// Closes all connections after their queued packets are sent. The drivers get the reason.
+    /// Stops serving, and closes all connections after their queued packets are sent. The drivers get the reason.
     pub fn close(&mut self, reason: &str) {
+        (self.is_leaving, self.failure) = (true, Some(reason.to_owned()));
         self.connections()
             .for_each(|connection| connection.finish(reason));
     }
@@ -603,12 +679,7 @@ impl HeldLeases {
         self.served.0
     }
 
-    fn schedule(&mut self, at: u64, input: Input) {
-        self.timer_count += 1;
-        self.timers.insert((at, self.timer_count), input);
-    }
-
-    fn next_due(&mut self, now: u64) -> Option<Input> {
+    fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {
         let first = self.timers.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }

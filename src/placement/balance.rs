@@ -1,13 +1,10 @@
 //! Load balancing: leases move from nodes with much load to nodes with less.
 //!
 //! ```text
-//! LoadReport ─► Balancer ─ plan, once a window ─► some moves each tick ─► stop prolongation
-//!                                                   │ the lease expires on its holder
-//!                                                   └► a new lease for the chosen node
+//! LoadReport ─► Balancer ─ plan, once a window ─► some moves each tick ─► handover
 //! ```
 //!
-//! To move a lease, the driver stops its prolongation and proposes the next holder, as the holder
-//! itself could have requested. So a bad decision costs time, but never gives a group two holders.
+//! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two holders.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,10 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeName};
-use crate::model::lease::{LoadReport, StopProlongation, WINDOW_MS};
+use crate::model::ids::{GroupId, Incarnation, NodeName};
+use crate::model::lease::{LoadReport, WINDOW_MS};
 use crate::placement::leases::LeaseTable;
 use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
+use crate::placement::shares::Move;
 
 /// Time for the other nodes' reports after the first report of a window, milliseconds.
 const REPORT_TIMEOUT_MS: u64 = 1_000;
@@ -38,12 +36,12 @@ pub(crate) struct Balancer {
     /// Whether a node's load was above `begin_percent` and is still above `end_percent`.
     is_balancing: bool,
     /// The planned moves that have not begun.
-    moves: VecDeque<Move>,
+    moves: VecDeque<PlannedMove>,
 }
 
 /// A planned move of a lease.
 #[derive(Debug)]
-struct Move {
+struct PlannedMove {
     group: GroupId,
     from: NodeName,
     to: NodeName,
@@ -74,7 +72,7 @@ impl Balancer {
 
     /// Records a node's report.
     pub fn record(&mut self, now: u64, report: LoadReport) {
-        if self.config.by == BalancePolicy::Off {
+        if self.config.by != BalancePolicy::Load {
             return;
         }
         let is_newer = |known: &LoadReport| {
@@ -94,15 +92,20 @@ impl Balancer {
         self.reports.values().map(|report| report.window).max()
     }
 
-    /// Returns the leases whose prolongation has to stop at this tick.
-    pub fn next_stops(
+    /// The configuration.
+    pub fn config(&self) -> &BalanceConfig {
+        &self.config
+    }
+
+    /// Returns the moves that begin at this tick.
+    pub fn next_moves(
         &mut self,
         now: u64,
         time: HybridTimestamp,
         tick_ms: u64,
         leases: &LeaseTable,
         view: &ClusterView,
-    ) -> Vec<StopProlongation> {
+    ) -> Vec<Move> {
         if (self.first_report_at).is_some_and(|at| self.is_ready_to_plan(at, now, view)) {
             self.first_report_at = None;
             self.update_costs(leases.batch());
@@ -112,13 +115,13 @@ impl Balancer {
             self.is_balancing = moves.is_some();
             self.moves = moves.unwrap_or_default();
         }
-        let mut stops = Vec::new();
-        while stops.len() < self.config.max_moves as usize
+        let mut moves = Vec::new();
+        while moves.len() < self.config.max_moves as usize
             && let Some(next) = self.moves.pop_front()
         {
-            stops.extend(stop_request(&next, leases, view));
+            moves.extend(check_move(next, leases, view));
         }
-        stops
+        moves
     }
 
     /// Whether all nodes have reported the newest window, or the time for it is over.
@@ -146,7 +149,7 @@ impl Balancer {
         max_moves: usize,
         leases: &LeaseTable,
         view: &ClusterView,
-    ) -> Option<VecDeque<Move>> {
+    ) -> Option<VecDeque<PlannedMove>> {
         let config = &self.config;
         let mut nodes = self.node_loads(time, leases, view);
         let total: u128 = nodes.values().map(|node| u128::from(node.load)).sum();
@@ -194,7 +197,7 @@ impl Balancer {
             if let Some(node) = nodes.get_mut(&to) {
                 node.load += cost;
             }
-            moves.push_back(Move { group, from, to });
+            moves.push_back(PlannedMove { group, from, to });
         }
         Some(moves)
     }
@@ -263,8 +266,8 @@ fn best_move(
     best.map(|(_, index, to)| (index, to.clone()))
 }
 
-/// Returns the other candidate of a group with the least load, with that load. Nodes with a wrong
-/// clock or a recent absence are left out.
+/// Returns the other candidate of a group with the least load, with that load. Nodes that are draining,
+/// have a wrong clock or were absent recently are left out.
 fn least_loaded<'a>(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
@@ -275,30 +278,26 @@ fn least_loaded<'a>(
     let others = candidates(view.assignments.get(&group)?, topology).filter(|name| {
         let id = topology.id_of(name);
         let has_wrong_clock = id.is_some_and(|id| health.has_wrong_clock(id));
-        *name != from && health.absences(name, false) == 0 && !has_wrong_clock
+        *name != from
+            && !view.draining.contains(*name)
+            && health.absences(name, false) == 0
+            && !has_wrong_clock
     });
     let loads = others.filter_map(|name| Some((nodes.get(name)?.load, name)));
     loads.min()
 }
 
-/// Returns the request that begins a move, or `None` if the move is no longer possible.
-fn stop_request(
-    planned: &Move,
-    leases: &LeaseTable,
-    view: &ClusterView,
-) -> Option<StopProlongation> {
+/// Returns a planned move if it is still possible.
+fn check_move(planned: PlannedMove, leases: &LeaseTable, view: &ClusterView) -> Option<Move> {
     let row = leases.batch().get(planned.group)?;
-    let (holder, name) = leases.batch().dictionary().node(row.holder());
+    let (_, holder) = leases.batch().dictionary().node(row.holder());
     let assignment = view.assignments.get(&planned.group)?;
     let is_possible = row.is_accepted()
         && row.is_prolongable()
-        && *name == planned.from
+        && *holder == planned.from
         && is_candidate(&planned.to, assignment, &view.topology);
-    is_possible.then(|| StopProlongation {
-        group: planned.group,
-        holder,
-        candidate: Some(planned.to.clone()),
-    })
+    let (id, name) = (view.topology.id_of(&planned.to)?, planned.to);
+    is_possible.then(|| (row.id(), Incarnation { name, id }))
 }
 
 /// Estimated cost of each group per window, in units of 1 / [`COST_SCALE`].
@@ -363,8 +362,10 @@ impl GroupCosts {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BalancePolicy {
-    /// A hash. Leases do not move because of load.
+    /// The number of leases: all nodes have the same share.
     #[default]
+    Count,
+    /// The leader of its group, or a hash. Leases stay where they are.
     Off,
     /// The cost of the requests that the nodes serve.
     Load,
@@ -372,18 +373,19 @@ pub enum BalancePolicy {
 
 impl BalancePolicy {
     /// All policies.
-    pub const ALL: [Self; 2] = [Self::Off, Self::Load];
+    pub const ALL: [Self; 3] = [Self::Count, Self::Load, Self::Off];
 
     /// The name in settings.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Count => "count",
             Self::Off => "off",
             Self::Load => "load",
         }
     }
 }
 
-/// Configuration of load balancing. "Load" is the cost of requests in a window of 10 seconds.
+/// Configuration of balancing. All numbers but `cooldown_ms` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BalanceConfig {
@@ -395,7 +397,7 @@ pub struct BalanceConfig {
     pub begin_percent: u32,
     /// They stop when no node's load is more than this percentage above the average.
     pub end_percent: u32,
-    /// A lease does not move before this time after its start, milliseconds.
+    /// Until this time after its start a lease does not move by load, and moves last by count. Milliseconds.
     pub cooldown_ms: u64,
     /// A lease does not move if it causes less than this part of the average load, in thousandths.
     pub min_gain: u32,
@@ -406,7 +408,7 @@ pub struct BalanceConfig {
 impl Default for BalanceConfig {
     fn default() -> Self {
         Self {
-            by: BalancePolicy::Off,
+            by: BalancePolicy::default(),
             max_moves: 10,
             begin_percent: 10,
             end_percent: 3,

@@ -3,7 +3,7 @@
 //! The methods are in this order: ticks, batches (`renew`), replies of the store (`on_write_reply`
 //! handles a **lost acknowledgement**), leadership, nodes, outages. `renewal.rs` decides about each lease.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::codec::delta::DeltaLog;
@@ -18,8 +18,9 @@ use crate::model::lease::{
 };
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
-use crate::placement::balance::{BalanceConfig, Balancer};
+use crate::placement::balance::{BalanceConfig, BalancePolicy, Balancer};
 use crate::placement::grants::GrantWindow;
+use crate::placement::handover::Handovers;
 use crate::placement::health::clock_error_ms;
 use crate::placement::leadership::{Leadership, Role};
 use crate::placement::leases::LeaseTable;
@@ -35,6 +36,7 @@ use crate::placement::record::{self, MAX_READ_ATTEMPTS};
 use crate::placement::renewal::{RenewalPlan, RenewalPlanner};
 use crate::placement::requests::{PendingRequests, ResendTimer};
 use crate::placement::rules::Rules;
+use crate::placement::shares::{Move, ShareBalancer, WaveInput};
 use crate::placement::storage_policy::{Retention, RetentionConfig, StorageFormat};
 
 /// Maximum number of unanswered heartbeats and probes. A heartbeat does not wait for earlier replies, so that
@@ -75,7 +77,9 @@ pub struct PlacementDriver {
     stops: BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease. They get the first offer.
     leaders: BTreeMap<GroupId, NodeId>,
+    handovers: Handovers,
     balancer: Balancer,
+    share_balancer: ShareBalancer,
     /// Number of assigned groups without a candidate at the last tick.
     without_candidate: usize,
     /// Whether each group has a replica that is up and not stalled. `None` after a change of nodes or groups.
@@ -91,6 +95,8 @@ pub struct PlacementDriver {
     read_failures: u32,
     /// The plan of the batch that is being written.
     pending_write: Option<RenewalPlan>,
+    /// Whether another batch is planned as soon as that one is stored.
+    is_write_due: bool,
     /// Number of successive failed writes.
     write_failures: u32,
     /// No batch is written before this time (as `now`).
@@ -155,7 +161,9 @@ impl PlacementDriver {
             is_batch_own: false,
             stops: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            handovers: Handovers::default(),
             balancer: Balancer::default(),
+            share_balancer: ShareBalancer::default(),
             without_candidate: 0,
             are_all_groups_reached: None,
             last_tick: None,
@@ -163,6 +171,7 @@ impl PlacementDriver {
             refused_takeover: None,
             read_failures: 0,
             pending_write: None,
+            is_write_due: false,
             write_failures: 0,
             retry_at: 0,
             unstored_since: None,
@@ -194,7 +203,7 @@ impl PlacementDriver {
         self.outages.set_detection(detection_ms);
     }
 
-    /// Configures load balancing. Call it before [`Input::Start`].
+    /// Configures balancing. Call it before [`Input::Start`].
     pub fn set_balance_config(&mut self, config: BalanceConfig) {
         self.balancer = Balancer::new(config);
     }
@@ -241,6 +250,22 @@ impl PlacementDriver {
         &self.view.assignments
     }
 
+    /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
+    pub fn kept_by(&self, node: &str) -> &[GroupId] {
+        self.share_balancer.kept_by(node)
+    }
+
+    /// Whether a draining node certainly holds no lease. Only the active driver can know that.
+    pub fn is_drained(&self, node: &NodeName) -> bool {
+        let batch = self.leases.batch();
+        let is_held = |row: &Row| batch.dictionary().node(row.holder()).1 == node;
+        self.role().is_active()
+            && self.view.draining.contains(node)
+            && self.pending_write.is_none()
+            && !self.lost_leases.is_waiting()
+            && !batch.rows().iter().any(is_held)
+    }
+
     /// The negotiations about new leases.
     pub fn negotiations(&self) -> &BTreeMap<GroupId, Negotiation> {
         &self.negotiations
@@ -283,7 +308,17 @@ impl PlacementDriver {
                 self.update_eligible_nodes();
             }
             Input::Assignments(changes) => self.on_assignments(changes),
-            Input::Answer(answer) => self.on_answer(&answer),
+            Input::Draining(nodes) => {
+                (self.handovers).remove_successors(&(&nodes - &self.view.draining));
+                self.view.draining = nodes;
+                self.share_balancer.recheck();
+            }
+            Input::Answers(answers) => answers.iter().for_each(|answer| self.on_answer(answer)),
+            Input::Ready(ready) => {
+                if self.handovers.record_ready(&ready) {
+                    self.renew_soon();
+                }
+            }
             Input::NodeReport(report) => self.on_node_report(&report),
             Input::Load(report) if is_active => self.balancer.record(now, report),
             Input::Leaders(report) if is_active => {
@@ -344,7 +379,7 @@ impl PlacementDriver {
             self.leaders.clear();
         }
         self.update_offers(time, last_tick.map(|(last, _)| last));
-        self.rebalance(time);
+        self.update_handovers(time);
         // A batch contains a heartbeat.
         if !self.renew(time) {
             self.send_heartbeat_if_due(epoch, time);
@@ -370,17 +405,73 @@ impl PlacementDriver {
         }
     }
 
-    /// Stops the prolongation of some leases of overloaded nodes.
-    fn rebalance(&mut self, time: HybridTimestamp) {
-        let (now, tick_ms) = (self.now, self.timings.tick_ms);
+    /// Prepares the successors of the leases that end, and of those that begin to move.
+    fn update_handovers(&mut self, time: HybridTimestamp) {
+        let (now, timings, has_even_shares) = (self.now, self.timings, self.has_even_shares());
+        for node in (self.handovers).remove_obsolete(now, &self.leases, &self.view) {
+            self.view.health.record_interruption(node, now);
+        }
         let (leases, view) = (&self.leases, &self.view);
-        let stops = (self.balancer).next_stops(now, time, tick_ms, leases, view);
-        if !stops.is_empty() {
-            self.emit(DriverEvent::Rebalancing(stops.len()));
+        let mut moves = (self.balancer).next_moves(now, time, timings.tick_ms, leases, view);
+        if self.rules.hands_over_leases {
+            self.handovers.forget_done(leases);
+            (self.handovers).choose_successors(
+                leases,
+                view,
+                &self.leaders,
+                has_even_shares,
+                self.rules,
+            );
+            moves.extend(self.next_wave(time));
         }
-        for stop in stops {
-            self.stops.entry(stop.group).or_insert(stop);
+        if !moves.is_empty() {
+            self.emit(DriverEvent::Rebalancing(moves.len()));
         }
+        for (lease, successor) in moves {
+            if self.rules.hands_over_leases {
+                // A successor may need as long to catch up as the driver waits for a sign of a node.
+                let ready_by = now + timings.unreachable_after_ms();
+                self.handovers.begin_move(lease, successor, ready_by);
+            } else if let Some(row) = self.leases.batch().get(lease.group) {
+                self.stops.entry(lease.group).or_insert(StopProlongation {
+                    group: lease.group,
+                    start: Some(lease.start),
+                    holder: self.leases.holder(row),
+                    candidate: Some(successor.name),
+                });
+            }
+        }
+        (self.handovers).send_prepares(now, time, &timings, &mut self.outputs);
+    }
+
+    fn has_even_shares(&self) -> bool {
+        self.balancer.config().by == BalancePolicy::Count && self.rules.hands_over_leases
+    }
+
+    /// The next moves for drains and even shares. None begins while a handover would have to wait, or be slow.
+    fn next_wave(&mut self, time: HybridTimestamp) -> Vec<Move> {
+        let is_busy = self.handovers.has_moves() || !self.leases.ungranted.is_empty();
+        if is_busy || self.lost_leases.is_waiting() || self.is_store_slow || self.write_failures > 0
+        {
+            return Vec::new();
+        }
+        let view = &self.view;
+        let trusted = view.topology.nodes().filter(|node| {
+            self.has_even_shares()
+                && !view.draining.contains(&node.name)
+                && view.health.is_trusted(node, self.now, &self.timings)
+        });
+        let mut trusted: Vec<_> = trusted.map(|node| node.id).collect();
+        trusted.sort_unstable();
+        let cooldown_ms = self.balancer.config().cooldown_ms;
+        self.share_balancer.next_wave(WaveInput {
+            leases: &self.leases,
+            view,
+            handovers: &self.handovers,
+            trusted: &trusted,
+            old_until: HybridTimestamp::MIN
+                .plus_millis(time.physical().saturating_sub(cooldown_ms)),
+        })
     }
 
     fn heartbeat_interval_ms(&self) -> u64 {
@@ -510,6 +601,8 @@ impl PlacementDriver {
             negotiations: &self.negotiations,
             stops: &self.stops,
             leaders: &self.leaders,
+            handovers: &self.handovers,
+            has_even_shares: self.has_even_shares(),
             lost_leases: &self.lost_leases,
             timings: &self.timings,
             rules: self.rules,
@@ -525,7 +618,6 @@ impl PlacementDriver {
         plan.cause.fallback = is_fallback;
         plan.cause.snapshot = self.snapshot_requested;
         if plan.is_held_back {
-            plan.cause.confirmation = self.lost_leases.needs_batch(time);
             let warning = self.lost_leases.take_warning(self.now, time, &self.timings);
             if let Some(warning) = warning {
                 self.outages.record_wait_for_nodes(time.physical());
@@ -551,6 +643,7 @@ impl PlacementDriver {
             substitute: storage.substitute(common_version),
             batch,
             changed,
+            done_until: std::mem::take(&mut plan.done_until),
             time,
             cause: plan.cause,
             naive_bytes,
@@ -574,8 +667,9 @@ impl PlacementDriver {
 
     /// Answers the requests to stop prolongation that the next batch does not fulfil.
     fn refuse_unplanned_stops(&mut self, plan: &RenewalPlan) {
+        let planned: BTreeSet<_> = plan.stopped.iter().map(|(stop, _)| stop.group).collect();
         self.stops.retain(|group, stop| {
-            let is_planned = plan.stopped.iter().any(|(stop, _)| stop.group == *group);
+            let is_planned = planned.contains(group);
             if !is_planned {
                 self.outputs.push(stop_answer(stop, None));
             }
@@ -688,6 +782,9 @@ impl PlacementDriver {
             (StoreRequest::Write(write), reply) => {
                 self.on_write_reply(*write, reply);
                 self.write_denials();
+                if std::mem::take(&mut self.is_write_due) {
+                    self.renew_between_ticks();
+                }
             }
             (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(stored),
             (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
@@ -837,17 +934,8 @@ impl PlacementDriver {
     /// Offers the leases of these groups to their holders.
     fn send_offers(&mut self, groups: &[GroupId]) {
         let time = self.clock.now(self.physical);
-        let mut offers = Vec::with_capacity(groups.len());
-        for group in groups {
-            if let Some(negotiation) = self.negotiations.get(group) {
-                offers.push((*group, negotiation.offer.start));
-                let offer = negotiation.offer_at(time);
-                let holder = negotiation.holder.id;
-                self.outputs.push(Output::Offer(holder, offer));
-            }
-        }
         let timer = ResendTimer::next_tick(self.now, self.timings.tick_ms);
-        self.grants.offers_sent(timer, offers);
+        (self.grants).offer(groups, time, timer, &self.negotiations, &mut self.outputs);
     }
 
     /// Refuses the requests to stop prolongation that the batch was to fulfil. Delays the next
@@ -1073,7 +1161,9 @@ impl PlacementDriver {
         self.lost_leases.cancel();
         self.last_tick = None;
         self.view.health.clear_pending_offers();
+        self.handovers.clear();
         self.balancer.reset();
+        self.share_balancer = ShareBalancer::default();
         self.outages.deactivate();
         for (_, stop) in std::mem::take(&mut self.stops) {
             self.outputs.push(stop_answer(&stop, None));
@@ -1113,6 +1203,7 @@ impl PlacementDriver {
         }
         if self.role().is_active() {
             self.leases.recheck(&groups, &self.view);
+            self.share_balancer.recheck();
             self.outages.recheck();
         }
     }
@@ -1150,7 +1241,18 @@ impl PlacementDriver {
         }
     }
 
+    /// The same, after the pending write if there is one.
+    fn renew_soon(&mut self) {
+        self.is_write_due = self.pending_write.is_some();
+        self.renew_between_ticks();
+    }
+
     fn on_node_report(&mut self, report: &NodeReport) {
+        if let Some(until) = report.done_until.filter(|_| self.role().is_active())
+            && self.handovers.record_done(report.node, until)
+        {
+            self.renew_soon();
+        }
         self.view.health.report_arrived(report);
         // Only while the stored leases are renewed in time can the node be blamed for expired ones.
         let is_renewed = self.leases.steady_count() > 0
@@ -1230,7 +1332,7 @@ impl PlacementDriver {
     }
 
     fn expire_wrong_clocks(&mut self) {
-        let corrected = self.view.health.expire(self.now);
+        let corrected = self.view.health.expire(self.now, &self.timings);
         if corrected.is_empty() {
             return;
         }
@@ -1266,7 +1368,9 @@ impl PlacementDriver {
     fn eligible_nodes(&self) -> Topology {
         let mut nodes = self.reported_topology.clone();
         nodes.retain_nodes(|_, version| Some(version) >= self.required_version);
-        self.view.health.remove_fast_clocks(&mut nodes);
+        self.view
+            .health
+            .remove_fast_clocks(&mut nodes, &self.timings);
         nodes
     }
 

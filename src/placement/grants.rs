@@ -79,9 +79,11 @@ impl GrantWindow {
             });
             !batch.offers.is_empty()
         });
-        if delay_ms > tick_ms / 10 && had_offers {
+        // A short tick is often a few milliseconds late without any overload.
+        let late_ms = (tick_ms / 10).max(timings.due_within_ms().min(1_000) / 20);
+        if delay_ms > late_ms && had_offers {
             self.limit = (self.limit / 2).max(MIN_LIMIT);
-        } else if delay_ms <= tick_ms / 50 && self.is_full {
+        } else if delay_ms <= late_ms / 5 && self.is_full {
             self.limit = (self.limit + self.limit / 4).min(MAX_LIMIT);
         }
         self.is_full = false;
@@ -96,8 +98,18 @@ impl GrantWindow {
         self.limit.saturating_sub(self.in_flight)
     }
 
-    /// Records the offers of a stored batch. They are repeated when `timer` is due.
-    pub fn offers_sent(&mut self, timer: ResendTimer, offers: Vec<(GroupId, HybridTimestamp)>) {
+    /// Sends the offers of a stored batch. They are repeated when `timer` is due.
+    pub fn offer(
+        &mut self,
+        groups: &[GroupId],
+        time: HybridTimestamp,
+        timer: ResendTimer,
+        negotiations: &BTreeMap<GroupId, Negotiation>,
+        out: &mut Vec<Output>,
+    ) {
+        let with_start = |group: &GroupId| Some((*group, negotiations.get(group)?.offer.start));
+        let offers: Vec<_> = groups.iter().filter_map(with_start).collect();
+        send_offers(&offers, time, negotiations, out);
         if !offers.is_empty() {
             self.in_flight += offers.len();
             self.batches.push(OfferBatch {
@@ -137,12 +149,7 @@ impl GrantWindow {
                 continue;
             }
             batch.send_count += 1;
-            for (group, _) in &batch.offers {
-                if let Some(negotiation) = negotiations.get(group) {
-                    let offer = negotiation.offer_at(time);
-                    out.push(Output::Offer(negotiation.holder.id, offer));
-                }
-            }
+            send_offers(&batch.offers, time, negotiations, out);
         }
     }
 
@@ -151,4 +158,22 @@ impl GrantWindow {
         self.batches.clear();
         self.in_flight = 0;
     }
+}
+
+/// Sends each holder one list.
+fn send_offers(
+    offers: &[(GroupId, HybridTimestamp)],
+    time: HybridTimestamp,
+    negotiations: &BTreeMap<GroupId, Negotiation>,
+    out: &mut Vec<Output>,
+) {
+    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    for negotiation in offers
+        .iter()
+        .filter_map(|(group, _)| negotiations.get(group))
+    {
+        let list = lists.entry(negotiation.holder.id).or_default();
+        list.push(negotiation.offer_at(time));
+    }
+    out.extend((lists.into_iter()).map(|(holder, list)| Output::Offers(holder, list)));
 }

@@ -14,6 +14,9 @@
 //! return. Each further absence doubles this time, up to 16 minutes. If the node is the only
 //! candidate, it gets the lease at once.
 //!
+//! **Planned stops** are no absences. But leases move to a node for even shares only two lease intervals after its return,
+//! twice as long after each further stop. The same holds for a node that did not get ready for such a move.
+//!
 //! **Reachability.** A node can be up while the driver's offers, or the node's answers, are lost.
 //! The node's reports contain the time of the last offer that arrived. An offer that has arrived,
 //! but is not answered because the replica still catches up, does not make a node unreachable.
@@ -26,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{NodeId, NodeName};
+use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::NodeReport;
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
@@ -51,6 +54,8 @@ const MAX_DOUBLINGS: u32 = 4;
 pub(crate) struct NodeHealth {
     wrong_clocks: BTreeMap<NodeId, WrongClock>,
     absences: BTreeMap<NodeName, Absences>,
+    /// Planned stops, and moves for which the node did not get ready.
+    interruptions: BTreeMap<NodeName, Interruptions>,
     /// The nodes that have to answer offers.
     pending_offers: BTreeMap<NodeId, PendingOffers>,
     /// All nodes that are up.
@@ -87,7 +92,7 @@ impl Progress {
             .filter(|(_, last)| now < last + timings.lease_interval_ms);
         let is_repeated = self
             .expired
-            .is_some_and(|(first, last)| last >= first + STALL_CONFIRMATION_MS);
+            .is_some_and(|(first, last)| last >= first + timings.scaled(STALL_CONFIRMATION_MS));
         let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
         let has_recovered = self.is_valid && !is_suspected;
         match self.state {
@@ -113,8 +118,9 @@ struct WrongClock {
 
 impl WrongClock {
     /// Whether the node's leases must not be prolonged.
-    fn is_fast(&self) -> bool {
-        self.ahead_ms > 0 && self.shown_at >= self.since + FAST_CLOCK_CONFIRMATION_MS
+    fn is_fast(&self, timings: &Timings) -> bool {
+        self.ahead_ms > 0
+            && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION_MS)
     }
 }
 
@@ -130,6 +136,20 @@ impl Absences {
     /// How long they are remembered after the node's return.
     fn remembered_ms(self) -> u64 {
         ABSENCE_MS << self.count.saturating_sub(1).min(MAX_DOUBLINGS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Interruptions {
+    count: u32,
+    /// When the last one has ended.
+    ended_at: u64,
+}
+
+impl Interruptions {
+    /// Time from the last one until leases move to the node.
+    fn delay_ms(self, timings: &Timings) -> u64 {
+        timings.lease_interval_ms << self.count.min(2 * MAX_DOUBLINGS)
     }
 }
 
@@ -193,11 +213,12 @@ impl NodeHealth {
     }
 
     /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
-    pub fn expire(&mut self, now: u64) -> Vec<NodeId> {
+    pub fn expire(&mut self, now: u64, timings: &Timings) -> Vec<NodeId> {
         self.absences.retain(|_, absences| absences.forget_at > now);
+        (self.interruptions).retain(|_, it| now < it.ended_at + it.delay_ms(timings) + ABSENCE_MS);
         let mut corrected = Vec::new();
         self.wrong_clocks.retain(|node, clock| {
-            let is_wrong = clock.shown_at + WRONG_CLOCK_MS > now;
+            let is_wrong = clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
             if !is_wrong {
                 corrected.push(*node);
             }
@@ -206,13 +227,15 @@ impl NodeHealth {
         corrected
     }
 
-    /// Counts an absence for each node that has left or has another id.
+    /// Counts an absence for each node that has left without an announcement, or has another id.
     pub fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
         let known = |id| self.progress.get(&id).copied().unwrap_or_default();
         self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
 
         for node in old.nodes() {
-            if new.id_of(&node.name) != Some(node.id) {
+            if new.is_leaving(&node) {
+                self.record_interruption(node.name, now);
+            } else if new.id_of(&node.name) != Some(node.id) {
                 let absences = self.absences.entry(node.name).or_default();
                 absences.count = absences.count.saturating_add(1);
                 absences.forget_at = now + (ABSENCE_MS << MAX_DOUBLINGS);
@@ -224,6 +247,31 @@ impl NodeHealth {
                 absences.forget_at = now + absences.remembered_ms();
             }
         }
+        for (name, interruptions) in &mut self.interruptions {
+            if new.id_of(name) != old.id_of(name) {
+                interruptions.ended_at = now;
+            }
+        }
+    }
+
+    /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
+    pub fn record_interruption(&mut self, name: NodeName, now: u64) {
+        let interruptions = self.interruptions.entry(name).or_default();
+        interruptions.count = interruptions.count.saturating_add(1);
+        interruptions.ended_at = now;
+    }
+
+    /// Whether leases may move to a node although their holder could keep them.
+    pub fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
+        let interruptions = self.interruptions.get(&node.name);
+        self.can_take_leases(node.id)
+            && self.absences(&node.name, false) == 0
+            && interruptions.is_none_or(|it| now >= it.ended_at + it.delay_ms(timings))
+    }
+
+    /// Whether a node would get a new lease and serve it, as far as the driver knows.
+    pub fn can_take_leases(&self, node: NodeId) -> bool {
+        self.can_serve(node) && !self.is_unreachable(node)
     }
 
     /// Whether a node's clock is wrong, so that the node gets no new lease.
@@ -233,8 +281,9 @@ impl NodeHealth {
 
     /// Removes the nodes whose leases must not be prolonged: those with a fast clock, unless most
     /// nodes have one.
-    pub fn remove_fast_clocks(&self, topology: &mut Topology) {
-        let is_fast = |id: NodeId| self.wrong_clocks.get(&id).is_some_and(WrongClock::is_fast);
+    pub fn remove_fast_clocks(&self, topology: &mut Topology, timings: &Timings) {
+        let is_fast =
+            |id: NodeId| (self.wrong_clocks.get(&id)).is_some_and(|it| it.is_fast(timings));
         let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
         if 2 * fast <= topology.len() {
             topology.retain_nodes(|id, _| !is_fast(id));

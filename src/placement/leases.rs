@@ -13,7 +13,7 @@ use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeName};
+use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::topology::Assignment;
 use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
 
@@ -143,6 +143,17 @@ impl LeaseTable {
             && row.is_prolongable()
             && row.own_expiration().is_none()
             && self.is_holder_candidate(row, view.assignments.get(&row.group()), view)
+    }
+
+    /// Whether a lease is not prolonged any more, however early the next batch is written.
+    pub fn is_ending(&self, row: &Row, view: &ClusterView) -> bool {
+        !row.is_prolongable()
+            || !self.is_holder_candidate(row, view.assignments.get(&row.group()), view)
+    }
+
+    /// Id of a lease's holder.
+    pub fn holder(&self, row: &Row) -> NodeId {
+        self.batch().dictionary().node(row.holder()).0
     }
 
     /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no

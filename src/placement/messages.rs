@@ -1,5 +1,6 @@
 //! Inputs and outputs of a placement driver, with its store requests and their replies.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
-    LeaderReport, LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, StopProlongation,
-    StopProlongationResponse,
+    LeaderReport, LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready,
+    StopProlongation, StopProlongationResponse,
 };
 use crate::model::topology::{Assignment, ReaderVersion, Topology};
 use crate::placement::outages::{OutageProgress, OutageRecord, StoredOutages};
@@ -50,8 +51,12 @@ pub enum Input {
     },
     /// The store's watch has delivered the deletion of keys of the leases.
     KeysDeleted,
-    /// A node's answer to an offered lease.
-    Answer(LeaseGrantedResponse),
+    /// The nodes that are draining have changed. They keep only the leases that no other node can take.
+    Draining(BTreeSet<NodeName>),
+    /// A node's answers to offered leases.
+    Answers(Vec<LeaseGrantedResponse>),
+    /// A node's answer to [`Output::Prepare`].
+    Ready(Ready),
     /// A holder requests that its lease is not prolonged.
     StopProlongation(StopProlongation),
     /// Load of a node's leases in the last window.
@@ -69,8 +74,10 @@ pub enum Input {
 pub enum Output {
     /// Send a request to the store. Its reply is [`Input::Reply`].
     Store(RequestId, StoreRequest),
-    /// Offer a lease to the node with this id.
-    Offer(NodeId, LeaseGranted),
+    /// Offer leases to the node with this id.
+    Offers(NodeId, Vec<LeaseGranted>),
+    /// Prepare the node with this id for the leases that it gets next.
+    Prepare(NodeId, Prepare),
     /// Answer a holder's [`Input::StopProlongation`].
     StopAnswer(NodeId, StopProlongationResponse),
     /// Record an event in logs and metrics.
@@ -160,6 +167,8 @@ pub struct BatchWrite {
     pub batch: LeaseBatch,
     /// Groups whose lease changes in more than the common expiration, ascending.
     pub changed: Vec<GroupId>,
+    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    pub done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// Whether to store the whole batch or a delta.
     pub record_kind: RecordKind,
     /// Format of a whole batch.
@@ -194,6 +203,8 @@ pub struct Cause {
     pub granted: u32,
     /// Number of leases that their holders have accepted.
     pub published: u32,
+    /// Number of new leases that go to prepared successors. They are granted and published at once.
+    pub handed_over: u32,
     /// Number of leases that are no longer prolonged.
     pub denied: u32,
     /// Number of removed leases.
@@ -223,7 +234,7 @@ impl Cause {
 
     /// Number of leases that change other than by being prolonged.
     pub const fn changed(&self) -> u32 {
-        self.granted + self.published + self.denied + self.removed
+        self.granted + self.published + self.handed_over + self.denied + self.removed
     }
 
     /// Joins the [names](Self::NAMES) that apply.
@@ -242,8 +253,8 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Self::describe([
             self.renewal,
-            self.granted > 0,
-            self.published > 0,
+            self.granted + self.handed_over > 0,
+            self.published + self.handed_over > 0,
             self.denied > 0,
             self.removed > 0,
             self.fallback,
@@ -338,7 +349,7 @@ pub enum DriverEvent {
     WriteUnknown(String),
     /// A batch was not stored. Contains the reason.
     WriteFailed(String),
-    /// This number of leases begins to move to nodes with less load.
+    /// This number of leases begins to move, for balance or because their holders are draining.
     Rebalancing(usize),
     /// A node declined a lease and named the group's leader.
     Redirected(GroupId),

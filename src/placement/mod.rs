@@ -9,6 +9,8 @@
 //! | Which line decides to renew a lease? | `renewal.rs`, `RenewalPlanner::is_renewal_due` |
 //! | What happens if the store's acknowledgement is lost? | `driver.rs`, `PlacementDriver::on_write_reply` |
 //! | Which node gets a new lease? | `negotiation.rs`, `choose_holder` |
+//! | How does a lease move in milliseconds? | `handover.rs` |
+//! | Which leases move because of even shares or a drain? | `shares.rs` |
 //! | When may a node serve a group? | `replica.rs`, `Replica::serves` |
 //! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
 //! | What if the store has lost leases? | `lost_leases.rs` |
@@ -23,7 +25,7 @@
 //! Input::Tick ─► PlacementDriver::renew ─► RenewalPlanner::plan    decides about each lease
 //!                 └► Output::Store ─► record::execute_request      writes the batch, if no other did
 //! Input::Reply ─► PlacementDriver::on_write_reply
-//!                 └► Output::Offer ─► Replica                      accepts a new lease
+//!                 └► Output::Offers ─► Replica                     accepts a new lease
 //! store's watch ─► WatchDecoder ─► Replica                         applies the stored leases
 //! ```
 //!
@@ -51,6 +53,7 @@
 pub mod balance;
 pub mod driver;
 mod grants;
+mod handover;
 mod health;
 pub mod leadership;
 mod leases;
@@ -64,5 +67,6 @@ mod renewal;
 pub mod replica;
 mod requests;
 pub mod rules;
+mod shares;
 pub mod storage_policy;
 pub mod tracker;

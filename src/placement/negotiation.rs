@@ -6,12 +6,13 @@
 //! node that leads the group. Both messages have their names from Ignite. A **reply** is always one
 //! of the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-use crate::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse};
+use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use crate::model::topology::{Assignment, Assignments, Replica, Topology};
 use crate::model::workload::SplitMix64;
 use crate::placement::health::NodeHealth;
@@ -69,6 +70,32 @@ pub(crate) struct ClusterView {
     pub assignments: Arc<Assignments>,
     /// Wrong clocks, recent absences and reachability of the nodes.
     pub health: NodeHealth,
+    /// Nodes that get only the leases that no other node can take.
+    pub draining: BTreeSet<NodeName>,
+}
+
+/// The number of leases of each node. Those that are moving count for their next holder.
+#[derive(Debug, Default)]
+pub(crate) struct Shares {
+    pub counts: BTreeMap<NodeId, usize>,
+    /// The number that each node has if the shares are even, rounded up.
+    pub even: usize,
+}
+
+impl Shares {
+    pub fn of(&self, node: NodeId) -> usize {
+        self.counts.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Counts a lease for one node instead of another.
+    pub fn transfer(&mut self, from: Option<NodeId>, to: Option<NodeId>) {
+        if let Some(count) = from.and_then(|from| self.counts.get_mut(&from)) {
+            *count = count.saturating_sub(1);
+        }
+        if let Some(to) = to {
+            *self.counts.entry(to).or_default() += 1;
+        }
+    }
 }
 
 /// The nodes that may hold the lease of a group: the voters of the stable assignment that are up.
@@ -102,22 +129,49 @@ pub(crate) struct Proposal {
     pub is_named_successor: bool,
 }
 
-/// Chooses the holder of a new lease among the [`candidates`] without a wrong clock. `leader` is
-/// the node that leads the group, if known.
+impl Proposal {
+    /// The node proposed after an accepted lease: its holder, or the successor that its denial names.
+    pub fn after(lease: &Lease) -> Option<Self> {
+        let name = match lease.prolongable {
+            true => lease.holder_name.clone(),
+            false => lease.proposed_candidate.clone()?,
+        };
+        Some(Self {
+            name,
+            is_named_successor: !lease.prolongable,
+        })
+    }
+}
+
+/// What the choice of a lease's holder depends on, apart from the nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Preference<'a> {
+    pub proposal: Option<&'a Proposal>,
+    /// The node that leads the group, if known.
+    pub leader: Option<NodeId>,
+    /// A node that has given up the group's lease.
+    pub resigned: Option<NodeId>,
+    /// The shares of the nodes, if they are to be even.
+    pub shares: Option<&'a Shares>,
+}
+
+/// Chooses the holder of a new lease among the [`candidates`] without a wrong clock.
 ///
 /// The order of preference is:
 /// 1. nodes that are reachable and not stalled;
-/// 2. nodes with the fewest recent absences. One absence is not counted for the leader and for the
-///    proposed node, unless the node was unreachable. None is counted for a named successor;
-/// 3. the named successor, the leader, the proposed node;
-/// 4. the smallest hash of (name, group), which spreads the leases over the nodes. Without
+/// 2. nodes that are not draining;
+/// 3. nodes with the fewest recent absences. One absence is not counted for the leader, the
+///    proposed node and a named successor, unless the node was unreachable;
+/// 4. the named successor, the leader, the proposed node, any other, the node that has resigned. Leader and proposed
+///    node count as any other if they have their even share already;
+/// 5. the node with the smallest share;
+/// 6. the smallest hash of (name, group), which spreads the leases over the nodes. Without
 ///    [`Rules::knows_leaders`], the smallest name.
 pub(crate) fn choose_holder(
     group: GroupId,
     assignment: &Assignment,
     view: &ClusterView,
-    proposal: Option<&Proposal>,
-    leader: Option<NodeId>,
+    preference: Preference<'_>,
     rules: Rules,
 ) -> Option<Incarnation> {
     let (topology, health) = (&view.topology, &view.health);
@@ -126,18 +180,23 @@ pub(crate) fn choose_holder(
         (!health.has_wrong_clock(id)).then_some((name, id))
     });
     let (name, id) = candidates.min_by_key(|(name, id)| {
-        let proposal = proposal.filter(|proposal| proposal.name == **name);
+        let proposal = preference.proposal.filter(|it| it.name == **name);
+        let share = preference.shares.map_or(0, |shares| shares.of(*id));
+        let has_room = preference.shares.is_none_or(|shares| share < shares.even);
         let (absences, order) = match proposal {
-            Some(proposal) if proposal.is_named_successor => (0, 0),
-            _ if leader == Some(*id) => (health.absences(name, true), 1),
-            Some(_) => (health.absences(name, true), 2),
-            None if !rules.knows_leaders => (health.absences(name, false), 3),
-            None => (health.absences(name, false), hash(name, group).max(3)),
+            Some(proposal) if proposal.is_named_successor => (health.absences(name, true), 0),
+            _ if preference.resigned == Some(*id) => (health.absences(name, false), 4),
+            _ if preference.leader == Some(*id) && has_room => (health.absences(name, true), 1),
+            Some(_) if has_room => (health.absences(name, true), 2),
+            _ => (health.absences(name, false), 3),
         };
         (
             health.is_unreachable(*id) || health.is_stalled(*id),
+            view.draining.contains(*name),
             absences,
             order,
+            share,
+            rules.knows_leaders.then(|| hash(name, group)),
             *name,
         )
     })?;
@@ -186,8 +245,10 @@ mod tests {
             group,
             assignment,
             &view,
-            proposal.as_ref(),
-            None,
+            Preference {
+                proposal: proposal.as_ref(),
+                ..Preference::default()
+            },
             Rules::default(),
         )
     }

@@ -15,10 +15,13 @@ use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, StopProlongation};
 use crate::model::timings::Timings;
 use crate::model::topology::Assignment;
+use crate::placement::handover::Handovers;
 use crate::placement::leases::LeaseTable;
 use crate::placement::lost_leases::LostLeases;
 use crate::placement::messages::Cause;
-use crate::placement::negotiation::{ClusterView, Negotiation, Proposal, choose_holder};
+use crate::placement::negotiation::{
+    ClusterView, Negotiation, Preference, Proposal, Shares, choose_holder,
+};
 use crate::placement::rules::Rules;
 
 /// State of the driver that a plan is made from.
@@ -31,6 +34,9 @@ pub(crate) struct RenewalPlanner<'a> {
     pub stops: &'a BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease, if known.
     pub leaders: &'a BTreeMap<GroupId, NodeId>,
+    pub handovers: &'a Handovers,
+    /// Whether new leases go to the nodes that have less than their share.
+    pub has_even_shares: bool,
     pub lost_leases: &'a LostLeases,
     pub timings: &'a Timings,
     pub rules: Rules,
@@ -55,6 +61,10 @@ pub(crate) struct RenewalPlan {
     pub negotiations: Vec<Negotiation>,
     /// Requests to stop prolongation that this batch fulfils, each with the lease's expiration.
     pub stopped: Vec<(StopProlongation, HybridTimestamp)>,
+    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    pub done_until: BTreeMap<NodeId, HybridTimestamp>,
+    /// The shares of the nodes with these changes. They are counted for the first grant.
+    shares: Option<Shares>,
     /// Reasons for writing the batch.
     pub cause: Cause,
     /// Number of assigned groups without a candidate.
@@ -102,6 +112,8 @@ impl RenewalPlanner<'_> {
             }
         }
         self.plan_stops(&mut plan);
+        self.plan_moves(&mut plan);
+        plan.cause.confirmation = plan.is_held_back && self.lost_leases.needs_batch(self.time);
         plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
         self.plan_expirations(&mut plan, &prolongable);
         plan
@@ -116,7 +128,8 @@ impl RenewalPlanner<'_> {
         let mut expirations = steady.into_iter().chain(dirty);
         // A batch that is written for another reason renews the leases as well. The next one has to
         // wait for the store's reply, and leases must not expire until then.
-        let is_written = self.is_write_forced || plan.cause.changed() > 0;
+        let is_written =
+            self.is_write_forced || plan.cause.confirmation || plan.cause.changed() > 0;
         let is_early_renewal = is_written && !bug_enabled(Bug::RenewOnlyWhenDue);
         expirations.any(|expiration| {
             self.is_due(expiration) || (is_early_renewal && expiration < self.renewed_expiration())
@@ -148,7 +161,9 @@ impl RenewalPlanner<'_> {
         let has_steady = self.leases.steady_count() > 0;
         let new_common = if has_steady && plan.cause.renewal {
             common.max(renewed)
-        } else if !has_steady && (plan.cause.renewal || plan.cause.published > 0) {
+        } else if !has_steady
+            && (plan.cause.renewal || plan.cause.published + plan.cause.handed_over > 0)
+        {
             // No lease depends on the common expiration, which may be far in the future.
             renewed
         } else {
@@ -174,33 +189,63 @@ impl RenewalPlanner<'_> {
     }
 
     /// Grants the next lease of a group whose accepted lease is not prolonged, once that lease has
-    /// expired on every clock.
+    /// expired on every clock. A prepared successor gets it as soon as the holder is done.
     fn plan_ended(&self, plan: &mut RenewalPlan, assignment: Option<&Assignment>, row: &Row) {
-        let lease = self.leases.batch().lease(row);
+        let expiration = row.expiration(self.leases.batch().common_expiration());
         let next_start = match bug_enabled(Bug::NoSkewWait) {
-            true => lease.expiration,
-            false => (lease.expiration).plus_millis(self.timings.max_skew_ms + 1),
+            true => expiration,
+            false => expiration.plus_millis(self.timings.max_skew_ms + 1),
         };
         // Ticks often fall on expiration + maximum skew, 1 ms before the next lease may start.
         // That lease is granted now and starts 1 ms later.
-        if next_start > self.time.plus_millis(1) {
+        let has_expired = next_start <= self.time.plus_millis(1);
+        let successor = (self.handovers.ready_successor(row, self.view))
+            .filter(|_| !self.lost_leases.is_waiting());
+        let start = match has_expired {
+            true => Some(self.time.max(next_start)),
+            false => successor.and_then(|_| self.start_after_done(row, expiration)),
+        };
+        let start = start.filter(|start| !self.lost_leases.is_too_early(*start));
+        if let (Some(successor), Some(start)) = (successor, start) {
+            let holder = self.leases.holder(row);
+            if let Some(until) = self.handovers.done_until(holder).filter(|_| !has_expired) {
+                plan.done_until.insert(holder, until);
+            }
+            plan.cause.handed_over += 1;
+            let lease = Lease::new(row.group(), successor, start, self.renewed_expiration());
+            plan.changes.insert(row.group(), Some(lease));
             return;
         }
-        let proposed = match lease.prolongable {
-            true => Some(lease.holder_name),
-            false => lease.proposed_candidate,
-        };
+        if !has_expired {
+            return;
+        }
+        let lease = self.leases.batch().lease(row);
         let predecessor = Predecessor {
             next_start: Some(next_start),
-            expiration: Some(lease.expiration),
-            proposal: proposed.map(|name| Proposal {
-                name,
-                is_named_successor: !lease.prolongable,
-            }),
+            expiration: Some(expiration),
+            proposal: Proposal::after(&lease),
             declined_by: Vec::new(),
             is_first_lease: false,
         };
         self.plan_grant(plan, lease.group, assignment, predecessor);
+    }
+
+    /// Start of the next lease, if the holder is done with this one. It can be ahead of the driver's clock, by at most the
+    /// maximum skew. That clock is not moved: other leases would then expire on it before they are renewed.
+    fn start_after_done(&self, row: &Row, expiration: HybridTimestamp) -> Option<HybridTimestamp> {
+        let holder = self.leases.holder(row);
+        let done_until = self.handovers.done_until(holder);
+        if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
+            return Some(self.time);
+        }
+        let is_done = done_until >= Some(expiration)
+            || (bug_enabled(Bug::DoneNotCompared) && done_until.is_some())
+            || (bug_enabled(Bug::DownAsDone) && !self.view.topology.is_alive(holder));
+        let start = match bug_enabled(Bug::StartBeforeDone) {
+            true => self.time,
+            false => self.time.max(expiration.tick()),
+        };
+        (is_done && !expiration.after(self.time, self.timings.max_skew_ms)).then_some(start)
     }
 
     /// Publishes an accepted lease. Replaces one that was declined or is no longer valid.
@@ -213,7 +258,7 @@ impl RenewalPlanner<'_> {
         let is_first_lease = negotiation.is_some_and(|negotiation| negotiation.is_first_lease);
         let health = &self.view.health;
         let has_reachable_successor = health.is_unreachable(lease.holder_id)
-            && (self.choose_holder(group, assignment, None))
+            && (self.choose_holder(group, assignment, None, None))
                 .is_some_and(|best| best.id != lease.holder_id);
         // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
         let is_valid = lease.prolongable
@@ -273,7 +318,16 @@ impl RenewalPlanner<'_> {
     ) {
         let previous = self.leases.batch().get(group);
         let proposal = predecessor.proposal.as_ref();
-        let Some(holder) = self.choose_holder(group, assignment, proposal) else {
+        if self.has_even_shares && assignment.is_some() && !plan.is_full {
+            let count = || self.handovers.count_shares(self.leases, self.view);
+            let counted =
+                previous.and_then(|it| self.handovers.counted_for(it, self.leases, self.view));
+            plan.shares
+                .get_or_insert_with(count)
+                .transfer(counted, None);
+        }
+        let Some(holder) = self.choose_holder(group, assignment, proposal, plan.shares.as_ref())
+        else {
             plan.without_candidate += usize::from(assignment.is_some());
             if previous.is_some() {
                 plan.cause.removed += 1;
@@ -293,12 +347,20 @@ impl RenewalPlanner<'_> {
         let expiration = start.plus_millis(self.timings.acceptance_limit_ms);
         let is_named_successor = proposal
             .is_some_and(|proposal| proposal.is_named_successor && proposal.name == holder.name);
+        // The leader has its share already, so it would be of no use that the holder names it.
+        let is_for_share = plan.shares.as_mut().is_some_and(|shares| {
+            shares.transfer(None, Some(holder.id));
+            let leader = self.leaders.get(&group);
+            leader.is_some_and(|leader| *leader != holder.id && shares.of(*leader) >= shares.even)
+        });
         let offer = LeaseGranted {
             group,
             start,
             expiration,
             predecessor_expiration: predecessor.expiration,
-            force: is_named_successor || predecessor.declined_by.contains(&holder.name),
+            force: is_named_successor
+                || is_for_share
+                || predecessor.declined_by.contains(&holder.name),
             sent: self.time,
         };
         plan.cause.granted += 1;
@@ -322,9 +384,25 @@ impl RenewalPlanner<'_> {
         group: GroupId,
         assignment: Option<&Assignment>,
         proposal: Option<&Proposal>,
+        shares: Option<&Shares>,
     ) -> Option<Incarnation> {
-        let leader = self.leaders.get(&group).copied();
-        choose_holder(group, assignment?, self.view, proposal, leader, self.rules)
+        let preference = Preference {
+            proposal,
+            leader: self.leaders.get(&group).copied(),
+            resigned: None,
+            shares,
+        };
+        choose_holder(group, assignment?, self.view, preference, self.rules)
+    }
+
+    /// Denies the leases that move and whose successors are ready.
+    fn plan_moves(&self, plan: &mut RenewalPlan) {
+        for (lease, successor) in self.handovers.due_denials() {
+            let row = self.leases.batch().get(lease.group);
+            if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable()) {
+                self.plan_denial(plan, row, Some(successor.name.clone()));
+            }
+        }
     }
 
     fn plan_stops(&self, plan: &mut RenewalPlan) {
@@ -335,29 +413,43 @@ impl RenewalPlanner<'_> {
         }
     }
 
-    /// Stops the prolongation of a lease at its holder's request. An accepted lease keeps its
-    /// expiration, an unaccepted one ends at once.
+    /// Denies a lease at its holder's request.
     fn plan_stop(&self, plan: &mut RenewalPlan, row: &Row, stop: &StopProlongation) {
-        let lease = self.leases.batch().lease(row);
-        let group = lease.group;
-        if lease.holder_id != stop.holder
-            || self.is_too_late_to_prolong(row)
-            || plan.changes.contains_key(&group)
+        let is_same_start = stop.start.is_none_or(|start| start == row.start())
+            || bug_enabled(Bug::StopWithoutStart);
+        if is_same_start
+            && self.leases.holder(row) == stop.holder
+            && let Some(expiration) = self.plan_denial(plan, row, stop.candidate.clone())
         {
-            return;
+            plan.stopped.push((stop.clone(), expiration));
         }
+    }
+
+    /// Stops the prolongation of a lease, and returns its expiration: an accepted lease keeps it, an unaccepted one ends at
+    /// once. `None` if the lease has expired or changes otherwise.
+    fn plan_denial(
+        &self,
+        plan: &mut RenewalPlan,
+        row: &Row,
+        successor: Option<NodeName>,
+    ) -> Option<HybridTimestamp> {
+        if self.is_too_late_to_prolong(row) || plan.changes.contains_key(&row.group()) {
+            return None;
+        }
+        let lease = self.leases.batch().lease(row);
+        let expiration = match lease.accepted {
+            true => lease.expiration,
+            false => lease.start.tick(),
+        };
         let denied = Lease {
             prolongable: false,
-            proposed_candidate: stop.candidate.clone(),
-            expiration: match lease.accepted {
-                true => lease.expiration,
-                false => lease.start.tick(),
-            },
+            proposed_candidate: successor,
+            expiration,
             ..lease
         };
         plan.cause.denied += 1;
-        plan.stopped.push((stop.clone(), denied.expiration));
-        plan.changes.insert(group, Some(denied));
+        plan.changes.insert(row.group(), Some(denied));
+        Some(expiration)
     }
 
     fn is_too_late_to_prolong(&self, row: &Row) -> bool {

@@ -3,8 +3,10 @@
 //! A node may serve a group only while the newest revision that it has applied contains an
 //! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
 //! answer "accepted" alone gives it no right to serve.
+//!
+//! When a lease has expired and no request runs under it, the node is **done** with it: see [`Replica::finish_expired`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
@@ -13,9 +15,10 @@ use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
-    AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport,
-    StopProlongation,
+    AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, NodeReport,
+    Prepare, Ready, StopProlongation,
 };
+use crate::model::timings::MICROS_PER_MILLI;
 
 /// Input of a replica.
 #[derive(Clone, Debug)]
@@ -29,8 +32,24 @@ pub enum Input {
     },
     /// The group's data is up to date, or an [`Output::Wait`] is over. With the start of the lease.
     CaughtUp(GroupId, HybridTimestamp),
+    /// The driver has chosen this node for the next leases of some groups.
+    Prepare(Prepare),
+    /// The groups of an [`Output::Prepare`] are up to date.
+    Prepared(Arc<[LeaseId]>),
     /// Give up the lease of a group, in favour of the candidate if there is one.
     Resign(GroupId, Option<NodeName>),
+}
+
+impl Input {
+    /// The groups that the input is about.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        let (one, list) = match self {
+            Self::Offered { offer, .. } => (Some(offer.group), &[][..]),
+            Self::CaughtUp(group, _) | Self::Resign(group, _) => (Some(*group), &[][..]),
+            Self::Prepare(Prepare { leases, .. }) | Self::Prepared(leases) => (None, &leases[..]),
+        };
+        one.into_iter().chain(list.iter().map(|lease| lease.group))
+    }
 }
 
 /// Output of a replica.
@@ -44,8 +63,45 @@ pub enum Output {
     CatchUp(GroupId, HybridTimestamp),
     /// Input [`Input::CaughtUp`] after this number of milliseconds.
     Wait(GroupId, HybridTimestamp, u64),
+    /// Bring the data of these leases' groups up to date, then input [`Input::Prepared`].
+    Prepare(Arc<[LeaseId]>),
+    /// Send the answer to the driver.
+    Ready(Ready),
     /// Request from the driver that the lease is not prolonged.
     Stop(StopProlongation),
+}
+
+/// The inputs that follow from the outputs of a list of inputs, after a delay.
+#[derive(Debug, Default)]
+pub struct DelayedInputs {
+    caught_up: Vec<Input>,
+    /// By delay in milliseconds.
+    waits: BTreeMap<u64, Vec<Input>>,
+}
+
+impl DelayedInputs {
+    /// Adds the input that an output asks for, if it asks for one.
+    pub fn add(&mut self, output: Output) {
+        match output {
+            Output::CatchUp(group, start) => self.caught_up.push(Input::CaughtUp(group, start)),
+            Output::Prepare(leases) => self.caught_up.push(Input::Prepared(leases)),
+            Output::Wait(group, start, delay_ms) => {
+                (self.waits.entry(delay_ms).or_default()).push(Input::CaughtUp(group, start))
+            }
+            _ => {}
+        }
+    }
+
+    /// The lists of inputs, each with its delay in microseconds. All groups catch up together, in the time that `catch_up` returns.
+    pub fn into_lists(
+        self,
+        catch_up: impl FnOnce() -> u64,
+    ) -> impl Iterator<Item = (u64, Vec<Input>)> {
+        let caught_up = (!self.caught_up.is_empty()).then(|| (catch_up(), self.caught_up));
+        let waits = self.waits.into_iter();
+        (caught_up.into_iter())
+            .chain(waits.map(|(ms, inputs)| (ms.saturating_mul(MICROS_PER_MILLI), inputs)))
+    }
 }
 
 /// The lease protocol of one node, from its start until its process ends.
@@ -69,6 +125,18 @@ pub struct Replica {
     /// The latest offer of each group, until its lease is published or replaced. Declined offers are
     /// kept too, to recognise earlier ones that arrive late.
     offers: BTreeMap<GroupId, PendingOffer>,
+    /// Whether some accepted lease of this node has the common expiration, and the expirations of the others.
+    expirations: (bool, BTreeSet<HybridTimestamp>),
+    /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
+    expired_until: Option<HybridTimestamp>,
+    /// See [`NodeReport::done_until`].
+    done_until: Option<HybridTimestamp>,
+    /// Number of running requests of each group.
+    requests: BTreeMap<GroupId, usize>,
+    /// Whether the node has ever accepted a lease or been ready for one.
+    has_agreed: bool,
+    /// Once the node has announced its end: it does not end before this time.
+    leaves_at: Option<HybridTimestamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -101,6 +169,12 @@ impl Replica {
             last_driver_time: None,
             last_offer_time: None,
             offers: BTreeMap::new(),
+            expirations: (false, BTreeSet::new()),
+            expired_until: None,
+            done_until: None,
+            requests: BTreeMap::new(),
+            has_agreed: false,
+            leaves_at: None,
         }
     }
 
@@ -142,8 +216,9 @@ impl Replica {
                 held_until: self.held_until,
                 is_from_watch: true,
             },
-            is_leaving: false,
+            is_leaving: self.leaves_at.is_some(),
             pause: None,
+            done_until: self.done_until,
         }
     }
 
@@ -168,7 +243,88 @@ impl Replica {
         let (holder, _) = self.batch.dictionary().node(row.holder());
         let expiration = row.expiration(self.batch.common_expiration());
         let is_unexpired = time < expiration || bug_enabled(Bug::ServeExpired);
-        row.is_accepted() && holder == self.incarnation.id && is_unexpired
+        let is_released = bug_enabled(Bug::EarlyRelease) && !row.is_prolongable();
+        row.is_accepted() && holder == self.incarnation.id && is_unexpired && !is_released
+    }
+
+    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
+    /// [`end_request`](Self::end_request).
+    pub fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
+        let row = (self.batch.get(group)).filter(|_| self.serves(group, physical))?;
+        *self.requests.entry(group).or_default() += 1;
+        Some(self.batch.lease(row))
+    }
+
+    /// Ends a request.
+    pub fn end_request(&mut self, group: GroupId) {
+        match self.requests.get_mut(&group) {
+            Some(count @ 2..) => *count -= 1,
+            _ => {
+                self.requests.remove(&group);
+            }
+        }
+    }
+
+    /// The groups with running requests.
+    pub fn running_requests(&self) -> impl Iterator<Item = GroupId> {
+        self.requests.keys().copied()
+    }
+
+    /// When [`finish_expired`](Self::finish_expired) must be called next.
+    pub fn next_expiration(&self) -> Option<HybridTimestamp> {
+        (self
+            .expirations()
+            .filter(|it| Some(*it) > self.expired_until))
+        .min()
+    }
+
+    fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
+        let (has_common, own) = &self.expirations;
+        (has_common
+            .then(|| self.batch.common_expiration())
+            .into_iter())
+        .chain(own.iter().copied())
+    }
+
+    /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
+    /// [`NodeReport::done_until`], which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
+    /// new leases, and after the end of a request.
+    pub fn finish_expired(&mut self, physical: u64) -> Option<HybridTimestamp> {
+        let time = self.clock.peek(physical);
+        let expired = self.expirations().filter(|it| *it <= time).max();
+        self.expired_until = expired;
+        let expired = expired.filter(|it| Some(*it) > self.done_until)?;
+        let common = self.batch.common_expiration();
+        let mut in_use = self
+            .requests
+            .keys()
+            .filter_map(|group| self.batch.get(*group));
+        if in_use.any(|row| row.expiration(common) <= expired)
+            && !bug_enabled(Bug::DoneWhileServing)
+        {
+            return None;
+        }
+        // These leases must stay expired if the machine's clock steps back.
+        if !bug_enabled(Bug::DoneNotRemembered) {
+            self.clock.restore(expired);
+        }
+        self.done_until = Some(expired);
+        self.done_until
+    }
+
+    /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for a tenth of the lease
+    /// interval at least.
+    pub fn leave(&mut self, physical: u64, lease_interval_ms: u64) {
+        let linger_ms = u64::from(self.has_agreed) * lease_interval_ms / 10;
+        (self.leaves_at).get_or_insert(self.clock.peek(physical).plus_millis(linger_ms));
+    }
+
+    /// Whether the node has announced its end, and is done with all leases.
+    pub fn has_left(&self, physical: u64) -> bool {
+        self.leaves_at
+            .is_some_and(|at| at <= self.clock.peek(physical))
+            && self.requests.is_empty()
+            && self.expirations().max() <= self.done_until
     }
 
     /// Only for [`Bug::ServeFromGrant`].
@@ -183,15 +339,26 @@ impl Replica {
         match input {
             Input::Offered { offer, leader } => self.on_offer(physical, offer, leader, out),
             Input::CaughtUp(group, start) => self.on_caught_up(physical, group, start, out),
+            Input::Prepare(prepare) => {
+                self.last_driver_time = self.last_driver_time.max(Some(prepare.sent));
+                if !prepare.sent.after(self.clock.peek(physical), self.max_skew) {
+                    out.push(Output::Prepare(prepare.leases));
+                }
+            }
+            Input::Prepared(leases) if self.leaves_at.is_none() => {
+                self.has_agreed = true;
+                let node = self.incarnation.id;
+                out.push(Output::Ready(Ready { node, leases }));
+            }
             Input::Resign(group, candidate) if self.serves(group, physical) => {
-                let holder = self.incarnation.id;
                 out.push(Output::Stop(StopProlongation {
                     group,
-                    holder,
+                    start: self.batch.get(group).map(Row::start),
+                    holder: self.incarnation.id,
                     candidate,
                 }));
             }
-            Input::Resign(..) => {}
+            Input::Prepared(_) | Input::Resign(..) => {}
         }
     }
 
@@ -273,7 +440,7 @@ impl Replica {
             out.push(Output::Wait(group, start, wait));
             return;
         }
-        pending.state = OfferState::Accepted;
+        (pending.state, self.has_agreed) = (OfferState::Accepted, true);
         if pending.offer.force {
             out.push(Output::TakeLeadership(group));
         }
@@ -341,9 +508,36 @@ impl Replica {
         }
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
         self.revision = update.revision;
+        let has_new_rows = !self.batch.shares_rows_with(&update.batch);
         self.batch = update.batch.clone();
+        if has_new_rows {
+            self.read_own_leases();
+        }
         (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
         changes
+    }
+
+    /// Collects the expirations of the node's leases, and moves the clock to their latest start: an earlier time belongs to
+    /// the previous holder.
+    fn read_own_leases(&mut self) {
+        let mut nodes = self.batch.dictionary().nodes().iter();
+        let own = nodes.position(|node| node.id == self.incarnation.id);
+        let is_held = |row: &&Row| Some(row.holder() as usize) == own && row.is_accepted();
+        let (mut latest_start, mut previous) = (None, None);
+        self.expirations = (false, BTreeSet::new());
+        for row in self.batch.rows().iter().filter(is_held) {
+            latest_start = latest_start.max(Some(row.start()));
+            match row.own_expiration() {
+                None => self.expirations.0 = true,
+                Some(expiration) if previous.replace(expiration) == Some(expiration) => {}
+                Some(expiration) => {
+                    self.expirations.1.insert(expiration);
+                }
+            }
+        }
+        if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
+            self.clock.restore(start);
+        }
     }
 
     /// The latest expiration of those of the node's leases that an update ends early. Only a store that has lost writes
@@ -361,7 +555,9 @@ impl Replica {
             })
         };
         let held = leases.filter(|lease| lease.accepted && lease.holder_id == self.incarnation.id);
-        let lost = held.filter(|lease| lease.expiration > update.time && !is_kept(lease));
+        // After Done a lease can be replaced before it has expired on the driver's clock.
+        let ended_at = self.done_until.max(Some(update.time));
+        let lost = held.filter(|lease| Some(lease.expiration) > ended_at && !is_kept(lease));
         lost.map(|lease| lease.expiration).max()
     }
 }

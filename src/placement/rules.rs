@@ -49,8 +49,9 @@ pub struct Rules {
     pub tracks_node_health: bool,
     /// The driver waits for leases that the store may have lost. Otherwise a store that loses writes is not simulated.
     pub waits_for_lost_leases: bool,
-    /// A node that is stopped serves until its leases expire, and a holder that resigns may name its successor.
-    /// Otherwise the node stops serving and leaves the topology at once.
+    /// Successors are prepared, and holders report Done. A node that is stopped serves until its leases expire, a holder
+    /// that resigns may name its successor, and leases move for drains and even shares. Otherwise a node that is stopped
+    /// leaves the topology at once, and each new lease is negotiated, in messages of its own.
     pub hands_over_leases: bool,
     /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
     /// store's latency, a single driver does not wait for it, and the new driver ticks at once. A driver that is only

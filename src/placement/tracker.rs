@@ -8,8 +8,9 @@ use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::Lease;
+use crate::model::timings::Timings;
 
 /// The begin or end of a lease that its holder has accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,6 +89,25 @@ pub fn primary(
         _ if safe_time >= Some(at) => Primary::NotHeld,
         _ => Primary::Unknown,
     }
+}
+
+/// Returns the node to send a group's requests to at a time: the holder until the expiration, then the successor that the
+/// lease names. Without one it is still the holder, or the node that is offered the next lease. `None` if the group has no
+/// lease.
+///
+/// Unlike [`primary`] this promises nothing: the node itself decides whether it serves.
+pub fn route(batch: &LeaseBatch, group: GroupId, at: HybridTimestamp) -> Option<&NodeName> {
+    if bug_enabled(Bug::RouteByPrimary)
+        && primary(batch, Timings::default().max_skew_ms, None, group, at) == Primary::Unknown
+    {
+        return None;
+    }
+    let row = batch.get(group)?;
+    let has_expired = row.expiration(batch.common_expiration()) <= at;
+    Some(match row.candidate().filter(|_| has_expired) {
+        Some(successor) => batch.dictionary().name(successor),
+        None => batch.dictionary().node(row.holder()).1,
+    })
 }
 
 #[cfg(test)]

@@ -171,10 +171,14 @@ impl Failure {
         let expiration = outages.expirations.get(&group).copied();
         let skew = scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         let is_holder_down = from <= at;
+        // A handover does not wait for the skew.
+        let skew_over = expiration
+            .map(|time| time + skew)
+            .filter(|time| *time <= end);
         OutageTerms {
             detection: until(detected),
             rest_of_lease: until(expiration.filter(|_| is_holder_down).unwrap_or(0)),
-            skew: until(expiration.map_or(0, |time| time + skew)),
+            skew: until(skew_over.unwrap_or(0)),
             negotiation: until(end),
         }
     }

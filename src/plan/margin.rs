@@ -1,4 +1,4 @@
-//! [`Margin`]: the lowest [margin](crate::cluster::scenario::Scenario::margin_us) of a cluster without failures, and
+//! [`Margin`]: the lowest [margin](Scenario::margin_us) of a cluster without failures, and
 //! the times that it results from.
 //!
 //! A time-out is not among them, because a late reply still counts.
@@ -6,6 +6,7 @@
 use serde::Serialize;
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::cluster::scenario::Scenario;
 use crate::plan::trial::{HOUR, Trial};
 use crate::sim::measure::RunMetrics;
 
@@ -37,6 +38,10 @@ pub struct Margin {
     pub largest_term: Term,
     /// Longest time from the store to a holder. The margin must cover it.
     pub delivery_us: Micros,
+    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin minus `delivery_us`.
+    pub max_stall_us: Micros,
+    /// Number of writes to the store in a day: renewals, and the heartbeats between them.
+    pub writes_per_day: u64,
     /// Whether leases lapsed in a simulated hour.
     pub has_lapsed: bool,
     /// Percentage of that hour in which an average partition was not served.
@@ -73,10 +78,27 @@ impl Margin {
             left_us,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
             delivery_us: network.max_us + forwarding,
+            max_stall_us: u64::try_from(left_us)
+                .unwrap_or(0)
+                .saturating_sub(network.max_us + forwarding),
+            writes_per_day: writes_per_day(scenario),
             has_lapsed: hour.unserved.count() + hour.unserved_at_end > 0,
             unserved_percent: (100.0 * unserved / HOUR.as_micros() as f64).min(100.0),
         }
     }
+}
+
+/// Number of writes to the store in a day without changes.
+fn writes_per_day(scenario: &Scenario) -> u64 {
+    const DAY_MS: u64 = 86_400_000;
+    let (timings, has_other_drivers) = (&scenario.timings, scenario.cluster.drivers > 1);
+    let heartbeat_ms =
+        (timings.heartbeat_interval_ms(has_other_drivers)).next_multiple_of(timings.tick_ms);
+    let per_renewal = match scenario.rules().stores_size_rows {
+        true => timings.renewal_interval_ms().div_ceil(heartbeat_ms),
+        false => 1,
+    };
+    DAY_MS * per_renewal / timings.renewal_interval_ms()
 }
 
 fn as_map<S: serde::Serializer>(terms: &[(Term, Micros)], to: S) -> Result<S::Ok, S::Error> {

@@ -18,6 +18,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
 use crate::model::workload::SplitMix64;
+use crate::placement::balance::{BalanceConfig, BalancePolicy};
 use crate::placement::messages::DriverEvent;
 use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sim::measure::{MetricsCollector, RunMetrics};
@@ -64,6 +65,11 @@ impl Trial {
                 network: scenario.network,
                 exchange: scenario.exchange.clone(),
                 failures: scenario.failures,
+                // A move for even shares would count as a lapse.
+                balance: BalanceConfig {
+                    by: BalancePolicy::Off,
+                    ..BalanceConfig::default()
+                },
                 clocks: Clocks {
                     max_offset_ms: clock_skew_ms.unwrap_or(0),
                     bound_ms: None,

@@ -108,7 +108,7 @@ async fn leases(
     Query(LeaseParameters { after, limit }): Query<LeaseParameters>,
 ) -> Result<Json<ServedLeases>, ApiError> {
     let limit = limit.map_or(MAX_LEASES, NonZeroUsize::get).min(MAX_LEASES);
-    let page = service.node.call(move |node, now| {
+    let page = service.node.call(|node, now| {
         let mut served = node.leases(now, after);
         let leases: Vec<_> = served.by_ref().take(limit).collect();
         ServedLeases {
@@ -121,11 +121,7 @@ async fn leases(
             leases,
         }
     });
-    page.await.map(Json).ok_or_else(stopped)
-}
-
-fn stopped() -> ApiError {
-    ApiError::unavailable("the node has stopped")
+    Ok(Json(page))
 }
 
 async fn windows(
@@ -153,7 +149,7 @@ async fn requests(
     let requests = requests.into_iter().map(Request::try_from);
     let requests = requests.collect::<Result<Vec<_>, _>>();
     let requests = requests.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let result = service.node.call(move |node, now| {
+    let result = service.node.call(|node, now| {
         let served = requests
             .iter()
             .filter(|request| node.serve(now, request))
@@ -163,5 +159,5 @@ async fn requests(
             unserved: requests.len() as u64 - served,
         }
     });
-    result.await.map(Json).ok_or_else(stopped)
+    Ok(Json(result))
 }

@@ -8,21 +8,22 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, patch, post};
+use axum::routing::{delete, patch, post, put};
 use axum::{Extension, Router};
 use serde_json::json;
 use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
+use crate::cluster::members::NodeCommand;
 use crate::daemon::sockets::CONNECT_PATH;
 use crate::daemon::view::{Status, View};
 use crate::placement::record::outages::OutageList;
 use crate::placement::record::sizes::SizeReport;
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
-    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
-    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
-    tables,
+    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Route,
+    Tables, TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes,
+    status, tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -207,11 +208,19 @@ fn reading() -> Vec<RouteMethod> {
             )
             .query::<leases::PrimaryParameters>()
             .returns::<PrimaryLease>(),
+        RouteMethod::get("/v1/route/{kind}/{object}/{partition}", leases::get_route)
+            .summary("route", "Node to send the requests of a partition to")
+            .details(
+                "Unlike `/v1/primary` it also answers during a handover, but promises nothing: the node decides whether \
+                 it serves. 404 if the partition has no lease.",
+            )
+            .returns::<Route>(),
     ]
 }
 
 fn changing() -> Vec<RouteMethod> {
     let release_path = "/v1/leases/{kind}/{object}/{partition}/stop";
+    let node = |command| move |app, node| operations::change_node(command, app, node);
     vec![
         RouteMethod::new("post", "/v1/operations", post(operations::run_operation))
             .summary("operate", "Run an operation, such as a fault or a restart")
@@ -232,6 +241,21 @@ fn changing() -> Vec<RouteMethod> {
                  candidate, if given, gets the next lease.",
             )
             .body::<operations::ReleaseLease>()
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/nodes/{node}/drain", post(node(NodeCommand::Drain)))
+            .summary("drainNode", "Move the leases of a node to other nodes")
+            .details("The node keeps its replicas, and the leases that no other node can take. `/v1/nodes` shows the progress.")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/nodes/{node}/resume", post(node(NodeCommand::Resume)))
+            .summary("resumeNode", "End the drain of a node")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("put", "/v1/nodes/{node}", put(node(NodeCommand::Add)))
+            .summary("addNode", "Add a node")
+            .details("A simulated node starts at once. A node process gets replicas when it connects.")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
+            .summary("removeNode", "Remove a node")
+            .details("Its replicas and leases move to other nodes first. 409 if a partition would have no replica that is up.")
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
             .summary("snapshot", "Store a full snapshot at the next tick")

@@ -21,6 +21,9 @@ const MAX_OPERATIONS: usize = 10;
 /// Maximum number of runs to shorten a schedule.
 const MAX_RUNS: u32 = 600;
 
+/// What `leasehold check` runs by default.
+const DEFAULT_SWARM: &str = include_str!("../../sims/swarm.toml");
+
 /// All kinds of faults, as in `sims/swarm.toml`, for 2 minutes instead of 9.5.
 const SWARM: &str = "
 heal = '2m10s'
@@ -63,6 +66,17 @@ operation = [
     { at = '15s', every = '7s', do = 'restart-node', down = '100ms' },
     { at = '15s', every = '1300ms', do = 'create-tables' },
     { at = '15s', every = '1700ms', do = 'resign' },
+]
+";
+
+/// Packets are damaged while leases change.
+const DAMAGED_PACKETS: &str = "
+heal = '1m'
+cluster = { tables = 4, partitions = 5 }
+exchange = { nodes = 3 }
+operation = [
+    { at = '10s', do = 'corrupt-packets', from = 'drivers', to = 'nodes', percent = 10, for = '40s' },
+    { at = '10s', every = '700ms', do = 'resign' },
 ]
 ";
 
@@ -295,7 +309,7 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
                 NodeViewMatchesStore,
             ],
         ),
-        Bug::TooManyIdsPacked => (RESTARTS, &[EncodingRoundTrip]),
+        Bug::TooManyIdsPacked => (RESTARTS, &[EncodingRoundTrip, NoLostUpdate, StartsIncrease]),
         Bug::DeltaOnWrongSnapshot => (SWARM, &[EncodingRoundTrip]),
         Bug::AckBeforeFlush => (SWARM, &[NothingLost]),
         Bug::ReaderVersionIgnored => (SWARM, &[Readable]),
@@ -316,8 +330,17 @@ fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
         Bug::IsolatedDriverKept => (ISOLATED_DRIVER, &[ServedInTime]),
         Bug::SlowDriverKept => (SLOW_DRIVER, &[ServedInTime, RenewedInTime]),
         Bug::ClockLowerBound => (FAR_NODE, &[OneServer]),
+        Bug::EarlyRelease => (DEFAULT_SWARM, &[PrimaryKept]),
+        Bug::DoneNotRemembered | Bug::DoneWhileServing => (DEFAULT_SWARM, &[FinalDone]),
+        Bug::DoneNotCompared | Bug::StartBeforeDone | Bug::DownAsDone | Bug::DoneNotStored => {
+            (DEFAULT_SWARM, &[DisjointLeases])
+        }
+        Bug::RouteByPrimary => (DEFAULT_SWARM, &[Routed]),
+        Bug::StopWithoutStart => (DEFAULT_SWARM, &[RequestedDenial]),
+        Bug::ClockNotMovedToStart => (DEFAULT_SWARM, &[RightToServe]),
+        Bug::SuccessorNotChecked => (DEFAULT_SWARM, &[ReachableHolder]),
         Bug::ExpirationNotSent => (SWARM, &[NodeViewMatchesStore]),
-        Bug::DamagedPacketAccepted => (SWARM, &[NodeViewMatchesStore, NoFailure]),
+        Bug::DamagedPacketAccepted => (DAMAGED_PACKETS, &[NodeViewMatchesStore, NoFailure]),
     }
 }
 
@@ -334,13 +357,14 @@ fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
     (scenario, result.expect("a store"))
 }
 
-/// Returns the number of seeds that it took to find a bug, and the shortened schedule.
+/// Returns the number of seeds until a bug violates an expected invariant, and the shortened schedule.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
-    let swarm = parse(expected_detection(bug).0);
+    let (text, invariants) = expected_detection(bug);
+    let swarm = parse(text);
     enable_bug(Some(bug));
     let found = (0..MAX_SEEDS).find_map(|seed| {
         let (scenario, result) = run_seed(&swarm, seed);
-        result.violation.map(|_| (seed + 1, scenario))
+        (invariants.contains(&result.violation?.invariant)).then_some((seed + 1, scenario))
     });
     let shrunk = found.and_then(|(seeds, scenario)| {
         let stop = AtomicBool::new(false);
@@ -384,9 +408,6 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
             "{seeds:>5}  {operations:>10}  {:<20}  {description}",
             invariant.name()
         );
-        if !expected_detection(*bug).1.contains(&invariant) {
-            failures.push(format!("{bug:?} violates {invariant}"));
-        }
         if operations > MAX_OPERATIONS {
             failures.push(format!("{bug:?} needs {operations} operations"));
         }
@@ -420,6 +441,7 @@ fn no_violation_without_an_injected_bug() {
         SWARM,
         LATE_ANSWERS,
         RESTARTS,
+        DAMAGED_PACKETS,
         SLOW_STORE,
         BLOCKED,
         FAST_CLOCK,

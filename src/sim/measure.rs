@@ -83,8 +83,12 @@ pub struct RunMetrics {
     pub unknown_outcomes: u64,
     /// Number of writes that the store rejected because it was full or unreachable.
     pub failed_writes: u64,
-    /// Number of leases moved by load balancing.
+    /// Number of leases that began to move for balance or a drain.
     pub moved_leases: u64,
+    /// Number of operations that were refused, such as the removal of the last node.
+    pub refusals: u64,
+    /// The first of them, with the reason.
+    pub first_refusal: Option<String>,
     /// Number of client requests to groups that no node served.
     pub unserved_requests: u64,
     /// Load of the busiest node in a window, percent of the average. Maximum of all windows.
@@ -141,6 +145,8 @@ impl RunMetrics {
         self.unknown_outcomes += other.unknown_outcomes;
         self.failed_writes += other.failed_writes;
         self.moved_leases += other.moved_leases;
+        self.refusals += other.refusals;
+        self.first_refusal = (self.first_refusal.take()).or_else(|| other.first_refusal.clone());
         self.unserved_requests += other.unserved_requests;
         self.busiest_percent = self.busiest_percent.max(other.busiest_percent);
         self.busiest_at_end = self.busiest_at_end.max(other.busiest_at_end);
@@ -358,6 +364,11 @@ impl Observer for MetricsCollector {
             ClusterEvent::NodeDown(_) => {
                 let down = cluster.nodes().iter().filter(|it| it.id().is_none());
                 metrics.most_nodes_down = metrics.most_nodes_down.max(down.count());
+            }
+            // A swarm draws such operations on purpose.
+            ClusterEvent::OperationRefused(reason) if !cluster.scenario().crash_at_heal => {
+                metrics.refusals += 1;
+                metrics.first_refusal.get_or_insert_with(|| reason.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
                 *self.operations.entry(operation.action).or_default() += 1;

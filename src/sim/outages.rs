@@ -65,8 +65,10 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
     use OutageCause::*;
     let causes: &[_] = match action {
         CrashNode => &[NodeLost, NoReplica],
-        RestartNode | RollingRestart | RestartStorm => &[NodeLost, NodeRestarted, NoReplica],
-        Upgrade => &[NodeLost, NodeRestarted, NoReplica, NoDriver],
+        RestartNode | RestartStorm => &[NodeLost, NodeRestarted, NoReplica],
+        // Without handovers, each node crashes.
+        RollingRestart => &[NodeStopped, NodeLost, NodeRestarted, NoReplica],
+        Upgrade => &[NodeStopped, NodeLost, NodeRestarted, NoReplica, NoDriver],
         StopNode => &[NodeStopped, NoReplica],
         PauseNode => &[NodePaused, NodeLost, NoReplica],
         LeaveNode => &[NodeLost, NoReplica],
@@ -90,8 +92,10 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         CrashDriver | RestartDriver | PauseDriver => &[NoDriver],
-        MoveAssignments | Resign | Hotspot | ConcurrentWrite => &[LeaseMoved],
-        StartNode | Duplicate | Compact | CreateTables | DropTables => &[],
+        MoveAssignments | Resign | Hotspot | ConcurrentWrite | DrainNode | ResumeNode | AddNode
+        | RemoveNode => &[LeaseMoved],
+        StartNode | CreateTables | DropTables => &[LeaseMoved],
+        Duplicate | Compact | LongRequests => &[],
     };
     causes.contains(&cause)
 }

@@ -180,7 +180,15 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             }
         }
         Event::StoreUp => Entry::at(Process::Store, "started"),
-        Event::Node { index, input, .. } => node_input_entry(*index, input),
+        Event::Node { index, inputs, .. } => node_inputs_entry(*index, inputs)?,
+        Event::RequestsEnd { index, groups, .. } => Entry::at(
+            Process::Node(*index),
+            format!("{} long requests ended", groups.len()),
+        )
+        .with_groups(groups),
+        Event::NodeLeaves { index, .. } if cluster.healed_at().is_none() => {
+            Entry::at(Process::Node(*index), "announced its stop")
+        }
         Event::Watch { index, batch, .. } => {
             let update = &batch.update;
             let text = format!(
@@ -240,6 +248,8 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         | Event::Replied { .. }
         | Event::NodeUp(_)
         | Event::NodeDown(_)
+        | Event::NodeLeaves { .. }
+        | Event::Expiration { .. }
         | Event::DriverUp(_)
         | Event::Resumed(_)
         | Event::FaultExpired
@@ -275,10 +285,29 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
             Some(epoch) if *epoch > 0 => Entry::at(driver, format!("received new epoch {epoch}")),
             _ => Entry::routine(driver, "received a heartbeat"),
         },
-        Input::Answer(answer) => {
-            let node = describe_node(cluster, answer.node);
-            let text = format!("received answer from {node}: {}", describe_answer(answer));
-            Entry::at(driver, text).with_groups(&[answer.group])
+        Input::Answers(answers) => {
+            let groups: Vec<_> = answers.iter().map(|answer| answer.group).collect();
+            let text = answers.first().map_or(String::new(), |first| {
+                let (node, more) = (describe_node(cluster, first.node), and_more(answers.len()));
+                format!(
+                    "received answer from {node}: {}{more}",
+                    describe_answer(first)
+                )
+            });
+            Entry::at(driver, text).with_groups(&groups)
+        }
+        Input::Ready(ready) => {
+            let groups: Vec<_> = ready.leases.iter().map(|lease| lease.group).collect();
+            let node = describe_node(cluster, ready.node);
+            let text = format!("received Ready from {node} for {} leases", groups.len());
+            Entry::at(driver, text).with_groups(&groups)
+        }
+        Input::Draining(nodes) => {
+            let names: Vec<_> = nodes.iter().map(|name| &**name).collect();
+            Entry::at(
+                driver,
+                format!("received draining nodes: [{}]", names.join(", ")),
+            )
         }
         Input::StopProlongation(stop) => {
             let text = format!(
@@ -307,31 +336,40 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
     }
 }
 
-fn node_input_entry(index: usize, input: &replica::Input) -> Entry {
-    let (group, text) = match input {
+/// Ends the description of the first of this number of messages.
+fn and_more(count: usize) -> String {
+    match count {
+        0 | 1 => String::new(),
+        _ => format!("; and {} more", count - 1),
+    }
+}
+
+/// Describes the first input of a list.
+fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
+    let groups: Vec<_> = inputs.iter().flat_map(replica::Input::groups).collect();
+    let text = match inputs.first()? {
         replica::Input::Offered { offer, leader } => {
             let leader = leader.as_deref().unwrap_or("unknown");
-            let text = format!(
+            format!(
                 "received offer: lease of {} from {}, group leader {leader}{}",
                 offer.group,
                 format_time(offer.start),
                 if offer.force { ", forced" } else { "" }
-            );
-            (offer.group, text)
-        }
-        replica::Input::CaughtUp(group, start) => {
-            let start = format_time(*start);
-            (
-                *group,
-                format!("ready to answer offer: lease of {group} from {start}"),
             )
         }
-        replica::Input::Resign(group, _) => (
-            *group,
-            format!("received request: give up the lease of {group}"),
-        ),
+        replica::Input::CaughtUp(group, start) => {
+            format!(
+                "ready to answer offer: lease of {group} from {}",
+                format_time(*start)
+            )
+        }
+        replica::Input::Prepare(_) => format!("received Prepare for {} leases", groups.len()),
+        replica::Input::Prepared(_) => format!("caught up with {} groups", groups.len()),
+        replica::Input::Resign(group, _) => {
+            format!("received request: give up the lease of {group}")
+        }
     };
-    Entry::at(Process::Node(index), text).with_groups(&[group])
+    Some(Entry::at(Process::Node(index), text + &and_more(inputs.len())).with_groups(&groups))
 }
 
 /// The entry of a request that the store is about to execute.
@@ -486,6 +524,18 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         }
         ClusterEvent::TablesCreated(groups) => Entry::cluster(format!("{groups} groups created")),
         ClusterEvent::TablesDropped(groups) => Entry::cluster(format!("{groups} groups dropped")),
+        ClusterEvent::Done(index, _, until) => {
+            let text = format!(
+                "done with the leases that expire until {}",
+                format_time(*until)
+            );
+            Entry::at(Process::Node(*index), text)
+        }
+        ClusterEvent::MemberState(name, state) => {
+            Entry::cluster(format!("{name} is {} now", state.name()))
+        }
+        ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
+        ClusterEvent::Ready(_) | ClusterEvent::StopRequested(_) => return None,
         ClusterEvent::StopAnswered(is_granted) => {
             let answer = if *is_granted { "granted" } else { "declined" };
             Entry::cluster(format!("request not to prolong a lease {answer}")).with_groups(&[])
@@ -569,7 +619,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("waiting for an upgrade: stored leases require a release that reads {version}")
         }
         DriverEvent::Rebalancing(leases) => {
-            format!("load balancing: {leases} leases are moving to less loaded nodes")
+            format!("{leases} leases begin to move, for balance or a drain")
         }
         DriverEvent::Halted(reason) => format!("halted: {reason}"),
         DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {

@@ -320,7 +320,7 @@ fn directory_converted_from_columnar_version_1_can_be_used() {
     fs::write(path.join("file"), CONVERTED).unwrap();
     stdout_of(path, &["restore", "file", "--data", "data"]);
     let arguments = ["run", "--data", "data", "--speed", "max", "--for", "5m"];
-    let format = ["--format", "columnar", "--layout", "delta"];
+    let format = ["--format", "columnar", "--layout", "delta", "--balance=off"];
     let (run, text) = output(
         path,
         &[&arguments[..], &format, &["--listen", "127.0.0.1:0"]].concat(),

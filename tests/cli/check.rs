@@ -311,7 +311,7 @@ fn invalid_arguments_are_refused() {
         ("check --seeds 0", "the range is empty"),
         ("check --for never", "invalid value 'never'"),
         ("check --tables -5", "invalid value '-5' for '--tables <N>'"),
-        ("check --for 40s", "it needs at least 44s"),
+        ("check --for 40s", "it needs at least 58s"),
         ("check --replay 1 --time-limit 1s", "cannot be used with"),
         (
             "check --nodes 2 --replicas 3",

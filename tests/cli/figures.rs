@@ -159,7 +159,7 @@ fn running_cluster_counts_a_crash_as_expiry_but_no_planned_stop() {
             let [_, status] = statuses(folder.path(), &run);
             assert_eq!(
                 (status.outages, status.expired > 0),
-                (1, has_expiries),
+                ((has_expiries || model == "ignite-3").into(), has_expiries),
                 "{model}: {action}"
             );
         }

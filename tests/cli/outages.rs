@@ -58,14 +58,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     let details = json_of(path, "outages --explain 1");
     let steps = column(&details["timeline"], "step");
     let steps: Vec<_> = steps.as_array().unwrap().iter().collect();
-    let end = [
-        "node-left",
-        "lease-expired",
-        "skew-over",
-        "offered",
-        "accepted",
-        "served",
-    ];
+    let end = ["node-left", "lease-expired", "skew-over", "served"];
     assert_eq!(steps[steps.len() - end.len()..], end);
     let tables = details["tables"].as_array().unwrap().iter();
     let partitions = tables.map(|table| table["partitions"].as_u64().unwrap());

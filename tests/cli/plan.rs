@@ -20,7 +20,11 @@ fn number(value: &Value) -> u64 {
 fn unserved(scenario: &str, flags: &str) -> Value {
     let folder = folder();
     fs::write(folder.path().join("my.toml"), scenario).unwrap();
-    json(folder.path(), 0, &format!("check my.toml {flags} --json"))["measures"]["unserved_us"]
+    json(
+        folder.path(),
+        0,
+        &format!("check my.toml {flags} --balance off --json"),
+    )["measures"]["unserved_us"]
         .take()
 }
 
@@ -103,10 +107,7 @@ fn both_models_have_the_same_failures_and_terms_that_add_up() {
         tenths(0),
         [[230, 50, 5, 10], [0; 4], [80, 0, 0, 5], [0, 50, 5, 10]]
     );
-    assert_eq!(
-        tenths(1),
-        [[10, 50, 5, 0], [0; 4], [95, 0, 0, 0], [0, 0, 5, 0]]
-    );
+    assert_eq!(tenths(1), [[10, 50, 5, 0], [0; 4], [95, 0, 0, 0], [0; 4]]);
 }
 
 #[test]

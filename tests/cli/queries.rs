@@ -383,10 +383,10 @@ fn watch_prints_events_of_the_selected_group() {
 }
 
 #[test]
-fn peers_prints_the_traffic_of_an_instance() {
+fn nodes_traffic_prints_the_traffic_of_an_instance() {
     let server = serve_simulation(120);
     let ask = |arguments: &[&str]| {
-        let named = ["peers", "--url", &server.url];
+        let named = ["nodes", "traffic", "--url", &server.url];
         run(&[&named, arguments].concat())
     };
     let printed = text(&ask(&[]));
@@ -413,7 +413,7 @@ fn peers_prints_the_traffic_of_an_instance() {
             "kind",
             "sent leases 60 92.00 kB 32.68 kB 2.82 84.00 kB 24.00 kB 3.50",
         ),
-        ("peer", "sent node8 10 7.00 kB 7.17 kB 0.98 0 bytes 0 bytes"),
+        ("node", "sent node8 10 7.00 kB 7.17 kB 0.98 0 bytes 0 bytes"),
         ("method", "received zstd 10 9.00 kB 3.00 kB 3.00"),
     ] {
         let printed = text(&ask(&["--by", by, "--wide"]));
@@ -425,12 +425,12 @@ fn peers_prints_the_traffic_of_an_instance() {
     }
     let refused = failure(&ask(&["--by", "size"]), 2);
     assert!(
-        refused.contains("[possible values: peer, kind, method]"),
+        refused.contains("[possible values: node, kind, method]"),
         "{refused}"
     );
 
     let data = stored_cluster();
-    let printed = failure(&run_on(data.path(), &["peers"]), 1);
+    let printed = failure(&run_on(data.path(), &["nodes"]), 1);
     assert!(printed.contains("no instance runs on"), "{printed}");
 }
 

@@ -280,8 +280,8 @@ fn invalid_arguments_exit_with_code_2() {
         (&["--replicas", "4"], "replicas = 4 is more than nodes = 3"),
         (&["--lease-interval", "3s"], "at least 3750ms"),
         (
-            &["--lease-interval", "1s", "--max-skew", "5ms"],
-            "below the lower limit: set it to at least 2s",
+            &["--lease-interval", "400ms", "--max-skew", "5ms"],
+            "below the lower limit: set it to at least 500ms",
         ),
         (
             &["--token-file", "nofile"],

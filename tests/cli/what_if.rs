@@ -73,7 +73,7 @@ fn crash_affects_exactly_the_partitions_of_the_node() {
         let report = json(
             folder.path(),
             0,
-            &format!("check --data mine --do crash-node+{node} --seeds 3 --json"),
+            &format!("check --data mine --do crash-node+{node} --balance off --seeds 3 --json"),
         );
         let objects = report["measures"]["affected_objects"]
             .as_array()

@@ -294,6 +294,8 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
     assert_eq!(
         unchecked,
         [
+            Invariant::FinalDone,
+            Invariant::RequestedDenial,
             Invariant::ReliableHolder,
             Invariant::ReachableHolder,
             Invariant::ServedInTime

@@ -14,6 +14,7 @@ mod faults {
     mod admin_operations;
     mod clocks;
     mod drivers;
+    mod handover;
     mod impaired;
     mod lost_writes;
     mod network;

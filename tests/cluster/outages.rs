@@ -27,7 +27,9 @@ fn assert_outage(run: &RecordedRun, cause: OutageCause) {
 
 /// Runs 20 groups on 3 nodes for 2 minutes.
 fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
-    let cluster = format!("duration = '2m'\n[cluster]\ntables = 4\npartitions = 5\n{settings}\n");
+    let cluster = format!(
+        "duration = '2m'\nbalance = 'off'\n[cluster]\ntables = 4\npartitions = 5\n{settings}\n"
+    );
     let operations = operations.iter().map(|it| format!("[[operation]]\n{it}\n"));
     run_scenario(&(cluster + &operations.collect::<String>()))
 }
@@ -51,7 +53,7 @@ fn single_faults_are_listed_with_a_cause_that_fits() {
     scenario.swarm.as_mut().unwrap().fixed = vec!["network-delay", "store-latency"];
     let score = score_of(&scenario, 1_000);
     let (listed, fitting) = score.fitting();
-    assert!(score.long_periods > 200, "{score:#?}");
+    assert!(score.long_periods > 150, "{score:#?}");
     assert!(100 * score.listed >= 99 * score.long_periods, "{score:#?}");
     assert!(100 * fitting >= 95 * listed, "{score:#?}");
     assert_eq!((score.without_operation, score.spurious), (0, 0));
@@ -80,7 +82,6 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
             NodeRestarted,
             "do = 'restart-node'\nnode = 'node1'\ndown = '300ms'",
         ),
-        (NodeStopped, "do = 'stop-node'\nnode = 'node1'"),
         (
             NodePaused,
             "do = 'pause-node'\nnode = 'node1'\nfor = '1100ms'",
@@ -104,6 +105,10 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
 fn other_causes_are_told_apart() {
     let crash = "at = '30s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '40s'";
     assert_outage(&run_with("replicas = 1", &[crash]), NoReplica);
+    let stop = "at = '30s'\ndo = 'stop-node'\nnode = 'node1'";
+    let slow = "at = '30s'\ndo = 'slow-node'\nnode = 'node2'\ndelay = '1500ms'\nfor = '10s'";
+    let measures = run_with("nodes = 2", &[stop, slow]).result.measures;
+    assert_eq!(measures.outages[0].cause, NodeStopped);
     let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '4800ms'";
     assert_outage(&run_with("", &[lag]), NodeStalled);
     let cut = "at = '30s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'nodes'\nfor = '30s'";

@@ -19,7 +19,7 @@ use leasehold::sim::campaign::{self, RunResult};
 use leasehold::sketch::statistics::KeySnapshot;
 
 /// 20 groups on three nodes, two drivers, one minute, no faults.
-pub const CLUSTER: &str = "duration = '1m'\n\
+pub const CLUSTER: &str = "duration = '1m'\nbalance = 'off'\n\
      [cluster]\ntables = 4\npartitions = 5\nnodes = 3\ndrivers = 2\n";
 
 pub struct RecordedRun {

@@ -73,7 +73,7 @@ fn history_is_compacted_although_no_driver_stays_active_for_the_retention_time()
 fn size_rows_tell_changes_of_tables_from_changes_of_holders() {
     let summary = |operations: &str, replicas: u32| {
         let (simulation, _) = simulate_ten_minutes(&format!(
-            "operation = [{operations}]\n[cluster]\ntables = 8\nreplicas = {replicas}"
+            "operation = [{operations}]\nbalance = 'off'\n[cluster]\ntables = 8\nreplicas = {replicas}"
         ));
         let rows = sizes::read(simulation.store(), 0, None, None).unwrap();
         let (start, later) = rows.split_at(10);

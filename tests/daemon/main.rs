@@ -7,6 +7,7 @@
 )]
 
 mod compacted_watch;
+mod embedded;
 mod event_loop;
 mod full_store;
 mod history_pins;

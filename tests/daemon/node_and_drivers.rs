@@ -112,6 +112,8 @@ impl Harness {
             },
             detection_ms: 2_000,
             members: Some(Members {
+                removed: Default::default(),
+                removals: 0,
                 nodes: ["a".into()].into(),
                 node_count: 1,
                 has_other_drivers: true,
@@ -347,8 +349,9 @@ fn load_windows_count_served_requests_only() {
     }
     // Of the windows that end during a pause, only the first and the last are reported.
     harness.node.tick(harness.now + 60 * SECOND);
-    let [NodeOutput::Window(first), NodeOutput::Window(last)] = &harness.node.take_outputs()[..]
-    else {
+    let mut outputs = harness.node.take_outputs();
+    outputs.retain(|output| !matches!(output, NodeOutput::Done(_)));
+    let [NodeOutput::Window(first), NodeOutput::Window(last)] = &outputs[..] else {
         panic!("two windows must end");
     };
     assert_eq!((first.load.window, last.load.window), (window, window + 5));

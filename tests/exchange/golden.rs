@@ -3,9 +3,12 @@
 
 use std::fmt::Write;
 
+use leasehold::exchange::message::{NodeMessage, NodeStatus};
+use leasehold::exchange::node_connection::NodeEvent;
 use leasehold::exchange::packet::PacketKind;
 use leasehold::exchange::stats::Direction;
 use leasehold::model::batch::LeaseBatch;
+use leasehold::model::lease::{LeaseId, Prepare, StopProlongation};
 
 use crate::golden_files::golden_file;
 use crate::harness::{Harness, at, incarnation, leases, offer, offer_answer, stop_prolongation};
@@ -27,13 +30,56 @@ fn transcript(version: u8) -> String {
     harness.publish(12, &LeaseBatch::from_leases(&after).unwrap());
     let now = harness.now;
     for partition in 0..3 {
-        (harness.driver).offer(now, incarnation(1).id, offer(partition));
+        (harness.driver).offer(now, incarnation(1).id, [offer(partition)]);
     }
     for partition in 0..2 {
         harness.node.answer_offer(now, offer_answer(partition));
     }
     for partition in 0..2 {
         (harness.node).stop_prolongation(now, stop_prolongation(partition));
+    }
+    if version >= 2 {
+        let (group, start) = (offer(0).lease.group, offer(0).lease.start);
+        let (leases, sent) = ([LeaseId { group, start }], at(11_000));
+        let prepare = Prepare {
+            leases: leases.into(),
+            sent,
+        };
+        harness.driver.prepare(incarnation(1).id, prepare.clone());
+        harness.node.ready(&leases);
+        let stop = StopProlongation {
+            start: Some(start),
+            ..stop_prolongation(2)
+        };
+        harness.node.stop_prolongation(now, stop.clone());
+        let status = NodeStatus {
+            done_until: Some(at(10_000)),
+            ..NodeStatus::default()
+        };
+        harness.node.set_status(3, status);
+        harness.node.request_heartbeat(now);
+        harness.run_for_ms(10);
+        let (events, messages) = (&harness.node_events, &harness.node_messages);
+        assert!(
+            events
+                .iter()
+                .any(|it| matches!(it, NodeEvent::Prepare(it) if *it == prepare))
+        );
+        assert!(
+            messages
+                .iter()
+                .any(|it| matches!(it, NodeMessage::Ready(it) if *it.leases == leases))
+        );
+        assert!(
+            messages
+                .iter()
+                .any(|it| matches!(it, NodeMessage::StopProlongations(it) if it.contains(&stop)))
+        );
+        assert!(
+            messages
+                .iter()
+                .any(|it| matches!(it, NodeMessage::Heartbeat(it) if it.status == Some(status)))
+        );
     }
     harness.run_for_ms(10);
     harness.node.leave();
@@ -53,7 +99,7 @@ fn transcript(version: u8) -> String {
 
 #[test]
 fn packets_equal_the_golden_files() {
-    for version in [0, 1] {
+    for version in [0, 1, 2] {
         let current = transcript(version);
         let path = format!("tests/data/exchange/version-{version}.txt");
         let golden = String::from_utf8(golden_file(&path, current.as_bytes())).unwrap();

@@ -92,6 +92,7 @@ pub fn offer_answer(partition: i64) -> LeaseGrantedResponse {
 
 pub fn stop_prolongation(partition: i64) -> StopProlongation {
     StopProlongation {
+        start: None,
         group: zone(partition),
         holder: incarnation(1).id,
         candidate: (partition > 0).then(|| incarnation(2).name),

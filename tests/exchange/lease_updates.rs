@@ -73,7 +73,7 @@ fn packet_larger_than_the_send_queue_is_delivered() {
     assert_eq!(harness.publish(10, &all).unwrap().batch, all);
     harness.run_for_ms(300);
     for _ in 0..60_000 {
-        (harness.driver).offer(harness.now, incarnation(1).id, offer(1));
+        (harness.driver).offer(harness.now, incarnation(1).id, [offer(1)]);
     }
     harness.run_for_ms(300);
     assert_eq!(

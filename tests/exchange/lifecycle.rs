@@ -19,11 +19,11 @@ fn offers_answers_and_stop_requests_are_delivered() {
         assert_eq!(harness.node.version(), Some(version));
         let offers: Vec<_> = (0..3).map(offer).collect();
         for offer in &offers {
-            (harness.driver).offer(harness.now, incarnation(1).id, offer.clone());
+            (harness.driver).offer(harness.now, incarnation(1).id, [offer.clone()]);
         }
         let not_connected = incarnation(2).id;
         assert_eq!(
-            harness.driver.offer(harness.now, not_connected, offer(0)),
+            harness.driver.offer(harness.now, not_connected, [offer(0)]),
             None
         );
         let answers: Vec<_> = (0..2).map(offer_answer).collect();

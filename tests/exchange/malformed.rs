@@ -16,7 +16,7 @@ fn connection_with_traffic(version: u8) -> Harness {
     let mut harness = Harness::new(version);
     harness.publish(5, &LeaseBatch::from_leases(&leases(&[1, 2, 1], 9)).unwrap());
     let now = harness.now;
-    harness.driver.offer(now, incarnation(1).id, offer(1));
+    harness.driver.offer(now, incarnation(1).id, [offer(1)]);
     harness.node.answer_offer(now, offer_answer(1));
     harness.node.stop_prolongation(now, stop_prolongation(1));
     harness.run_for_ms(300);

@@ -37,6 +37,8 @@ fn metrics_follow_the_cluster() {
         20.0
     );
     assert_eq!(value(&before, "leasehold_groups"), 20.0);
+    let accepted = r#"leasehold_negotiations_total{result="accepted"}"#;
+    assert_eq!(value(&before, accepted), 20.0);
     let naive = value(&before, r#"leasehold_batch_bytes{format="naive"}"#);
     assert!(naive > value(&before, r#"leasehold_batch_bytes{format="columnar"}"#));
     let crash = json!({"do": "crash-node", "node": "node1"}).to_string();
@@ -53,7 +55,6 @@ fn metrics_follow_the_cluster() {
         "leasehold_renewals_total",
         "leasehold_renewal_margin_seconds_count",
         r#"leasehold_batch_writes_total{result="committed"}"#,
-        r#"leasehold_negotiations_total{result="accepted"}"#,
     ] {
         let (before, after) = (value(&before, counter), value(&after, counter));
         assert!(after > before, "{counter}");

@@ -104,7 +104,12 @@ fn responses_match_their_schemas() {
                 description.check(&content["schema"], body).unwrap();
             }
             let body = body.map_or(String::new(), |(_, body)| body.to_string());
-            let response = call(url, method, &fill_parameters(path), &body);
+            let target = match (&**method, &**path) {
+                ("put", "/v1/nodes/{node}") => "/v1/nodes/node4".to_owned(),
+                ("delete", "/v1/nodes/{node}") => "/v1/nodes/node3".to_owned(),
+                _ => fill_parameters(path),
+            };
+            let response = call(url, method, &target, &body);
             let described = operation["responses"].get(response.status.to_string());
             let described = described.unwrap_or_else(|| panic!("{method} {path}: {response:?}"));
             let contents = &description.resolve(described)["content"];

@@ -24,6 +24,8 @@ fn show(view: &View, time: u64, nodes: [(&str, u64); 2]) {
         state: state.to_owned(),
         leases,
         starts: 1,
+        membership: Default::default(),
+        kept: None,
         clock_ahead_ms: 0.0,
     };
     view.update_status(|it| {

@@ -40,6 +40,14 @@ fn report_all(harness: &mut Harness, cost: impl Fn(&Lease) -> u64) {
     (1..=3).for_each(|number| report(harness, number, window, &cost));
 }
 
+/// Lets time pass while the successors get ready.
+fn advance(harness: &mut Harness, milliseconds: u64) {
+    for _ in 0..milliseconds / 500 {
+        harness.advance(500);
+        harness.get_ready();
+    }
+}
+
 fn denied(harness: &Harness) -> Vec<Lease> {
     let leases = harness.leases().into_iter();
     leases.filter(|lease| !lease.prolongable).collect()
@@ -65,16 +73,16 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
     report_all(&mut harness, hot_node1);
     let mut moving = 0;
     while harness.time < 75_000 {
-        harness.advance(500);
+        advance(&mut harness, 500);
         let now = denied(&harness).len();
         assert!(now <= moving + MAX_MOVES as usize);
         moving = moving.max(now);
     }
     assert!(moving > 3);
     harness.accept_offers();
-    harness.advance(10_000);
+    advance(&mut harness, 10_000);
     harness.accept_offers();
-    harness.advance(1_000);
+    advance(&mut harness, 1_000);
     let mut loads: BTreeMap<String, u64> = BTreeMap::new();
     for (lease, old) in harness.leases().iter().zip(&before) {
         assert!(lease.accepted);
@@ -91,9 +99,9 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
 #[test]
 fn young_leases_stay() {
     let mut harness = Harness::with_leases(60);
-    harness.advance(30_000);
+    advance(&mut harness, 30_000);
     report_all(&mut harness, hot_node1);
-    harness.advance(5_000);
+    advance(&mut harness, 5_000);
     assert_eq!(denied(&harness), vec![]);
 }
 
@@ -108,11 +116,11 @@ fn leases_stay_if_the_load_is_even_or_low() {
             .count() as u64
     };
     report_all(&mut harness, |lease| 100_000 / held(&lease.holder_name));
-    harness.advance(5_000);
+    advance(&mut harness, 5_000);
     assert_eq!(denied(&harness), vec![]);
-    harness.advance(10_000);
+    advance(&mut harness, 10_000);
     report_all(&mut harness, |lease| hot_node1(lease) / 100);
-    harness.advance(5_000);
+    advance(&mut harness, 5_000);
     assert_eq!(denied(&harness), vec![]);
 }
 
@@ -134,9 +142,9 @@ fn lease_with_most_of_the_load_stays_and_other_leases_move() {
     };
     for _ in 0..12 {
         report_all(&mut harness, cost);
-        harness.advance(5_000);
+        advance(&mut harness, 5_000);
         harness.accept_offers();
-        harness.advance(5_000);
+        advance(&mut harness, 5_000);
         harness.accept_offers();
         assert!(
             denied(&harness)
@@ -157,7 +165,7 @@ fn node_without_a_load_report_neither_loses_nor_gets_leases() {
     let now = window(&harness);
     report(&mut harness, 1, now, hot_node1);
     report(&mut harness, 2, now, hot_node1);
-    harness.advance(3_000);
+    advance(&mut harness, 3_000);
     let moving = denied(&harness);
     assert!(!moving.is_empty());
     for lease in &moving {
@@ -172,13 +180,13 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
     report(&mut harness, 1, now - 3, hot_node1);
     report(&mut harness, 2, now - 3, hot_node1);
     report(&mut harness, 3, now, hot_node1);
-    harness.advance(3_000);
+    advance(&mut harness, 3_000);
     assert_eq!(denied(&harness), vec![]);
     // Node 2 has left.
-    harness.advance(10_000);
+    advance(&mut harness, 10_000);
     harness.input(Input::Topology(Topology::new([node(1), node(3)])));
     report_all(&mut harness, hot_node1);
-    harness.advance(3_000);
+    advance(&mut harness, 3_000);
     let moving = denied(&harness);
     assert!(!moving.is_empty());
     for lease in &moving {
@@ -190,7 +198,7 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
 fn rebalancing_event_has_the_number_of_moved_leases() {
     let mut harness = with_movable_leases(60);
     report_all(&mut harness, hot_node1);
-    harness.advance(1_000);
+    advance(&mut harness, 1_000);
     let is_rebalancing = |event: &DriverEvent| matches!(event, DriverEvent::Rebalancing(leases) if *leases == MAX_MOVES as usize);
     assert!(harness.events.iter().any(is_rebalancing));
 }

@@ -8,7 +8,7 @@ use leasehold::codec::Format;
 use leasehold::model::hlc::HybridTimestamp;
 use leasehold::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold::model::lease::{
-    GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport,
+    GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
 };
 use leasehold::model::timings::Timings;
 use leasehold::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
@@ -68,6 +68,7 @@ pub struct Harness {
     /// Milliseconds since [`START`].
     pub time: u64,
     pub offers: Vec<(NodeId, LeaseGranted)>,
+    pub prepares: Vec<(NodeId, Prepare)>,
     pub stop_answers: Vec<(NodeId, Option<HybridTimestamp>)>,
     pub events: Vec<DriverEvent>,
     /// If set, requests to the store are collected here and not executed.
@@ -97,6 +98,7 @@ impl Harness {
             store: FakeStore::default(),
             time: 0,
             offers: Vec::new(),
+            prepares: Vec::new(),
             stop_answers: Vec::new(),
             events: Vec::new(),
             held_requests: None,
@@ -146,7 +148,10 @@ impl Harness {
         self.driver.step(self.now(), input, &mut out);
         for output in out {
             match output {
-                Output::Offer(to, offer) => self.offers.push((to, offer)),
+                Output::Offers(to, offers) => {
+                    self.offers.extend(offers.into_iter().map(|it| (to, it)))
+                }
+                Output::Prepare(to, prepare) => self.prepares.push((to, prepare)),
                 Output::StopAnswer(to, answer) => self.stop_answers.push((to, answer.expiration)),
                 Output::Event(event) => self.events.push(event),
                 Output::Store(id, request) => match &mut self.held_requests {
@@ -190,6 +195,7 @@ impl Harness {
                 last_offer_time: Some(sent),
                 is_leaving: false,
                 pause: None,
+                done_until: None,
                 leases: Default::default(),
             }));
         }
@@ -204,7 +210,7 @@ impl Harness {
             decision,
             sent: at(self.time),
         };
-        self.input(Input::Answer(answer));
+        self.input(Input::Answers(vec![answer]));
     }
 
     /// All nodes accept their open offers.
@@ -212,6 +218,29 @@ impl Harness {
         for (node, offer) in std::mem::take(&mut self.offers) {
             self.answer(&offer, node, GrantDecision::Accepted);
         }
+    }
+
+    /// All nodes answer their open Prepares.
+    pub fn get_ready(&mut self) {
+        for (node, Prepare { leases, .. }) in std::mem::take(&mut self.prepares) {
+            self.input(Input::Ready(Ready { node, leases }));
+        }
+    }
+
+    /// Sends the driver a report of a node with valid leases.
+    pub fn report(&mut self, node: NodeId, done_until: Option<HybridTimestamp>) {
+        let mut report = NodeReport {
+            node,
+            sent: at(self.time),
+            last_driver_time: None,
+            last_offer_time: None,
+            is_leaving: false,
+            pause: None,
+            done_until,
+            leases: Default::default(),
+        };
+        report.leases.expiration = Some(at(self.time + 2_500));
+        self.input(Input::NodeReport(report));
     }
 
     /// Creates groups with replicas on all nodes.

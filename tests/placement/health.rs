@@ -12,6 +12,7 @@ use crate::harness::{Harness, at, group, node};
 fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
     let shown = harness.time.checked_add_signed(ahead_ms).unwrap();
     harness.input(Input::NodeReport(NodeReport {
+        done_until: None,
         node: node(number).id,
         sent: at(shown),
         last_driver_time: Some(at(harness.time)),
@@ -52,13 +53,13 @@ fn set_topology(harness: &mut Harness, numbers: &[u64]) {
 fn acceptance_from_a_node_with_a_wrong_clock_counts_as_declined() {
     let mut harness = Harness::with_offer();
     let (holder, offer) = harness.offers.remove(0);
-    harness.input(Input::Answer(LeaseGrantedResponse {
+    harness.input(Input::Answers(vec![LeaseGrantedResponse {
         group: offer.group,
         start: offer.start,
         node: holder,
         decision: GrantDecision::Accepted,
         sent: at(harness.time + 501),
-    }));
+    }]));
     let wrong =
         |event: &DriverEvent| matches!(event, DriverEvent::WrongClock { ahead_ms: 501, .. });
     assert!(harness.events.iter().any(wrong));
@@ -211,6 +212,7 @@ fn node_that_confirms_only_its_first_offer_is_unreachable() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
     let report = Input::NodeReport(NodeReport {
+        done_until: None,
         node: before.holder_id,
         sent: at(harness.time),
         last_driver_time: None,

@@ -102,6 +102,7 @@ fn denied_lease_expires_unprolonged_and_moves_to_the_proposed_candidate() {
     let candidate = (1..=3).map(node).find(|n| n.name != before.holder_name);
     let candidate = candidate.unwrap();
     harness.input(Input::StopProlongation(StopProlongation {
+        start: None,
         group: group(0),
         holder: before.holder_id,
         candidate: Some(candidate.name.clone()),
@@ -135,6 +136,7 @@ fn stop_request_from_another_node_is_rejected() {
     let other = (1..=3).map(node).find(|n| n.id != before.holder_id);
     let holder = other.unwrap().id;
     harness.input(Input::StopProlongation(StopProlongation {
+        start: None,
         group: group(0),
         holder,
         candidate: None,

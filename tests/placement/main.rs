@@ -9,6 +9,7 @@
 
 mod balance;
 mod bulk_grants;
+mod handover;
 mod harness;
 mod health;
 mod layout;

@@ -112,6 +112,7 @@ fn stop_request_is_rejected_if_its_write_conflicts() {
     let lease = harness.lease(0);
     harness.held_requests = Some(Vec::new());
     harness.input(Input::StopProlongation(StopProlongation {
+        start: None,
         group: group(0),
         holder: lease.holder_id,
         candidate: None,

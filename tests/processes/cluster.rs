@@ -116,7 +116,7 @@ impl Cluster {
                 let [a, b, c] = servers(Kind::Etcd);
                 format!(
                     "driver --listen {address} --store etcd://{a},{b},{c}/test --config config.toml \
-                     --tables 1 --partitions {PARTITIONS} --lease-interval {LEASE_INTERVAL:?}"
+                     --allow-faults --tables 1 --partitions {PARTITIONS} --lease-interval {LEASE_INTERVAL:?}"
                 )
             }
             Kind::Node => {
@@ -172,6 +172,12 @@ impl Cluster {
     }
 
     /// The recorded outages, as the first driver reads them.
+    /// Sends a driver `drain` or `resume`. Returns whether it was accepted.
+    pub fn change_node(&self, driver: ProcessId, (_, node): ProcessId, command: &str) -> bool {
+        let url = format!("http://{}/v1/nodes/n{node}/{command}", self.address(driver));
+        ureq::post(url).send_empty().is_ok()
+    }
+
     pub fn outages(&self) -> Vec<Outage> {
         let list = get::<OutageList>(&self.address((Kind::Driver, 0)), "/v1/outages");
         list.map_or(Vec::new(), |list| list.outages)

@@ -29,8 +29,9 @@ use leasehold::placement::outages::OutageCause;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use serde_json::Value;
 
-use crate::cluster::{Cluster, Kind, LEASE_INTERVAL, ProcessId};
+use crate::cluster::{Cluster, Kind, LEASE_INTERVAL, ProcessId, get};
 use crate::observer::Observer;
 use crate::proxy::Proxy;
 
@@ -48,6 +49,12 @@ enum Fault {
     Cut(Kind),
     /// They deliver requests, but no replies.
     DropReplies(Kind),
+    /// SIGTERM of a node, which then starts again.
+    Terminate,
+    /// A node is drained, also if the active driver is killed meanwhile. Then it is resumed.
+    Drain {
+        kills_driver: bool,
+    },
     Lose(Loss),
     /// The store loses leases under which a node still serves, and no driver reaches that node.
     CutNodeAnd(Loss),
@@ -121,6 +128,8 @@ fn shuffled_faults(random: &mut ChaCha8Rng) -> Vec<Fault> {
         faults.extend([Fault::Lose(loss), Fault::CutNodeAnd(loss)]);
     }
     faults.extend([Kind::Driver, Kind::Node].map(Fault::DropReplies));
+    faults.extend([false, true].map(|kills_driver| Fault::Drain { kills_driver }));
+    faults.push(Fault::Terminate);
     faults.shuffle(random);
     faults
 }
@@ -140,7 +149,9 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
         | Fault::Delay(kind)
         | Fault::Cut(kind)
         | Fault::DropReplies(kind) => target(kind),
-        Fault::Lose(_) | Fault::CutNodeAnd(_) => target(Kind::Node),
+        Fault::Terminate | Fault::Drain { .. } | Fault::Lose(_) | Fault::CutNodeAnd(_) => {
+            target(Kind::Node)
+        }
     };
     // A driver may keep its links to the nodes, or those to etcd.
     let spared = [None, Some(Kind::Node), Some(Kind::Etcd)][random.random_range(0..3)];
@@ -169,6 +180,32 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
             (cluster.links(process, spared)).for_each(|link| link.set_reply_delay(delay));
             sleep(duration);
             (cluster.links(process, spared)).for_each(|link| link.set_reply_delay(Duration::ZERO));
+        }
+        Fault::Terminate => {
+            cluster.signal(process, "TERM");
+            wait_until("the node has ended", || {
+                get::<Value>(&cluster.address(process), "/v1/leases").is_none()
+            });
+            cluster.kill(process);
+            cluster.spawn(process);
+        }
+        Fault::Drain { kills_driver } => {
+            let driver = (Kind::Driver, cluster.active_driver().unwrap_or(member));
+            wait_until("the drain is stored", || {
+                cluster.change_node(driver, process, "drain")
+            });
+            if kills_driver {
+                sleep(duration);
+                cluster.kill(driver);
+                cluster.spawn(driver);
+            }
+            wait_until("the node serves nothing", || {
+                let served = get::<Value>(&cluster.address(process), "/v1/leases");
+                served.is_some_and(|it| it["leases"][0].is_null())
+            });
+            wait_until("the node is resumed", || {
+                cluster.change_node(driver, process, "resume")
+            });
         }
         Fault::Lose(loss) => lose(loss, cluster),
         Fault::DropReplies(_) => {

@@ -57,6 +57,8 @@ pub fn show(view: &View) {
             state: "up".to_owned(),
             leases: 17,
             starts: 1,
+            membership: Default::default(),
+            kept: None,
             clock_ahead_ms: 0.0,
         });
     }

@@ -16,6 +16,7 @@ use crate::cli::args::tls::TlsArgs;
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::{CommandError, Context, warn};
 use crate::daemon::http_client::ServerUrl;
+use crate::daemon::sockets::host_name;
 use crate::daemon::tls::{Tls, TlsFiles};
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
@@ -257,15 +258,4 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
         true => Ok(text.to_owned()),
         false => Err(NAME_RULES.to_owned()),
     }
-}
-
-#[cfg(unix)]
-fn host_name() -> String {
-    let system = rustix::system::uname();
-    system.nodename().to_string_lossy().into_owned()
-}
-
-#[cfg(not(unix))]
-fn host_name() -> String {
-    std::env::var("COMPUTERNAME").unwrap_or_else(|_| "localhost".to_owned())
 }

@@ -14,7 +14,6 @@ const SIMULATED: &[&str] = &["run", "check", "plan", "compare"];
 const WITH_STORE: &[&str] = &["run", "driver", "check", "plan"];
 const SIMULATIONS: &[&str] = &["check", "plan"];
 const RUN: &[&str] = &["run"];
-const SERVICES: &[&str] = &["run", "driver"];
 
 const HEADING: &str =
     "Settings (a default applies if neither a file nor the stored cluster has a value)";
@@ -57,7 +56,7 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
     ("seed", "SEED", RUN, "Seed of the random numbers [default: 1]"),
     ("requests", "N", RUN,
         "Simulated client requests per second of cluster time. `leasehold hot` shows their cost [default: 0]"),
-    ("balance", "BY", SERVICES, "Whether to move leases from overloaded nodes to others: off or load [default: off]"),
+    ("balance", "BY", &["run", "driver", "check"], "What leases move for: count (even shares), load or off [default: count]"),
 ];
 
 /// Adds `--config` and the flags for settings to a command that takes them.

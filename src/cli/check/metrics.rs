@@ -65,7 +65,11 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
             "holder_changes",
             measures.holder_changes,
         ),
-        ("leases moved by load", "moved", measures.moved_leases),
+        (
+            "leases moved for balance or a drain",
+            "moved",
+            measures.moved_leases,
+        ),
         (
             "load of the busiest node, % of average",
             "busiest_percent",
@@ -80,7 +84,7 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
 }
 
 /// Counts that are 0 in a cluster without faults.
-fn fault_counts(measures: &RunMetrics) -> [Count; 12] {
+fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
     [
         (
             "partitions without a majority at the end",
@@ -132,6 +136,11 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 12] {
             "failed_writes",
             measures.failed_writes,
         ),
+        (
+            "operations that were refused",
+            "refusals",
+            measures.refusals,
+        ),
         ("messages lost", "messages_lost", measures.traffic.lost),
         (
             "messages duplicated",
@@ -170,6 +179,9 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
                 .right("", |(.., value)| count(*value));
             let _ = write!(text, "\n{}", counts.text());
         }
+    }
+    if let Some(first) = &measures.first_refusal {
+        let _ = write!(text, "\nREFUSED: {first}\n");
     }
     text
 }

@@ -115,9 +115,13 @@ impl Report<'_> {
         };
         format!(
             "{}The renewal then takes up to {} to reach the holder.\n\
-             In a simulated hour {result}.\n",
+             In a simulated hour {result}.\n\
+             The longest tolerated stall of driver or store is {}.\n\
+             The store gets {} writes a day.\n",
             sum.text(),
-            seconds(margin.delivery_us)
+            seconds(margin.delivery_us),
+            seconds(margin.max_stall_us),
+            count(margin.writes_per_day)
         )
     }
 

@@ -4,11 +4,12 @@
 
 pub(crate) mod leases;
 pub(crate) mod load;
+pub(crate) mod nodes;
 pub(crate) mod outages;
-pub(crate) mod peers;
 pub(crate) mod range;
 pub(crate) mod records;
 pub(crate) mod sizes;
+mod traffic;
 pub(crate) mod verify;
 
 use std::fmt::Display;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use hyper::StatusCode;
+use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 
 use crate::cli::args::read_token;
@@ -415,7 +416,7 @@ impl Client {
     ) -> Result<T, CommandError> {
         let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
         let mut body = Vec::new();
-        let response = self.request(&with_query(path, query))?;
+        let response = self.request(Method::GET, &with_query(path, query))?;
         let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
         read.map_err(|error| failed(&error))?;
         serde_json::from_slice(&body).map_err(|error| {
@@ -428,11 +429,12 @@ impl Client {
 
     /// Gets a response of unlimited length.
     pub(crate) fn stream(&self, path: &str) -> Result<impl BufRead + use<>, CommandError> {
-        Ok(BufReader::new(self.request(path)?))
+        Ok(BufReader::new(self.request(Method::GET, path)?))
     }
 
-    fn request(&self, path: &str) -> Result<BodyReader, CommandError> {
-        let response = self.http.get(&self.server, path);
+    /// Sends a request without a body.
+    pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
+        let response = self.http.request(method, &self.server, path);
         response.map_err(|error| match error.with_token_hint() {
             HttpError::Refused(_, detail) => CommandError::Failed(detail),
             error => CommandError::with_context(self.url(), error),

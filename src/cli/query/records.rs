@@ -100,7 +100,7 @@ fn fetch_record(
 ) -> Result<(Revision, Vec<u8>), CommandError> {
     let index = index.map_or(String::new(), |index| format!("&index={index}"));
     let path = format!("{}?format=stored{index}", batch_path(at));
-    let mut response = client.request(&path)?;
+    let mut response = client.request(hyper::Method::GET, &path)?;
     let revision = response.header("leasehold-revision");
     let revision = revision.and_then(|revision| revision.parse().ok());
     let revision = revision.ok_or("the response has no revision");

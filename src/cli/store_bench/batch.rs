@@ -63,6 +63,7 @@ impl BatchStrategy {
             delta_log: self.delta_log.clone(),
             batch: self.batch.clone(),
             changed: Vec::new(),
+            done_until: Default::default(),
             record_kind: match self.deltas {
                 false => RecordKind::Full,
                 true if self.revision == 0 => RecordKind::Snapshot,

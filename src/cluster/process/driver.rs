@@ -1,5 +1,6 @@
 //! A placement driver as a process: its clock, its requests to the store, and its crashes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
@@ -11,6 +12,7 @@ use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
 use crate::model::topology::{Assignments, ReaderVersion, Topology};
 use crate::placement::leadership::Role;
+use crate::placement::lost_leases::Members;
 use crate::placement::messages::{Input, Output, RequestId, StoreReply, StoreRequest};
 
 #[derive(Debug)]
@@ -125,19 +127,29 @@ impl DriverProcess {
     }
 
     /// Starts a new generation.
-    pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>) {
+    pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>, members: Members) {
         let mut placement = ctx.scenario.placement_driver(self.reader_version);
         placement.set_assignments(assignments);
         self.running = Some(Driver::new(
             placement,
-            ctx.scenario.driver_config(self.index, self.reader_version),
+            ctx.scenario
+                .driver_config(self.index, self.reader_version, members),
         ));
         self.generation += 1;
     }
 
     /// Queues the first inputs of a generation.
-    pub fn schedule_first_inputs(&mut self, ctx: &mut Context, topology: &Topology) {
-        for input in [Input::Topology(topology.clone()), Input::Start] {
+    pub fn schedule_first_inputs(
+        &mut self,
+        ctx: &mut Context,
+        topology: &Topology,
+        draining: BTreeSet<NodeName>,
+    ) {
+        let draining = (!draining.is_empty()).then_some(Input::Draining(draining));
+        for input in draining
+            .into_iter()
+            .chain([Input::Topology(topology.clone()), Input::Start])
+        {
             ctx.schedule(ctx.now, self.event(input));
         }
         self.schedule_tick(ctx);

@@ -11,7 +11,7 @@ use crate::cluster::event::Event;
 
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, DriverProcess};
 pub use crate::cluster::process::node::NodeProcess;
-pub(crate) use crate::cluster::process::node::{REPORT_INTERVAL, local_time, node_index};
+pub(crate) use crate::cluster::process::node::{local_time, node_index, report_interval};
 pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 
 /// Holds back the events for a paused process until it resumes.

@@ -17,7 +17,7 @@ use crate::model::topology::ReaderVersion;
 use crate::node::Node;
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::outages::PauseDetector;
-use crate::placement::replica::{self, Replica};
+use crate::placement::replica::Replica;
 use crate::placement::tracker::tracker_events;
 use crate::sketch::statistics::KeySnapshot;
 
@@ -27,7 +27,9 @@ pub(crate) const fn local_time(now: Micros) -> u64 {
 }
 
 /// Time between two reports of a node that watches the store.
-pub(crate) const REPORT_INTERVAL: Micros = 1_000 * MICROS_PER_MILLI;
+pub(crate) fn report_interval(scenario: &Scenario) -> Micros {
+    scenario.timings.scaled(1_000) * MICROS_PER_MILLI
+}
 
 /// A node, up or down.
 #[derive(Debug)]
@@ -38,13 +40,16 @@ pub struct NodeProcess {
     /// The clock of the node's machine.
     pub clock: ProcessClock,
     running: Option<RunningNode>,
-    /// Time at which the timer of a node with connections is due.
+    /// Time at which the node's timer is due.
     pub(crate) timer_at: Micros,
     pub(crate) mailbox: Mailbox,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
     /// Time before the expiration of a lease from which requests wait for its renewal, milliseconds.
     early_stop_ms: u64,
+    report_interval: Micros,
+    /// After an announced stop: the downtime, and the release of the next start.
+    pub(crate) restart: Option<(Micros, ReaderVersion)>,
     /// What the node's release can read.
     pub(crate) reader_version: ReaderVersion,
     down_since: Option<Micros>,
@@ -91,7 +96,11 @@ impl NodeProcess {
             running: None,
             timer_at: 0,
             mailbox: Mailbox::default(),
-            uses_push: index < exchange.nodes as usize,
+            // An added node is like the last of the first ones.
+            uses_push: (index as u32).min(scenario.cluster.nodes.saturating_sub(1))
+                < exchange.nodes,
+            report_interval: report_interval(scenario),
+            restart: None,
             early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
             reader_version: scenario.cluster.reader_version,
             down_since: Some(0),
@@ -227,6 +236,10 @@ impl NodeProcess {
             id,
         };
         ctx.schedule(ctx.now + detection, left);
+        if let Some((downtime, reader_version)) = self.restart.take() {
+            self.reader_version = reader_version;
+            ctx.schedule(ctx.now + downtime, Event::NodeUp(self.index));
+        }
     }
 
     /// Schedules when the node joins the topology.
@@ -291,20 +304,16 @@ impl NodeProcess {
 
     /// Records that a node which watches the store runs.
     pub(crate) fn detect_pause(&mut self, now: Micros) {
+        let max_gap_ms = Some(self.report_interval / MICROS_PER_MILLI);
         if let Some(watcher) = self.watcher() {
-            let max_gap_ms = Some(REPORT_INTERVAL / MICROS_PER_MILLI);
             watcher.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
         }
     }
 
-    /// Gives an input to the replica of a node that watches the store; returns its outputs.
-    pub(crate) fn step(&mut self, now: Micros, input: replica::Input) -> Vec<replica::Output> {
+    /// The replica of a node that watches the store, and the time on the node's machine.
+    pub(crate) fn watching(&mut self, now: Micros) -> Option<(&mut Replica, u64)> {
         let physical = self.physical(now);
-        let mut outputs = Vec::new();
-        if let Some(watcher) = self.watcher() {
-            watcher.replica.step(physical, input, &mut outputs);
-        }
-        outputs
+        Some((&mut self.watcher()?.replica, physical))
     }
 
     /// Gives a node a batch from the watch. The node ignores it if its release can't read it. Returns whether the batch

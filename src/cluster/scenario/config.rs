@@ -36,19 +36,14 @@ impl Scenario {
         driver
     }
 
-    /// The settings of the driver with this index and release.
+    /// The settings of the driver with this index and release, in a cluster with these processes.
     pub(crate) fn driver_config(
         &self,
         index: usize,
         reader_version: ReaderVersion,
+        members: Members,
     ) -> DriverConfig {
         let versions = protocol_versions(reader_version);
-        let members = || Members {
-            nodes: self.process_names().nodes().into(),
-            node_count: self.cluster.nodes as usize,
-            has_other_drivers: self.cluster.drivers > 1,
-            min_wait_ms: 0,
-        };
         DriverConfig {
             timings: self.timings,
             connections: ConnectionConfig {
@@ -65,7 +60,7 @@ impl Scenario {
                 heartbeat_ms: self.connection_heartbeat_ms(),
             },
             detection_ms: self.failures.detection_ms,
-            members: self.rules().waits_for_lost_leases.then(members),
+            members: self.rules().waits_for_lost_leases.then_some(members),
         }
     }
 
@@ -93,9 +88,13 @@ fn host(index: usize) -> String {
 
 /// Packet versions of a release. Version 1 came with the columnar format.
 fn protocol_versions(reader_version: ReaderVersion) -> VersionRange {
-    let has_columns = reader_version >= ReaderVersion::Columnar;
+    let max = match reader_version {
+        ReaderVersion::CompactV1 | ReaderVersion::CompactV2 => 0,
+        ReaderVersion::Columnar => 1,
+        ReaderVersion::Deltas => SUPPORTED_VERSIONS.max,
+    };
     VersionRange {
-        max: u8::from(has_columns).min(SUPPORTED_VERSIONS.max),
+        max,
         ..SUPPORTED_VERSIONS
     }
 }

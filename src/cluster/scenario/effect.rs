@@ -35,6 +35,11 @@ impl Scenario {
             Action::RestoreStore | Action::DeleteKeys if !self.rules().waits_for_lost_leases => {
                 "--model leasehold: what Ignite does if its metastorage loses writes is not simulated"
             }
+            _ if (action.node_command().is_some() || action == Action::LongRequests)
+                && !self.rules().hands_over_leases =>
+            {
+                "--model leasehold: it is not simulated for Ignite"
+            }
             Action::LeaveNode if node.unwrap_or(0) < first_watcher => {
                 "a node that watches the store: for the nodes of [exchange], use `partition`"
             }

@@ -23,7 +23,7 @@ use crate::cluster::scenario::settings::check_time;
 use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
 use crate::model::timings::Timings;
-use crate::placement::balance::BalanceConfig;
+use crate::placement::balance::{BalanceConfig, BalancePolicy};
 use crate::placement::rules::{Model, Rules, StoreMajority};
 
 pub use crate::cluster::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
@@ -82,7 +82,7 @@ pub struct Scenario {
     pub exchange: Exchange,
     /// Requests of clients.
     pub load: Load,
-    /// Balancing of leases by load.
+    /// Balancing of leases.
     pub balance: BalanceConfig,
     /// Clocks of nodes and drivers.
     pub clocks: Clocks,
@@ -144,6 +144,9 @@ impl Scenario {
         scenario.failures.election_ms = defaults.election_ms;
         scenario.store.format = defaults.storage.format;
         scenario.store.retain = defaults.retain;
+        if !model.rules().hands_over_leases {
+            scenario.balance.by = BalancePolicy::Off;
+        }
         if defaults.storage.snapshot_every == 1 {
             scenario.store.layout = Layout::Full;
         }
@@ -184,6 +187,19 @@ impl Scenario {
     /// The names of the nodes and drivers.
     pub fn process_names(&self) -> ProcessNames {
         ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
+    }
+
+    /// The same, followed by the nodes that operations add.
+    pub(crate) fn all_process_names(&self) -> ProcessNames {
+        let mut names = self.process_names();
+        let additions = self
+            .operations
+            .iter()
+            .filter(|it| it.action == Action::AddNode);
+        for name in additions.filter_map(|it| it.node.as_deref()) {
+            names.add_node(name);
+        }
+        names
     }
 
     /// Maximum offset between a clock and cluster time, milliseconds.
@@ -245,6 +261,9 @@ impl Scenario {
         self.load.validate()?;
         let balance = self.balance.validate();
         balance.map_err(|reason| ScenarioError(format!("balance: {reason}")))?;
+        if self.balance.by == BalancePolicy::Count && !self.rules().hands_over_leases {
+            return invalid("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
+        }
         if let Some(swarm) = &self.swarm {
             swarm.validate(self.heal)?;
         }
@@ -268,7 +287,7 @@ impl Scenario {
                 return invalid(format!("[[expect]] number {number}: {reason}"));
             }
         }
-        let names = self.process_names();
+        let names = self.all_process_names();
         for operation in &self.operations {
             operation.validate(&names)?;
             self.check_effect(operation, &names)?;

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::members::NodeCommand;
 use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
 use crate::cluster::scenario::settings::{self, ScenarioError, check_range, check_time};
+use crate::exchange::message::{NAME_RULES, is_name};
 use crate::model::duration::millis_text;
 use crate::model::topology::ReaderVersion;
 
@@ -215,8 +217,18 @@ impl Operation {
     }
 
     fn validate_processes(&self, names: &ProcessNames) -> Result<(), String> {
-        if let Some(name) = &self.node {
-            names.node(name)?;
+        match (&self.node, self.action) {
+            (Some(name), Action::AddNode) if !is_name(name) => return Err(NAME_RULES.to_owned()),
+            (Some(_), Action::AddNode) => {}
+            (Some(name), _) => {
+                names.node(name)?;
+            }
+            (None, action) if action.node_command().is_some() => {
+                return Err(format!(
+                    "`{action}` needs the name of a node: write `{action} node2`"
+                ));
+            }
+            (None, _) => {}
         }
         let select = |name: &Option<String>| names.select(name.as_deref().unwrap_or("all"));
         let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
@@ -407,7 +419,7 @@ actions! {
     CrashNode "crash-node" ["node"],
     /// A node that is down comes back under a new id.
     StartNode "start-node" ["node"],
-    /// All nodes restart, one after the other.
+    /// All nodes are stopped and started again, one after the other.
     RollingRestart "rolling-restart" ["down"],
     /// A node restarts `count` times in a row.
     RestartStorm "restart-storm" ["node", "down", "count"],
@@ -473,7 +485,7 @@ actions! {
     Resign "resign" ["node", "count"],
     /// Some packets between drivers and nodes arrive corrupted.
     CorruptPackets "corrupt-packets" ["from", "to", "for", "percent"],
-    /// A node announces its stop, serves until its leases expire, stops, and comes back.
+    /// A node announces its stop, hands its leases over when they expire, stops, and comes back.
     StopNode "stop-node" ["node", "down"],
     /// `count` groups of a node get a percentage of all client requests.
     Hotspot "hotspot" ["node", "count", "percent", "for"],
@@ -483,6 +495,16 @@ actions! {
     RestoreStore "restore-store" ["age", "down"],
     /// The keys with a prefix are deleted from the store.
     DeleteKeys "delete-keys" ["prefix"],
+    /// The leases of a node move to other nodes, and it gets no new ones.
+    DrainNode "drain-node" ["node"],
+    /// A node that is draining gets leases again.
+    ResumeNode "resume-node" ["node"],
+    /// A new node starts, and gets replicas.
+    AddNode "add-node" ["node"],
+    /// The replicas and leases of a node move to other nodes. Then it stops for good.
+    RemoveNode "remove-node" ["node"],
+    /// A node begins a request to each group that it serves, which takes `for`.
+    LongRequests "long-requests" ["node", "for"],
 }
 
 impl Action {
@@ -524,7 +546,19 @@ impl Action {
                 | Self::Upgrade
                 | Self::Resign
                 | Self::Hotspot
-        )
+                | Self::RollingRestart
+        ) && self.node_command().is_none()
+    }
+
+    /// The change of a node's state that the action makes, if it makes one.
+    pub const fn node_command(self) -> Option<NodeCommand> {
+        match self {
+            Self::DrainNode => Some(NodeCommand::Drain),
+            Self::ResumeNode => Some(NodeCommand::Resume),
+            Self::AddNode => Some(NodeCommand::Add),
+            Self::RemoveNode => Some(NodeCommand::Remove),
+            _ => None,
+        }
     }
 }
 

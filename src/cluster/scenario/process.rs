@@ -85,6 +85,14 @@ impl ProcessNames {
         }
     }
 
+    /// Adds a node, unless [`node`](Self::node) knows the name. Returns its index.
+    pub(crate) fn add_node(&mut self, name: &str) -> usize {
+        self.node(name).unwrap_or_else(|_| {
+            self.nodes.push(name.into());
+            self.nodes.len() - 1
+        })
+    }
+
     /// The names of the nodes, by index.
     pub fn nodes(&self) -> &[NodeName] {
         &self.nodes

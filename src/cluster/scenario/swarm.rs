@@ -18,7 +18,9 @@ use crate::cluster::scenario::{
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
+use crate::model::timings::{SHORT_LEASE_MS, Timings};
 use crate::model::topology::ReaderVersion;
+use crate::placement::balance::BalancePolicy;
 
 /// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
 const DELETED_PREFIXES: [&str; 7] = [
@@ -69,6 +71,7 @@ drawn_settings! {
     "exchange-compression": exchange.compression;
     "exchange-flush": exchange.flush_ms;
     "exchange-queue": exchange.queue_bytes;
+    "balance": balance.by;
 }
 
 impl Swarm {
@@ -105,6 +108,14 @@ impl Scenario {
             generator.draw_settings(&mut scenario);
             Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
             Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
+            if Generator::new(seed ^ 0x4261_6C61_6E63_6500)
+                .rng
+                .random_range(0..4)
+                == 0
+            {
+                scenario.balance.by = BalancePolicy::Off;
+            }
+            shorten_drawn_times(&mut scenario);
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
         }
@@ -135,6 +146,32 @@ impl Scenario {
         scenario.operations.sort_by_key(|operation| operation.at);
         scenario
     }
+}
+
+/// Times are drawn for the default lease interval. With short leases they shrink in proportion. Any unit.
+fn shortened(time: u64, timings: &Timings) -> u64 {
+    match timings.lease_interval_ms {
+        SHORT_LEASE_MS.. => time,
+        interval_ms => (time * interval_ms).div_ceil(Timings::default().lease_interval_ms),
+    }
+}
+
+fn shorten_drawn_times(scenario: &mut Scenario) {
+    let timings = scenario.timings;
+    let (network, failures) = (&mut scenario.network, &mut scenario.failures);
+    for time in [
+        &mut network.min_us,
+        &mut network.max_us,
+        &mut network.store_us,
+        &mut network.timeout_ms,
+        &mut scenario.exchange.flush_ms,
+        &mut failures.join_ms,
+        &mut failures.election_ms,
+        &mut failures.catch_up_ms,
+    ] {
+        *time = shortened(*time, &timings);
+    }
+    failures.detection_ms = timings.scaled(failures.detection_ms);
 }
 
 struct Generator {
@@ -219,7 +256,9 @@ impl Generator {
         for setting in action.settings() {
             match *setting {
                 "node" => {
-                    let number = self.rng.random_range(1..=scenario.cluster.nodes.max(1));
+                    // An added node is a new one, or one that may have been removed.
+                    let count = scenario.cluster.nodes + u32::from(action == Action::AddNode);
+                    let number = self.rng.random_range(1..=count.max(1));
                     operation.node = Some(name(ProcessSelector::One(Process::Node(
                         number as usize - 1,
                     ))));
@@ -251,7 +290,11 @@ impl Generator {
                     };
                     operation.down = Some(self.millis(10..=max));
                 }
-                "delay" => operation.delay = Some(self.millis(5..=4_000)),
+                "delay" => {
+                    let delay_ms =
+                        shortened(self.millis(5..=4_000).as_millis() as u64, &scenario.timings);
+                    operation.delay = Some(Duration::from_millis(delay_ms));
+                }
                 "count" => {
                     operation.count = Some(match action {
                         Action::CreateTables | Action::DropTables => 1,
@@ -270,6 +313,14 @@ impl Generator {
                 "point" => operation.point = self.one_of(&CrashPoint::ALL),
                 _ => {}
             }
+        }
+        // Handovers are short, so only frequent ones meet the other faults.
+        if action == Action::Resign
+            && scenario.rules().hands_over_leases
+            && !swarm.single
+            && at % 2 == 0
+        {
+            operation.every = Some(Duration::from_millis(500 + at % 3_000));
         }
         operation
     }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::scenario::{Scenario, ScenarioError};
 use crate::cluster::settings::key::{KEYS, Key};
+use crate::model::timings::SHORT_LEASE_MS;
 
 /// Where the value of a setting comes from. A later origin overrides an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -142,6 +143,8 @@ impl Settings {
             cluster,
             exchange,
             timings,
+            failures,
+            network,
             ..
         } = scenario;
         for (name, value) in [
@@ -166,9 +169,41 @@ impl Settings {
             ("tick", &mut timings.tick_ms, fitted.tick_ms),
             ("heartbeat", &mut timings.heartbeat_ms, fitted.heartbeat_ms),
             ("takeover", &mut timings.takeover_ms, fitted.takeover_ms),
+            ("safe-time", &mut timings.safe_time_ms, fitted.safe_time_ms),
         ] {
             if self.origin(name) < self.origin("lease-interval").max(self.origin("max-skew")) {
                 *value = fitted;
+            }
+        }
+        if timings.lease_interval_ms >= SHORT_LEASE_MS {
+            return;
+        }
+        let usual = Scenario::default();
+        for (name, value, usual) in [
+            (
+                "detection",
+                &mut failures.detection_ms,
+                usual.failures.detection_ms,
+            ),
+            ("join", &mut failures.join_ms, usual.failures.join_ms),
+            (
+                "election",
+                &mut failures.election_ms,
+                usual.failures.election_ms,
+            ),
+            (
+                "catch-up",
+                &mut failures.catch_up_ms,
+                usual.failures.catch_up_ms,
+            ),
+            (
+                "store-timeout",
+                &mut network.timeout_ms,
+                usual.network.timeout_ms,
+            ),
+        ] {
+            if self.origin(name) < self.origin("lease-interval") {
+                *value = timings.scaled(usual).min(*value);
             }
         }
     }

@@ -1,9 +1,10 @@
-//! `NodeHandle`: access to a running node for its server and for the live line.
+//! `NodeHandle`: access to a running node from other threads.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
+use crate::daemon::clock::uptime;
 use crate::exchange::packet::Version;
 use crate::model::ids::{NodeId, NodeName};
 use crate::node::Node;
@@ -12,27 +13,16 @@ use crate::sketch::statistics::KeySnapshot;
 /// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the last one again.
 const MAX_WINDOWS: usize = 3;
 
-/// Maximum number of queued calls. Senders wait while the queue is full.
-const MAX_QUEUED_CALLS: usize = 4;
-
-/// A function that runs on the node's thread, with its local time.
-pub type Call = Box<dyn FnOnce(&mut Node, u64) + Send>;
-
 /// Access to a running node. Clones share it.
 #[derive(Clone, Debug)]
-pub struct NodeHandle {
-    summary: watch::Receiver<NodeSummary>,
-    calls: mpsc::Sender<Call>,
-    windows: watch::Receiver<Vec<Arc<KeySnapshot>>>,
-}
+pub struct NodeHandle(Arc<Shared>);
 
-/// The node's side of its handles.
 #[derive(Debug)]
-pub struct NodeServer {
-    /// The present status of the node.
-    pub summary: watch::Sender<NodeSummary>,
-    /// The calls of its handles.
-    pub calls: mpsc::Receiver<Call>,
+struct Shared {
+    node: Mutex<Node>,
+    /// Wakes the node's thread.
+    changed: Notify,
+    summary: watch::Sender<NodeSummary>,
     /// The statistics of the latest windows, oldest first.
     windows: watch::Sender<Vec<Arc<KeySnapshot>>>,
 }
@@ -71,58 +61,68 @@ pub struct Totals {
     pub received: u64,
 }
 
-/// Both sides for a new node.
-pub fn pair(summary: NodeSummary) -> (NodeServer, NodeHandle) {
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CALLS);
-    let (summary, watched_summary) = watch::channel(summary);
-    let (windows, watched_windows) = watch::channel(Vec::new());
-    let server = NodeServer {
-        summary,
-        calls: receiver,
-        windows,
-    };
-    (
-        server,
-        NodeHandle {
-            summary: watched_summary,
-            calls: sender,
-            windows: watched_windows,
-        },
-    )
-}
-
 impl NodeHandle {
+    /// The handle of a node that has just started.
+    pub fn new(node: Node) -> Self {
+        let summary = NodeSummary {
+            name: node.incarnation().name.clone(),
+            id: node.incarnation().id,
+            drivers: Vec::new(),
+            error: None,
+            serving: 0,
+            is_leaving: false,
+            totals: Totals::default(),
+            updated_at: uptime(),
+        };
+        Self(Arc::new(Shared {
+            node: Mutex::new(node),
+            changed: Notify::new(),
+            summary: watch::Sender::new(summary),
+            windows: watch::Sender::default(),
+        }))
+    }
+
     /// The present status of the node.
     pub fn summary(&self) -> NodeSummary {
-        self.summary.borrow().clone()
+        self.0.summary.borrow().clone()
+    }
+
+    /// The channel of the status. The node's thread updates it at each turn.
+    pub fn summaries(&self) -> &watch::Sender<NodeSummary> {
+        &self.0.summary
     }
 
     /// The statistics of the latest windows, oldest first.
     pub fn windows(&self) -> Vec<Arc<KeySnapshot>> {
-        self.windows.borrow().clone()
+        self.0.windows.borrow().clone()
     }
 
-    /// Runs a function with the node and its local time. `None` if the node has ended.
-    pub async fn call<T: Send + 'static>(
-        &self,
-        function: impl FnOnce(&mut Node, u64) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (reply, result) = oneshot::channel();
-        // The receiver may be gone.
-        let call: Call = Box::new(move |node, now| drop(reply.send(function(node, now))));
-        self.calls.send(call).await.ok()?;
-        result.await.ok()
-    }
-}
-
-impl NodeServer {
     /// Adds the statistics of a window. Those of an earlier incarnation of the node are removed.
     pub fn add_window(&self, snapshot: KeySnapshot) {
-        self.windows.send_modify(|windows| {
+        self.0.windows.send_modify(|windows| {
             windows.retain(|window| window.load.node == snapshot.load.node);
             windows.push(Arc::new(snapshot));
             let excess = windows.len().saturating_sub(MAX_WINDOWS);
             windows.drain(..excess);
         });
+    }
+
+    /// Runs a function with the node and its local time. The node handles no packet meanwhile.
+    pub fn call<T>(&self, function: impl FnOnce(&mut Node, u64) -> T) -> T {
+        let mut node = self.lock();
+        let result = function(&mut node, uptime());
+        if node.has_outputs() || node.is_leaving() {
+            self.0.changed.notify_one();
+        }
+        result
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Node> {
+        self.0.node.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until a [`call`](Self::call) has left work for the node's thread.
+    pub(super) async fn changed(&self) {
+        self.0.changed.notified().await
     }
 }

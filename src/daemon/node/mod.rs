@@ -1,12 +1,15 @@
-//! The process of `leasehold node`: a [`Node`](crate::node::Node) with a socket to each driver.
+//! A [`Node`](crate::node::Node) with a socket to each driver, in `leasehold node` or in another program.
 //!
+//! * [`embedded`] is its public interface, with the [`events`] of its leases;
 //! * `runtime` runs it: sockets, timers, log; `address` is that of its server for a driver;
-//! * [`handle`] gives the node's server access to it, [`statistics`] has the JSON of the HTTP API.
+//! * [`handle`] gives other threads access to it, [`statistics`] has the JSON of its HTTP API.
 
 mod address;
+pub mod embedded;
+pub mod events;
 pub mod handle;
 mod runtime;
 pub mod statistics;
 
+pub use crate::daemon::node::runtime::NodeError;
 pub(crate) use crate::daemon::node::runtime::random_seed;
-pub use crate::daemon::node::runtime::{NodeError, NodeRuntime};

@@ -8,7 +8,6 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 use thiserror::Error;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -16,9 +15,9 @@ use tracing::{info, warn};
 use crate::daemon::clock::{uptime, wall_clock};
 use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl};
 use crate::daemon::node::address::reachable_address;
-use crate::daemon::node::handle::{self, NodeHandle, NodeServer, NodeSummary, Totals};
+use crate::daemon::node::events::LeaseEventSender;
+use crate::daemon::node::handle::{NodeHandle, NodeSummary, Totals};
 use crate::daemon::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, SocketEvent};
-use crate::daemon::tls::Tls;
 use crate::exchange::connection::CloseReason;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::GrantDecision;
@@ -30,31 +29,36 @@ const POLL_INTERVAL: u64 = 100_000;
 /// Minimum time between two log lines about the number of served groups, microseconds.
 const LOG_INTERVAL: u64 = 1_000_000;
 
-/// Time-out for a connection to a driver. A connection with a longer round trip would be of no use.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Time after which a connection without the driver's time is reported, microseconds.
 const TIME_TIMEOUT: u64 = 5_000_000;
 
-/// Why a node has ended.
+/// Why a node can't start, has ended, or has no answer.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
 pub enum NodeError {
+    /// The options are not valid.
+    #[error("{0}")]
+    InvalidOptions(String),
+    /// The system refuses a thread, or the thread has failed.
+    #[error("the node's thread does not run: {0}")]
+    Thread(String),
+    /// No driver answers a look-up. Contains the last error.
+    #[error("no driver answers: {0}")]
+    NoDriver(String),
     /// A driver refuses the node.
     #[error("the driver at {0} refuses this node: {1}")]
     Refused(String, String),
 }
 
 /// A node that is connected to its drivers, or tries to connect.
-pub struct NodeRuntime {
-    node: Node,
+pub(super) struct NodeRuntime {
+    handle: NodeHandle,
     config: NodeConfig,
     links: Vec<Link>,
     client: HttpClient,
     /// Address of the node's server.
-    listen_address: SocketAddr,
-    /// Resolves when the node must end.
-    leave_signal: oneshot::Receiver<()>,
-    server: NodeServer,
+    listen_address: Option<SocketAddr>,
+    lease_events: LeaseEventSender,
     tasks: JoinSet<()>,
     /// The events of the links, each with the index of the driver and the number of the attempt.
     sender: UnboundedSender<(usize, u64, LinkEvent)>,
@@ -120,16 +124,14 @@ enum LinkEvent {
 }
 
 impl NodeRuntime {
-    /// A node whose server listens at `listen_address`. After `leave_signal` it ends when its leases have expired.
-    /// `token` is the one that the drivers' servers may require.
+    /// A node whose server, if it has one, listens at `listen_address`.
     pub fn new(
         name: NodeName,
         config: NodeConfig,
         drivers: Vec<ServerUrl>,
-        token: Option<&str>,
-        tls: &Tls,
-        listen_address: SocketAddr,
-        leave_signal: oneshot::Receiver<()>,
+        client: HttpClient,
+        listen_address: Option<SocketAddr>,
+        lease_events: LeaseEventSender,
     ) -> (Self, NodeHandle) {
         let link = |url| Link {
             url,
@@ -140,84 +142,88 @@ impl NodeRuntime {
             is_refused: false,
             logged_errors: BTreeSet::new(),
         };
-        let (mut node, links): (_, Vec<_>) = (
-            new_incarnation(name, &config),
-            drivers.into_iter().map(link).collect(),
-        );
-        let (server, handle) = handle::pair(summary(&mut node, &links, Totals::default()));
+        let handle = NodeHandle::new(new_incarnation(name, &config));
         let (sender, events) = unbounded_channel();
-        let client = HttpClient::new(token, tls, CONNECT_TIMEOUT);
-        let (tasks, totals) = (JoinSet::new(), Totals::default());
         let runtime = Self {
-            node,
+            handle: handle.clone(),
             config,
-            links,
+            links: drivers.into_iter().map(link).collect(),
             client,
             listen_address,
-            leave_signal,
-            server,
+            lease_events,
             alternation: Alternation::default(),
-            tasks,
+            tasks: JoinSet::new(),
             sender,
             events,
-            totals,
+            totals: Totals::default(),
             last_logged: (0, 0),
         };
         (runtime, handle)
     }
 
-    /// Runs until the node has left the cluster.
+    /// Runs until the node has left the cluster. It serves nothing afterwards.
     ///
     /// # Errors
-    /// If all drivers refuse the node before one has accepted it, or if another process replaces it.
+    /// If all drivers refuse the node before one has accepted it, if another process replaces it, or if it is removed.
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub async fn run(mut self) -> Result<(), NodeError> {
-        loop {
-            let wait = self.turn()?;
-            if self.node.is_leaving() && self.node.served_count(uptime()) == 0 {
-                break;
-            }
-            tokio::select! {
-                Some((driver, attempt, event)) = self.events.recv() => self.on_event(driver, attempt, event)?,
-                Some(call) = self.server.calls.recv() => call(&mut self.node, uptime()),
-                Some(_) = self.tasks.join_next() => {}
-                _ = &mut self.leave_signal, if !self.node.is_leaving() => self.node.leave(),
-                () = sleep(wait) => {}
-            }
-        }
-        self.node.close("the node has ended");
-        self.turn()?;
+        let (result, handle) = (self.run_until_left().await, self.handle.clone());
+        handle.lock().close("the node has ended");
+        let _ = self.turn(&mut handle.lock());
         self.links.clear();
         self.events.close();
         let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
-        Ok(())
+        result
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
+    async fn run_until_left(&mut self) -> Result<(), NodeError> {
+        let handle = self.handle.clone();
+        loop {
+            let wait = {
+                let node = &mut *handle.lock();
+                let wait = self.turn(node)?;
+                if node.has_left(uptime()) {
+                    return Ok(());
+                }
+                wait
+            };
+            tokio::select! {
+                Some((driver, attempt, event)) = self.events.recv() => self.on_event(&mut handle.lock(), driver, attempt, event)?,
+                () = handle.changed() => {}
+                Some(_) = self.tasks.join_next() => {}
+                () = sleep(wait) => {}
+            }
+        }
     }
 
     /// Does what is due. Returns how long to wait until the next call.
-    fn turn(&mut self) -> Result<Duration, NodeError> {
+    fn turn(&mut self, node: &mut Node) -> Result<Duration, NodeError> {
         let now = uptime();
-        self.node.tick(now);
-        if let Some(why) = self.node.failure().filter(|_| !self.node.is_leaving()) {
+        node.tick(now);
+        if let Some(why) = node.failure().filter(|_| !node.is_leaving()) {
             warn!("{why}: the node restarts without leases");
-            (0..self.links.len()).for_each(|driver| self.close(driver));
-            self.node = new_incarnation(self.node.incarnation().name.clone(), &self.config);
+            (0..self.links.len()).for_each(|driver| self.close(node, driver));
+            *node = new_incarnation(node.incarnation().name.clone(), &self.config);
         }
         let mut next_at = now + POLL_INTERVAL;
         for driver in 0..self.links.len() {
-            next_at = next_at.min(self.transmit(driver)?);
-            self.log_link(now, driver);
+            next_at = next_at.min(self.transmit(node, driver)?);
+            self.log_link(node, now, driver);
         }
-        while let Some(driver) = self.node.poll_connect(now) {
+        while let Some(driver) = node.poll_connect(now) {
             self.connect(driver);
         }
-        for output in self.node.take_outputs() {
+        let mut has_changes = false;
+        for output in node.take_outputs() {
             match output {
                 NodeOutput::Answered(answer) => {
                     self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted)
                 }
-                NodeOutput::Window(snapshot) => self.server.add_window(*snapshot),
-                NodeOutput::Applied(..) => {
-                    if let Some(driver) = self.node.followed_driver()
+                NodeOutput::Window(snapshot) => self.handle.add_window(*snapshot),
+                NodeOutput::Applied(_, changes) => {
+                    has_changes |= !changes.is_empty();
+                    if let Some(driver) = node.followed_driver()
                         && let Some(other) = self.alternation.record(driver)
                     {
                         warn!(
@@ -226,37 +232,34 @@ impl NodeRuntime {
                         );
                     }
                 }
-                NodeOutput::Offered(_) => {}
+                NodeOutput::Offered(_) | NodeOutput::Ready(_) | NodeOutput::Done(_) => {}
             }
         }
-        let summary = summary(&mut self.node, &self.links, self.totals);
+        self.lease_events.update(node, now, has_changes);
+        let summary = summary(node, &self.links, self.totals);
         let (logged_at, logged) = self.last_logged;
         if summary.serving != logged && (now >= logged_at + LOG_INTERVAL || summary.serving == 0) {
             self.last_logged = (now, summary.serving);
             info!(groups = summary.serving, "serving");
         }
-        self.server.summary.send_replace(summary);
-        let next_at = self
-            .node
-            .next_tick_at()
-            .map_or(next_at, |at| at.min(next_at));
+        self.handle.summaries().send_replace(summary);
+        let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
         Ok(Duration::from_micros(next_at.saturating_sub(uptime())))
     }
 
     /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
-    fn transmit(&mut self, driver: usize) -> Result<u64, NodeError> {
+    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<u64, NodeError> {
         let Some(socket) = &mut self.links[driver].socket else {
             return Ok(u64::MAX);
         };
         let (now, wall_clock) = (uptime(), wall_clock());
         let has_room = socket.fill(self.config.batching.queue_bytes, || {
-            self.node.poll_transmit(now, wall_clock, driver)
+            node.poll_transmit(now, wall_clock, driver)
         });
-        if let Some(reason) = self.node.close_reason(driver).cloned() {
-            self.on_closed(driver, reason)?;
+        if let Some(reason) = node.close_reason(driver).cloned() {
+            self.on_closed(node, driver, reason)?;
         }
-        Ok(self
-            .node
+        Ok(node
             .next_transmit_at(driver)
             .filter(|_| has_room)
             .unwrap_or(u64::MAX))
@@ -291,14 +294,22 @@ impl NodeRuntime {
         });
     }
 
-    fn on_event(&mut self, driver: usize, attempt: u64, event: LinkEvent) -> Result<(), NodeError> {
+    fn on_event(
+        &mut self,
+        node: &mut Node,
+        driver: usize,
+        attempt: u64,
+        event: LinkEvent,
+    ) -> Result<(), NodeError> {
         let link = &mut self.links[driver];
         match event {
             _ if attempt != link.attempt => {}
             LinkEvent::Connected(socket, local, peer) => {
-                let listen = self.listen_address;
-                let address = reachable_address(local, peer, listen);
-                if address.is_none() && link.logged_errors.insert(listen.to_string()) {
+                let address =
+                    (self.listen_address).and_then(|listen| reachable_address(local, peer, listen));
+                if let Some(listen) = self.listen_address.filter(|_| address.is_none())
+                    && link.logged_errors.insert(listen.to_string())
+                {
                     warn!(
                         "the driver is on another machine and can't reach {listen} to fetch the load of this node: \
                          choose an address with --listen"
@@ -315,21 +326,17 @@ impl NodeRuntime {
                 {
                     warn!("two URLs of --driver lead to {peer}: give each driver only once");
                 }
-                self.node.on_connected(
-                    uptime(),
-                    driver,
-                    address.map(|address| address.to_string()),
-                );
+                node.on_connected(uptime(), driver, address.map(|address| address.to_string()));
             }
             LinkEvent::Failed(error) if error.is_temporary() => {
-                self.on_closed(driver, CloseReason::ProtocolError(error.to_string()))?
+                self.on_closed(node, driver, CloseReason::ProtocolError(error.to_string()))?
             }
             LinkEvent::Failed(error) => {
-                self.on_closed(driver, CloseReason::ByPeer(error.to_string()))?
+                self.on_closed(node, driver, CloseReason::ByPeer(error.to_string()))?
             }
             LinkEvent::Socket(SocketEvent::Received(bytes, _permit)) => {
                 self.totals.received += bytes.len() as u64;
-                self.node.on_received(uptime(), driver, &bytes);
+                node.on_received(uptime(), driver, &bytes);
             }
             LinkEvent::Socket(SocketEvent::Sent(bytes)) => {
                 self.totals.sent += bytes as u64;
@@ -337,23 +344,30 @@ impl NodeRuntime {
                     .iter_mut()
                     .for_each(|socket| socket.on_sent(bytes));
             }
-            LinkEvent::Socket(SocketEvent::Closed) => self.on_closed(driver, CloseReason::Lost)?,
+            LinkEvent::Socket(SocketEvent::Closed) => {
+                self.on_closed(node, driver, CloseReason::Lost)?
+            }
         }
         Ok(())
     }
 
-    fn close(&mut self, driver: usize) {
+    fn close(&mut self, node: &mut Node, driver: usize) {
         let link = &mut self.links[driver];
         link.attempt += 1;
         (link.socket, link.had_time_at) = (None, None);
-        self.node.on_closed(uptime(), driver);
+        node.on_closed(uptime(), driver);
     }
 
     /// Logs why a connection was closed. A node that a driver has accepted before tries again, because drivers change.
-    fn on_closed(&mut self, driver: usize, reason: CloseReason) -> Result<(), NodeError> {
+    fn on_closed(
+        &mut self,
+        node: &mut Node,
+        driver: usize,
+        reason: CloseReason,
+    ) -> Result<(), NodeError> {
         let is_replaced =
-            self.links[driver].had_time_at.is_some() || self.node.version(driver).is_some();
-        self.close(driver);
+            self.links[driver].had_time_at.is_some() || node.version(driver).is_some();
+        self.close(node, driver);
         self.links[driver].is_refused = matches!(reason, CloseReason::ByPeer(_));
         let is_refused_by_all =
             self.totals.connections == 0 && self.links.iter().all(|link| link.is_refused);
@@ -374,16 +388,16 @@ impl NodeRuntime {
     }
 
     /// Logs a new connection, and one on which the node does not get the driver's time.
-    fn log_link(&mut self, now: u64, driver: usize) {
-        let (link, Some(version)) = (&mut self.links[driver], self.node.version(driver)) else {
+    fn log_link(&mut self, node: &mut Node, now: u64, driver: usize) {
+        let (link, Some(version)) = (&mut self.links[driver], node.version(driver)) else {
             return;
         };
         let had_time_at = link.had_time_at.get_or_insert_with(|| {
-            info!(driver = %link.url, version, id = %self.node.incarnation().id, "connected");
+            info!(driver = %link.url, version, id = %node.incarnation().id, "connected");
             self.totals.connections += 1;
             now
         });
-        if self.node.has_time_of(now, driver) {
+        if node.has_time_of(now, driver) {
             *had_time_at = now;
             link.logged_errors.clear();
         } else if now > *had_time_at + TIME_TIMEOUT && link.logged_errors.insert(String::new()) {

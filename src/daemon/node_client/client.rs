@@ -29,8 +29,8 @@ pub enum NodeClientError {
     Disconnected,
     /// The node has not sent the address of its server.
     #[error(
-        "the address of its HTTP server is unknown: upgrade the node, or start it with --listen and an \
-         address that the driver reaches"
+        "the address of its HTTP server is unknown. An embedded node has none; start `leasehold node` with \
+         --listen and an address that the driver reaches"
     )]
     NoAddress,
     /// The address that the node has sent is invalid.

@@ -181,11 +181,11 @@ impl PollerContext {
     }
 
     /// Shows an error in the view, and logs it if it is not the latest error of the node. That a node
-    /// has ended or just started is logged elsewhere.
+    /// has ended or just started is logged elsewhere, and an embedded node has no server.
     fn on_error(&self, node: &NodeName, error: &NodeClientError) {
         let is_normal = matches!(
             error,
-            NodeClientError::Disconnected | NodeClientError::NoWindow
+            NodeClientError::Disconnected | NodeClientError::NoWindow | NodeClientError::NoAddress
         );
         // The text may come from another program.
         let replace_control = |c: char| if c.is_control() { ' ' } else { c };

@@ -20,6 +20,9 @@ const MAX_REASON_CHARS: usize = 500;
 /// Stands for an offset between clocks that is not known.
 const NO_OFFSET: i64 = i64::MIN;
 
+/// Size of a [`NodeStatus`] with all its fields.
+const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
+
 /// The first message of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
@@ -139,6 +142,8 @@ pub struct NodeStatus {
     pub ahead_of_cluster_ms: Option<i64>,
     /// As in [`NodeReport`]. An older release sends none.
     pub pause: Option<Pause>,
+    /// As in [`NodeReport`]. It is sent from protocol version 2 on.
+    pub done_until: Option<HybridTimestamp>,
 }
 
 impl NodeStatus {
@@ -152,6 +157,7 @@ impl NodeStatus {
             leases: self.leases,
             is_leaving: false,
             pause: self.pause,
+            done_until: self.done_until,
         })
     }
 
@@ -179,14 +185,18 @@ impl NodeStatus {
         ] {
             put_u64(out, offset.cast_unsigned());
         }
-        if let Some(pause) = self.pause {
-            put_u64(out, pause.duration_ms);
-            put_u64(out, pause.ended_ms_ago);
+        if self.pause.is_some() || self.done_until.is_some() {
+            put_u64(out, self.pause.map_or(0, |pause| pause.duration_ms));
+            put_u64(out, self.pause.map_or(0, |pause| pause.ended_ms_ago));
+        }
+        if let Some(until) = self.done_until {
+            put_u64(out, until.packed());
         }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
+        let has_done = reader.rest().len() >= STATUS_BYTES_WITH_DONE;
+        let mut status = Self {
             sent: read_optional_timestamp(reader, "sent")?,
             last_driver_time: read_optional_timestamp(reader, "driver time")?,
             last_offer_time: read_optional_timestamp(reader, "offer time")?,
@@ -208,7 +218,12 @@ impl NodeStatus {
                 })
                 .filter(|pause| pause.duration_ms > 0),
             },
-        })
+            done_until: None,
+        };
+        if has_done {
+            status.done_until = read_optional_timestamp(reader, "done until")?;
+        }
+        Ok(status)
     }
 }
 

@@ -14,11 +14,11 @@ use crate::codec::DecodeError;
 use crate::exchange::compression::{Compression, decompress_body};
 use crate::exchange::message::handshake::read_close;
 use crate::exchange::message::negotiation::{
-    read_offer_answers, read_offers, read_stop_prolongations,
+    read_lease_ids, read_offer_answers, read_offers, read_prepare, read_stop_prolongations,
 };
-use crate::exchange::packet::{Packet, PacketError, PacketKind, Version};
+use crate::exchange::packet::{HANDOVER_VERSION, Packet, PacketError, PacketKind, Version};
 use crate::model::ids::{Incarnation, NodeId};
-use crate::model::lease::{LeaseGrantedResponse, StopProlongation};
+use crate::model::lease::{LeaseGrantedResponse, Prepare, Ready, StopProlongation};
 
 pub use crate::exchange::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
 pub(crate) use crate::exchange::message::handshake::write_close;
@@ -26,7 +26,7 @@ pub use crate::exchange::message::handshake::{Heartbeat, Hello, NodeStatus, Welc
 pub use crate::exchange::message::leases::LeasesMessage;
 pub use crate::exchange::message::negotiation::Offer;
 pub(crate) use crate::exchange::message::negotiation::{
-    write_offer_answers, write_offers, write_stop_prolongations,
+    write_lease_ids, write_offer_answers, write_offers, write_prepare, write_stop_prolongations,
 };
 
 /// A message from a driver to a node.
@@ -40,6 +40,8 @@ pub enum DriverMessage {
     Leases(LeasesMessage),
     /// Leases offered to the node.
     Offers(Vec<Offer>),
+    /// Leases whose successor the node is to be.
+    Prepare(Prepare),
     /// Last message: the reason for closing the connection.
     Close(String),
 }
@@ -53,6 +55,8 @@ pub enum NodeMessage {
     Heartbeat(Heartbeat),
     /// Replies to offers.
     OfferAnswers(Vec<LeaseGrantedResponse>),
+    /// The answer to [`DriverMessage::Prepare`].
+    Ready(Ready),
     /// Leases that must not be prolonged.
     StopProlongations(Vec<StopProlongation>),
     /// The node is shutting down: it accepts no leases, and serves until those it holds expire.
@@ -105,6 +109,9 @@ impl DriverMessage {
             PacketKind::Heartbeat => Heartbeat::read(bytes).map(Self::Heartbeat),
             PacketKind::Leases => LeasesMessage::read(version, bytes, node).map(Self::Leases),
             PacketKind::Offers => read_offers(version, bytes).map(Self::Offers),
+            PacketKind::Prepare if version >= HANDOVER_VERSION => {
+                read_prepare(bytes).map(Self::Prepare)
+            }
             PacketKind::Close => read_close(bytes).map(Self::Close),
             kind => return Err(PacketError::Unexpected(kind)),
         };
@@ -124,6 +131,12 @@ impl NodeMessage {
             }
             PacketKind::StopProlongations => {
                 read_stop_prolongations(version, bytes, node).map(Self::StopProlongations)
+            }
+            PacketKind::Ready if version >= HANDOVER_VERSION => {
+                read_lease_ids(bytes, 0).map(|leases| {
+                    let leases = leases.into();
+                    Self::Ready(Ready { node, leases })
+                })
             }
             PacketKind::Leaving => Ok(Self::Leaving),
             PacketKind::Close => read_close(bytes).map(Self::Close),

@@ -1,13 +1,17 @@
-//! Messages that negotiate leases: offers of the driver, and the node's answers and stops.
+//! Messages that negotiate leases: offers and Prepare of the driver, and the node's answers, Ready and stops.
 
 use crate::codec::DecodeError;
+use crate::codec::reader::Reader;
 use crate::exchange::message::fields::{
     ColumnReader, ColumnWriter, put_name, put_optional_timestamp, put_u64, read_flags, read_group,
     read_name, read_optional_timestamp, read_records, read_timestamp,
 };
-use crate::exchange::packet::Version;
+use crate::exchange::packet::{HANDOVER_VERSION, Version};
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{NodeId, NodeName};
-use crate::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse, StopProlongation};
+use crate::model::lease::{
+    GrantDecision, LeaseGranted, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation,
+};
 
 /// Offer flag: the node must accept the lease even if it does not lead the group.
 const FORCE: u8 = 1;
@@ -157,9 +161,12 @@ pub(crate) fn write_stop_prolongations(
         }
         return;
     }
-    ColumnWriter::new(out, stops.iter().map(|stop| stop.group))
-        .names(stops.iter().map(|stop| stop.candidate.as_ref()))
-        .finish(out);
+    let mut columns = ColumnWriter::new(out, stops.iter().map(|stop| stop.group))
+        .names(stops.iter().map(|stop| stop.candidate.as_ref()));
+    if version >= HANDOVER_VERSION {
+        columns = columns.optional_times(stops.iter().map(|stop| stop.start));
+    }
+    columns.finish(out);
 }
 
 pub(crate) fn read_stop_prolongations(
@@ -171,6 +178,7 @@ pub(crate) fn read_stop_prolongations(
         return read_records(bytes, |reader| {
             Ok(StopProlongation {
                 group: read_group(reader)?,
+                start: None,
                 holder,
                 candidate: read_name(reader, "candidate")?,
             })
@@ -178,12 +186,46 @@ pub(crate) fn read_stop_prolongations(
     }
     let (mut columns, groups) = ColumnReader::new(bytes, 0)?;
     let candidates = columns.names("candidate")?;
+    let starts = match version >= HANDOVER_VERSION {
+        true => columns.optional_times("start")?,
+        false => vec![None; groups.len()],
+    };
     columns.finish()?;
-    let rows = groups.into_iter().zip(candidates);
-    let stops = rows.map(|(group, candidate)| StopProlongation {
+    let rows = groups.into_iter().zip(starts).zip(candidates);
+    let stops = rows.map(|((group, start), candidate)| StopProlongation {
         group,
+        start,
         holder,
         candidate,
     });
     Ok(stops.collect())
+}
+
+pub(crate) fn write_prepare(sent: HybridTimestamp, leases: &[LeaseId], out: &mut Vec<u8>) {
+    put_u64(out, sent.packed());
+    write_lease_ids(leases, out);
+}
+
+pub(crate) fn read_prepare(bytes: &[u8]) -> Result<Prepare, DecodeError> {
+    let reader = &mut Reader::new(bytes);
+    Ok(Prepare {
+        sent: read_timestamp(reader, "sent")?,
+        leases: read_lease_ids(bytes, reader.offset())?.into(),
+    })
+}
+
+pub(crate) fn write_lease_ids(leases: &[LeaseId], out: &mut Vec<u8>) {
+    ColumnWriter::new(out, leases.iter().map(|lease| lease.group))
+        .times(leases.iter().map(|lease| lease.start))
+        .finish(out);
+}
+
+pub(crate) fn read_lease_ids(bytes: &[u8], offset: usize) -> Result<Vec<LeaseId>, DecodeError> {
+    let (mut columns, groups) = ColumnReader::new(bytes, offset)?;
+    let starts = columns.times("start")?;
+    columns.finish()?;
+    let rows = groups.into_iter().zip(starts);
+    Ok(rows
+        .map(|(group, start)| LeaseId { group, start })
+        .collect())
 }

@@ -18,6 +18,7 @@ use crate::metastorage::etcd::transport::{ByteCounters, Connector, sleep};
 use crate::metastorage::etcd_options::{EtcdOptions, User};
 use crate::metastorage::notify::Deadline;
 use crate::metastorage::store::StoreError;
+use crate::model::timings::{SHORT_LEASE_MS, scaled};
 use crate::retry::Backoff;
 
 /// Time-out for a new connection.
@@ -49,6 +50,8 @@ pub struct Members {
     timeout: Duration,
     /// Smoothed latency of replies in microseconds; 0 before the first one.
     latency: AtomicU64,
+    /// The cluster's lease interval, milliseconds.
+    pub lease_interval_ms: AtomicU64,
 }
 
 impl Members {
@@ -83,6 +86,7 @@ impl Members {
             members,
             current: AtomicUsize::new(0),
             timeout: options.timeout,
+            lease_interval_ms: AtomicU64::new(SHORT_LEASE_MS),
             latency: AtomicU64::new(0),
         })
     }
@@ -116,7 +120,15 @@ impl Members {
     /// latency, so that a slow etcd does not get more requests because it is slow.
     pub fn hedge_delay(&self) -> Duration {
         let latency = Duration::from_micros(self.latency.load(Ordering::Relaxed));
-        (latency * 2).max(MIN_HEDGE_DELAY).min(self.timeout / 4)
+        (latency * 2)
+            .max(self.scaled(MIN_HEDGE_DELAY))
+            .min(self.timeout / 4)
+    }
+
+    /// A fixed time, which is shorter for short leases.
+    pub fn scaled(&self, time: Duration) -> Duration {
+        let interval_ms = self.lease_interval_ms.load(Ordering::Relaxed);
+        Duration::from_millis(scaled(time.as_millis() as u64, interval_ms))
     }
 
     fn record_reply(&self, index: usize, latency: Duration) {

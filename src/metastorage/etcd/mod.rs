@@ -13,6 +13,7 @@ mod transport;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::metastorage::etcd::client::EtcdClient;
 use crate::metastorage::etcd::transport::{ByteCounters, block_on, runtime};
@@ -75,6 +76,10 @@ impl Metastorage for EtcdStore {
 
     fn is_shared(&self) -> bool {
         true
+    }
+
+    fn set_lease_interval(&self, lease_interval_ms: u64) {
+        (self.client.members.lease_interval_ms).store(lease_interval_ms, Ordering::Relaxed);
     }
 
     fn compacted_revision(&self) -> Result<Revision, StoreError> {

@@ -202,7 +202,8 @@ impl EventReceiver {
         let to_error = |error: Error| client.read_error(error.into());
         let mut stream = self.open_stream().await?;
         loop {
-            let message = match timeout(MAX_SILENCE, stream.message()).await {
+            let message = match timeout(client.members.scaled(MAX_SILENCE), stream.message()).await
+            {
                 Ok(message) => message,
                 Err(_) => {
                     // There are no events, or the member is slow, or it hangs.

@@ -595,13 +595,23 @@ impl OutageDetector {
             let text = format!("{name} got leases under a new id");
             add_step(now, StepKind::NodeRestarted, &text, None);
         }
-        match (offer, record.time_of(StepKind::Offered)) {
+        let (offered_at, skew_ms) = (
+            record.time_of(StepKind::Offered),
+            self.evidence.timings.max_skew_ms,
+        );
+        if let (Some(expiration), None) = (record.time_of(StepKind::LeaseExpired), offered_at) {
+            // A prepared successor gets no offer.
+            let has_successor = new_holders.iter().any(|id| !outage.holders.contains(id));
+            if offer.is_some() || (has_successor && now >= expiration + skew_ms) {
+                let (time, text) = (
+                    (expiration + skew_ms).min(now),
+                    "leases expired on every clock",
+                );
+                add_step(time, StepKind::SkewOver, text, Some(Setting::MaxSkew));
+            }
+        }
+        match (offer, offered_at) {
             (Some(start), None) => {
-                if let Some(expiration) = record.time_of(StepKind::LeaseExpired) {
-                    let time = (expiration + self.evidence.timings.max_skew_ms).min(now);
-                    let text = "leases expired on every clock";
-                    add_step(time, StepKind::SkewOver, text, Some(Setting::MaxSkew));
-                }
                 let text = "new leases stored and offered";
                 add_step(start.max(now), StepKind::Offered, text, Some(Setting::Tick));
             }
@@ -769,7 +779,8 @@ impl OpenOutage {
     /// Gives the outage the next number, unless it has one or is a planned move that is not late. Returns whether it has one.
     fn assign_number(&mut self, last_number: &mut u64, now: u64) -> bool {
         let outage = &mut self.record.outage;
-        let is_planned = outage.cause == OutageCause::LeaseMoved
+        let is_planned = [OutageCause::LeaseMoved, OutageCause::NodeStopped]
+            .contains(&outage.cause)
             && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS;
         if outage.number == 0 && !is_planned {
             *last_number = last_number.saturating_add(1);

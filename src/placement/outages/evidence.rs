@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::model::duration::millis_text;
-use crate::model::ids::{Incarnation, NodeId};
+use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::NodeReport;
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
@@ -117,6 +117,8 @@ pub(super) struct Evidence {
     pub writes_lost_at: Option<u64>,
     pub activated_at: Option<u64>,
     nodes: BTreeMap<NodeId, NodeEvidence>,
+    /// The last id of each name that has left the topology.
+    absent: BTreeMap<NodeName, NodeId>,
     /// Each state lasts from its time until that of the next one.
     states: VecDeque<(u64, DriverState)>,
 }
@@ -130,6 +132,7 @@ impl Evidence {
             writes_lost_at: None,
             activated_at: None,
             nodes: BTreeMap::new(),
+            absent: BTreeMap::new(),
             states: VecDeque::from([(0, DriverState::Inactive)]),
         }
     }
@@ -164,16 +167,24 @@ impl Evidence {
     }
 
     pub fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
+        for node in old.nodes().filter(|node| new.is_leaving(node)) {
+            self.node_mut(node.id).is_leaving = true;
+        }
         for node in old.nodes().filter(|it| new.id_of(&it.name) != Some(it.id)) {
             let known = self.node_mut(node.id);
             (known.is_up, known.left_at) = (false, Some(now));
-            known.replaced_at = new.id_of(&node.name).map(|_| now);
+            known.replaced_at = None;
+            self.absent.insert(node.name, node.id);
         }
         for node in new.nodes() {
+            if let Some(previous) = self.absent.remove(&node.name).filter(|id| *id != node.id) {
+                self.node_mut(previous).replaced_at = Some(now);
+            }
             self.node_mut(node.id).is_up = true;
         }
         let oldest = Some(now.saturating_sub(FORGET_NODE_MS));
         (self.nodes).retain(|_, it| it.is_up || it.left_at.max(it.reported_at) >= oldest);
+        (self.absent).retain(|_, id| self.nodes.contains_key(id));
     }
 
     /// Records the driver's state from a time on.

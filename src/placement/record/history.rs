@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::model::batch::{LeaseBatch, Row};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, NodeId};
 
 /// Checks stored batches in the order of their revisions.
 #[derive(Debug)]
@@ -14,14 +14,16 @@ pub(crate) struct HistoryChecker {
     max_skew: u64,
     last: LeaseBatch,
     ended_leases: BTreeMap<GroupId, EndedLeases>,
+    /// The latest stored Done of each node.
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The leases of a group that were replaced or removed.
 #[derive(Clone, Copy, Debug)]
 struct EndedLeases {
     latest_start: HybridTimestamp,
-    /// Latest expiration of an accepted lease.
-    expiration: Option<HybridTimestamp>,
+    /// Latest expiration of an accepted lease, and its holder.
+    expiration: Option<(HybridTimestamp, NodeId)>,
 }
 
 impl HistoryChecker {
@@ -31,7 +33,13 @@ impl HistoryChecker {
             max_skew,
             last: LeaseBatch::default(),
             ended_leases: BTreeMap::new(),
+            done_until: BTreeMap::new(),
         }
+    }
+
+    /// Records the Done that is stored with the next batch.
+    pub fn record_done(&mut self, done_until: BTreeMap<NodeId, HybridTimestamp>) {
+        self.done_until.extend(done_until);
     }
 
     /// Checks the next batch against all previous ones. Returns descriptions of the broken rules.
@@ -62,13 +70,14 @@ impl HistoryChecker {
                 ));
             }
             let is_newly_accepted = row.is_accepted() && !same.is_some_and(Row::is_accepted);
-            if let Some(until) = ended.expiration
+            if let Some((until, holder)) = ended.expiration
                 && is_newly_accepted
                 && !start.after(until, self.max_skew)
+                && !(start > until && self.done_until.get(&holder) >= Some(&until))
             {
                 violations.push(format!(
                     "{group}: the accepted lease with start {start} begins within {} ms of {until}, \
-                     the expiration of an earlier accepted lease (if the cluster had a lower skew, set --max-skew)",
+                     the expiration of an earlier accepted lease whose holder was not done (if the cluster had a lower skew, set --max-skew)",
                     self.max_skew
                 ));
             }
@@ -89,7 +98,8 @@ impl HistoryChecker {
         });
         ended.latest_start = ended.latest_start.max(row.start());
         if row.is_accepted() {
-            ended.expiration = ended.expiration.max(Some(expiration));
+            let (holder, _) = batch.dictionary().node(row.holder());
+            ended.expiration = ended.expiration.max(Some((expiration, holder)));
         }
     }
 }

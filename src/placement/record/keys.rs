@@ -1,11 +1,14 @@
 //! Keys of the stored leases, the values of the small ones, and errors of stored values.
 
+use std::collections::BTreeMap;
+
 use thiserror::Error;
 
 use crate::codec::format::EncodeError;
 use crate::codec::record::RecordFormatError;
 use crate::metastorage::store::{Bytes, Entry, Range, Revision};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use crate::model::ids::NodeId;
 
 /// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -19,6 +22,8 @@ pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
 /// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
 pub const REACH_KEY: &[u8] = b"lease/reach";
+/// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
+pub const DONE_KEY: &[u8] = b"lease/done";
 /// A key that never exists. Its deletion takes as long as a write.
 pub const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size rows.
@@ -106,6 +111,34 @@ pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
         .map_err(|_| invalid(format!("{} bytes instead of 8", entry.value.len())))?;
     HybridTimestamp::from_packed(u64::from_be_bytes(bytes))
         .map_err(|error| invalid(error.to_string()))
+}
+
+/// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
+pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
+    let words = done_until.iter().flat_map(|(node, until)| {
+        let (high, low) = node.halves();
+        [high, low, until.packed()]
+    });
+    words.flat_map(u64::to_be_bytes).collect::<Vec<_>>().into()
+}
+
+/// Decodes the value of [`DONE_KEY`].
+///
+/// # Errors
+/// If the value is no such list.
+pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
+    let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
+    let size = entry.value.len();
+    if !size.is_multiple_of(24) {
+        return Err(invalid(format!("{size} bytes are no multiple of 24")));
+    }
+    let (words, _) = entry.value.as_chunks::<8>();
+    let node = |words: &[[u8; 8]; 3]| {
+        let [high, low, until] = words.map(u64::from_be_bytes);
+        let until = HybridTimestamp::from_packed(until).map_err(|it| invalid(it.to_string()))?;
+        Ok((NodeId::from_halves(high, low), until))
+    };
+    words.as_chunks().0.iter().map(node).collect()
 }
 
 /// Why leases can't be stored, or stored values can't be read.

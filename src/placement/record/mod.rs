@@ -7,6 +7,7 @@
 //! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
 //! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
+//! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
 //! | `size-buckets/` + the same | [`SizeSums`](sizes::SizeSums) of the old size rows of the 10 minutes from that time |
@@ -36,9 +37,9 @@ pub mod watch;
 mod write;
 
 pub use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, REACH_KEY, RecordError,
-    SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_time, delta_key, encode_time, has_checksum, size_key,
-    size_range,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, REACH_KEY,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_done, decode_time, delta_key, encode_time,
+    has_checksum, size_key, size_range,
 };
 pub use crate::placement::record::read::{
     LastRecord, MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record,

@@ -14,8 +14,8 @@ use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError,
 use crate::model::batch::LeaseBatch;
 use crate::placement::record::history::HistoryChecker;
 use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_BUCKET_PREFIX,
-    SIZE_PREFIX, decode_time, has_checksum,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_BUCKET_PREFIX,
+    SIZE_PREFIX, decode_done, decode_time, has_checksum,
 };
 use crate::placement::record::outages::{self, OUTAGE_PREFIX};
 use crate::placement::record::read::{ReadError, StoredState, read};
@@ -118,6 +118,7 @@ impl Verifier<'_> {
         for key in [
             EPOCH_KEY,
             HEARTBEAT_KEY,
+            DONE_KEY,
             BATCH_KEY,
             DELTA_PREFIX,
             OUTAGE_PREFIX,
@@ -194,8 +195,10 @@ impl Verifier<'_> {
         let revision = Some(event.revision);
         let mut size_row = None;
         let mut batch = None;
-        let changes = event.changes.iter();
-        for entry in changes.filter_map(|change| change.entry.as_ref()) {
+        let entries = (event.changes.iter()).filter_map(|change| change.entry.as_ref());
+        // The batch is checked against the Done of the same revision.
+        let (done, others): (Vec<_>, Vec<_>) = entries.partition(|it| *it.key == *DONE_KEY);
+        for entry in done.into_iter().chain(others) {
             if entry.key.starts_with(SIZE_PREFIX) {
                 size_row = size_row.or(Some(entry));
             }
@@ -232,6 +235,12 @@ impl Verifier<'_> {
                 && let Err(error) = outages::check(entry)
             {
                 self.add_finding(revision, Some(key), error.to_string());
+            }
+            if key == DONE_KEY {
+                match decode_done(entry) {
+                    Ok(done_until) => self.history_checker.record_done(done_until),
+                    Err(error) => self.add_finding(revision, Some(key), error.to_string()),
+                }
             }
             if (key == HEARTBEAT_KEY || key == EPOCH_KEY)
                 && let Err(error) = decode_time(entry)

@@ -13,8 +13,8 @@ use crate::placement::messages::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
 use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
-    decode_time, delta_key, encode_time, size_key,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
+    decode_time, delta_key, encode_done, encode_time, size_key,
 };
 use crate::placement::record::outages::{self, OUTAGE_PREFIX};
 use crate::placement::record::read::{ReadError, StoredState, read_entries};
@@ -252,6 +252,9 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         if !bug_enabled(Bug::DeltaOnWrongSnapshot) {
             operations.extend((1..=last_delta).map(|index| Op::Delete(delta_key(index))));
         }
+    }
+    if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
+        operations.push(Op::Put(DONE_KEY.into(), encode_done(&write.done_until)));
     }
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));

@@ -18,9 +18,9 @@ use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
 use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, StoredState, decode_time};
-use crate::placement::tracker::{Primary, primary};
+use crate::placement::tracker::{Primary, primary, route};
 use crate::server::api::batches::BYTES_PER_ROW;
-use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
+use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Query};
 
@@ -232,6 +232,22 @@ pub async fn get_primary(
         Primary::Unknown => format!("the primary of {group} at {at} is not known yet"),
     };
     Err(ApiError::not_found(detail))
+}
+
+/// `GET /v1/route/{kind}/{object}/{partition}`
+pub async fn get_route(
+    State(app): State<App>,
+    IdPath(group): IdPath<GroupId>,
+) -> Result<Json<Route>, ApiError> {
+    let time = HybridTimestamp::MIN.plus_millis(app.view.status().time);
+    let node = (app.view.leases()).and_then(|update| route(&update.batch, group, time).cloned());
+    match node {
+        _ if !app.view.has_group(group) => {
+            Err(ApiError::not_found(format!("{group} does not exist")))
+        }
+        Some(node) => Ok(Json(Route { node })),
+        None => Err(ApiError::not_found(format!("{group} has no lease"))),
+    }
 }
 
 fn find_primary(view: &View, group: GroupId, at: HybridTimestamp) -> Primary {

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::cluster::members::NodeCommand;
 use crate::cluster::operations::{AdminCommand, AdminResult};
 use crate::cluster::scenario::{Layout, MAX_GROUPS, Operation, StoreSettings};
 use crate::codec::Format;
@@ -122,6 +123,17 @@ pub async fn release_lease(
         None => format!("release {group}"),
     };
     let command = AdminCommand::ReleaseLease { group, candidate };
+    accept(&app, command, description).await
+}
+
+/// Drains, resumes, adds or removes the node of the path.
+pub async fn change_node(
+    command: NodeCommand,
+    State(app): State<App>,
+    Path(node): Path<NodeName>,
+) -> AcceptedResult {
+    let command = AdminCommand::Node(command, node);
+    let description = command.to_string();
     accept(&app, command, description).await
 }
 

@@ -1,5 +1,5 @@
 // @ts-check
-// The nodes, with buttons that inject faults. Up to 5 nodes have a row each. More nodes are tiles, and the selected
+// The nodes, with buttons that drain or remove them, and that inject faults. Up to 5 nodes have a row each. More nodes are tiles, and the selected
 // one has a row.
 
 import { cluster, isDriver } from './cluster.js';
@@ -29,6 +29,11 @@ let selected = 0;
 
 export function startNodes() {
   onChange(['status'], updateNodes);
+  element('add-node').onsubmit = (event) => {
+    event.preventDefault();
+    const name = /** @type {HTMLInputElement} */ (element('node-name')).value.trim();
+    if (name) sendCommand('PUT', `v1/nodes/${encodeURIComponent(name)}`);
+  };
 }
 
 function updateNodes() {
@@ -39,12 +44,13 @@ function updateNodes() {
   const up = nodes.filter((node) => node.state === 'up').length;
   const roles = isDriver() ? '' : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
   setText(element('nodes-now'), `${up} of ${nodes.length} up${roles}`);
-  element('rows').classList.toggle('read-only', !status.faults_allowed || isDriver());
+  element('rows').classList.toggle('read-only', !status.faults_allowed);
   // Tiles show only the number if the names differ in nothing else.
   const isNumbered = new Set(nodes.map(({ name }) => name.replace(/\d+$/, '#'))).size === 1;
   const longest = Math.max(0, ...nodes.map(({ name }) => name.length));
   element('rows').style.setProperty('--name-width', `clamp(4.7rem, ${longest}ch + 1.5rem, 45%)`);
   element('tiles').style.setProperty('--tile-width', isNumbered ? '4.5rem' : `min(${longest}ch + 5rem, 16rem)`);
+  selected = Math.min(selected, Math.max(0, nodes.length - 1));
   const shown = hasTiles ? [selected] : nodes.map((_, i) => i);
   updateList(element('rows'), shown.length, createRow, (item, i) => {
     updateRow(item, nodes[shown[i]], shown[i], status.groups);
@@ -61,7 +67,7 @@ function updateNodes() {
  * @param {import('./cluster.js').Status} status
  */
 function updateLargestHolder({ nodes, groups }) {
-  const running = nodes.filter((node) => node.state === 'up').sort((a, b) => b.leases - a.leases);
+  const running = nodes.filter((node) => node.state === 'up' && node.membership === 'member').sort((a, b) => b.leases - a.leases);
   const share = running.length > 1 && groups > 0 ? running[0].leases / groups : 0;
   const isUneven = !cluster.isBalanced && share > MAX_TIMES_AVERAGE / running.length;
   element('uneven').hidden = !isUneven;
@@ -86,21 +92,22 @@ function createRow() {
   const name = create('span', 'name', create('i', 'swatch'), create('b'));
   const bar = create('span', 'bar', create('i'));
   const actions = create('span', 'actions');
-  const addButton = (/** @type {string} */ text, /** @type {string} */ title, /** @type {() => object} */ operation) => {
-    const button = create('button', '', text);
+  const addButton = (/** @type {string} */ kind, /** @type {string} */ text, /** @type {string} */ title, /** @type {() => void} */ send) => {
+    const button = create('button', kind, text);
     button.type = 'button';
     button.title = title;
-    button.onclick = () => sendCommand('POST', 'v1/operations', operation());
+    button.onclick = send;
     actions.append(button);
-    return button;
   };
-  const kill = addButton('Kill', '', () => ({
-    do: item.dataset.state === 'down' ? 'start-node' : 'crash-node',
-    node: nodeOf(item),
-  }));
-  kill.className = 'kill';
+  const path = () => `v1/nodes/${encodeURIComponent(nodeOf(item))}`;
+  const operate = (/** @type {object} */ operation) => sendCommand('POST', 'v1/operations', operation);
+  addButton('drain', 'Drain', '', () => sendCommand('POST', `${path()}/${item.dataset.membership === 'member' ? 'drain' : 'resume'}`));
+  addButton('remove', 'Remove', 'Move the replicas and leases to other nodes, and remove the node', () => {
+    if (confirm(`Remove ${nodeOf(item)} from the cluster?`)) sendCommand('DELETE', path());
+  });
+  addButton('kill simulated', 'Kill', '', () => operate({ do: item.dataset.state === 'down' ? 'start-node' : 'crash-node', node: nodeOf(item) }));
   for (const [text, title, field, operation] of FAULTS) {
-    addButton(text, title, () => ({ ...operation, [field]: nodeOf(item) }));
+    addButton('fault simulated', text, title, () => operate({ ...operation, [field]: nodeOf(item) }));
   }
   item.append(name, create('span', 'state'), bar, create('span', 'leases'), create('span', 'details'), actions);
   highlightOnHover(item, item);
@@ -112,10 +119,12 @@ function updateRow(item, node, i, groups) {
   const part = (/** @type {string} */ selector) => /** @type {HTMLElement} */ (item.querySelector(selector));
   item.dataset.node = node.name;
   item.dataset.state = node.state;
+  item.dataset.membership = node.membership;
   part('.swatch').style.background = `var(${holderColour(i)})`;
   setText(part('b'), node.name);
   part('b').title = node.name;
-  setText(part('.state'), node.state.replace('-', ' '));
+  const isMember = node.membership === 'member';
+  setText(part('.state'), isMember || (node.state !== 'up' && node.membership !== 'joining') ? node.state.replace('-', ' ') : node.membership);
   part('.bar i').style.width = `${(100 * node.leases) / Math.max(1, groups)}%`;
   part('.bar i').style.background = `var(${holderColour(i)})`;
   setText(part('.leases'), node.state === 'unknown' ? '?' : node.leases < 1e5 ? count(node.leases) : compact(node.leases));
@@ -123,14 +132,18 @@ function updateRow(item, node, i, groups) {
   const clock = Math.abs(ahead) < 0.05 ? 'clock exact' : `clock ${ahead > 0 ? '+' : '−'}${duration(Math.abs(ahead))}`;
   const id = node.id ? `id ${node.id.slice(0, 8)}` : 'no id';
   const details = isDriver() ? (node.state === 'up' ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
-  setText(part('.details'), `${id}, ${details}`);
+  const membership = isMember || part('.state').textContent === node.membership ? '' : `${node.membership}, `;
+  const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} without another replica, ` : '';
+  setText(part('.details'), `${membership}${kept}${id}, ${details}`);
+  setText(part('.drain'), isMember ? 'Drain' : 'Resume');
+  part('.drain').title = isMember ? 'Move the leases to other nodes' : 'Give the node leases again';
   part('.details').title = node.id ?? '';
   const isDown = node.state === 'down';
   setText(part('.kill'), isDown ? 'Start' : 'Kill');
   part('.kill').title = isDown ? 'Start the node with a new id' : 'Crash the node until it is started again';
   for (const button of item.querySelectorAll('button')) {
     button.setAttribute('aria-label', `${button.textContent} ${node.name}`);
-    if (!button.classList.contains('kill')) button.disabled = isDown;
+    if (button.classList.contains('fault')) button.disabled = isDown;
   }
 }
 

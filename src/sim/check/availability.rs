@@ -10,6 +10,7 @@ use std::mem;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{Event, StoreCall};
+use crate::cluster::members::MemberState;
 use crate::cluster::network::LinkState;
 use crate::cluster::scenario::{Action, Process, Scenario};
 use crate::model::batch::LeaseBatch;
@@ -20,6 +21,7 @@ use crate::placement::messages::{StoreReply, StoreRequest};
 use crate::placement::negotiation::{candidates, is_candidate};
 use crate::placement::rules::Rules;
 use crate::sim::check::liveness::recovery_time;
+use crate::sim::check::messages::MessageLog;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
 };
@@ -84,7 +86,8 @@ struct NodeHistory {
     /// The same id, while the node is up under it and its clock is correct.
     healthy_id: Since<Option<NodeId>>,
     has_wrong_clock: Since<bool>,
-    /// When the node left the topology, latest first.
+    is_draining: Since<bool>,
+    /// When the node left the topology without an announcement, latest first.
     absences: VecDeque<Micros>,
     /// The active driver, and the state of the link between it and the node.
     link: Since<Option<(usize, LinkState)>>,
@@ -184,13 +187,18 @@ impl AvailabilityCheck {
                 | Event::Left { .. }
                 | Event::NodeUp(_)
                 | Event::NodeDown(_)
+                | Event::NodeLeaves { .. }
                 | Event::Operation(_)
                 | Event::Heal
                 | Event::Upgraded { .. }
         );
         if matches!(
             event,
-            Event::Operation(_) | Event::FaultExpired | Event::NodeUp(_) | Event::NodeDown(_)
+            Event::Operation(_)
+                | Event::FaultExpired
+                | Event::NodeUp(_)
+                | Event::NodeDown(_)
+                | Event::NodeLeaves { .. }
         ) {
             self.changed_at = now;
         }
@@ -272,7 +280,9 @@ impl AvailabilityCheck {
                 !cluster.scenario().rules().tracks_node_health || (is_undisturbed && has_link);
             let healthy = id.filter(|id| node.id() == Some(*id) && !is_wrong && is_kept);
             let previous = mem::replace(&mut history.id, id);
-            if previous.is_some() && previous != id {
+            let is_draining = cluster.member_states().of(&node.name) != MemberState::Member;
+            history.is_draining.update(is_draining, now);
+            if previous.is_some() && previous != id && node.leaving_since.is_none() {
                 history.absences.truncate(MAX_ABSENCES - 1);
                 history.absences.push_front(now);
             }
@@ -458,6 +468,7 @@ impl AvailabilityCheck {
         &self,
         cluster: &Cluster,
         update: &LeaseUpdate,
+        message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
@@ -480,14 +491,18 @@ impl AvailabilityCheck {
             found.is_some_and(|(node, history)| {
                 let id = node.id();
                 let is_healthy = id.is_some_and(|id| history.is_healthy_since(id, window_start));
-                is_healthy && history.absences.is_empty()
+                is_healthy
+                    && history.absences.is_empty()
+                    && history.is_draining.was(false, window_start)
             })
         };
         for change in update.changes.iter() {
             let (Some(new), old) = (&change.new, &change.old) else {
                 continue;
             };
-            let is_proposed = old.as_ref().is_some_and(|old| !old.prolongable);
+            let is_proposed = old
+                .as_ref()
+                .is_some_and(|old| !old.prolongable && message_log.is_stop_requested(old));
             let is_new = old.as_ref().is_none_or(|old| old.start != new.start);
             if is_proposed || !is_new {
                 continue;
@@ -599,6 +614,9 @@ fn disturbs(action: Action, rules: Rules) -> bool {
                 | Action::RestoreStore
                 | Action::Compact
                 | Action::MoveAssignments
+                | Action::AddNode
+                | Action::RemoveNode
+                | Action::ResumeNode
                 | Action::CrashDriver
                 | Action::RestartDriver
                 | Action::Upgrade

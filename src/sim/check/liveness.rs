@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::Scenario;
 use crate::model::batch::LeaseBatch;
+use crate::model::diff::LeaseUpdate;
 use crate::model::ids::GroupId;
 use crate::placement::balance::BalancePolicy;
 use crate::placement::negotiation::candidates;
@@ -45,10 +46,8 @@ pub(crate) fn recovery_time(scenario: &Scenario, store_delay: Micros) -> Micros 
 
 /// Time from the end of all faults until the last check of [`Invariant::Liveness`], microseconds.
 pub fn max_recovery_time(scenario: &Scenario) -> Micros {
-    match scenario.balance.by {
-        BalancePolicy::Off => first_check_time(scenario),
-        BalancePolicy::Load => first_check_time(scenario) + liveness_bound(scenario),
-    }
+    let may_move = scenario.rules().hands_over_leases || scenario.balance.by != BalancePolicy::Off;
+    first_check_time(scenario) + u64::from(may_move) * liveness_bound(scenario)
 }
 
 /// [`liveness_bound`] after faults that can lose an offer.
@@ -63,12 +62,21 @@ fn first_check_time(scenario: &Scenario) -> Micros {
 #[derive(Debug, Default)]
 pub(crate) struct LivenessCheck {
     is_bound_reached: bool,
-    /// Groups that have had no accepted lease since the bound was reached. If load balancing moves
-    /// leases, a group may be between two holders at that time. It gets the same time again.
+    /// Groups that have had no accepted lease since the bound was reached.
     unheld: BTreeSet<GroupId>,
+    /// Groups whose lease was denied after the end of all faults. They may be between two holders at the bound, and get the
+    /// same time again.
+    moved: BTreeSet<GroupId>,
 }
 
 impl LivenessCheck {
+    pub fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        if cluster.healed_at().is_some() {
+            let leases = update.changes.iter().filter_map(|it| it.new.as_ref());
+            (self.moved).extend(leases.filter(|it| !it.prolongable).map(|it| it.group));
+        }
+    }
+
     pub fn check(
         &mut self,
         cluster: &Cluster,
@@ -89,7 +97,11 @@ impl LivenessCheck {
         }
         (self.unheld).retain(|group| needs_lease(cluster, batch, *group));
         let is_late = now >= healed_at + max_recovery_time(scenario);
-        let Some(group) = self.unheld.first().filter(|_| is_late) else {
+        let Some(group) = self
+            .unheld
+            .iter()
+            .find(|it| is_late || !self.moved.contains(it))
+        else {
             return Ok(());
         };
         let lease = batch.get(*group).map(|row| batch.lease(row));

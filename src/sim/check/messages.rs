@@ -1,13 +1,14 @@
 //! [`MessageLog`]: the messages that have reached each process, and the check of answers to offers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::members::MemberState;
 use crate::cluster::scenario::Process;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeId};
+use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::replica;
@@ -24,6 +25,9 @@ const TOPOLOGY_RETENTION: Micros = 600_000_000;
 /// earlier ones any more.
 const MAX_ACCEPTED: usize = 4;
 
+/// The same for Ready. Several nodes can be ready for one lease, and a restored store brings earlier leases back.
+const MAX_READY: usize = 64;
+
 /// The messages that have reached each process.
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
@@ -33,17 +37,23 @@ pub(crate) struct MessageLog {
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
     accepted: BTreeMap<GroupId, Vec<(HybridTimestamp, NodeId)>>,
+    /// For each group, the starts of the latest leases whose successors were ready, and these nodes. Ascending.
+    ready: BTreeMap<GroupId, Vec<(HybridTimestamp, NodeId)>>,
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
+    stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
+    /// The nodes that have ever been draining.
+    drained: BTreeSet<NodeName>,
 }
 
 impl MessageLog {
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        if let Event::Node {
-            index,
-            input: replica::Input::Offered { offer, .. },
-            ..
-        } = event
-        {
-            self.on_offer(cluster.now(), *index, offer);
+        if let Event::Node { index, inputs, .. } = event {
+            for input in inputs {
+                if let replica::Input::Offered { offer, .. } = input {
+                    self.on_offer(cluster.now(), *index, offer);
+                }
+            }
         }
     }
 
@@ -59,6 +69,21 @@ impl MessageLog {
             }
             ClusterEvent::OfferReceived(index, offer) => {
                 self.on_offer(cluster.now(), *index, offer)
+            }
+            ClusterEvent::Ready(ready) => {
+                for lease in ready.leases.iter() {
+                    let known = self.ready.entry(lease.group).or_default();
+                    insert_latest(known, (lease.start, ready.node), MAX_READY);
+                }
+            }
+            ClusterEvent::Done(_, id, until) => {
+                self.done_until.insert(*id, *until);
+            }
+            ClusterEvent::StopRequested(stop) => {
+                self.stops.insert((stop.group, stop.holder, stop.start));
+            }
+            ClusterEvent::MemberState(name, MemberState::Draining | MemberState::Removing) => {
+                self.drained.insert(name.clone());
             }
             _ => {}
         }
@@ -107,6 +132,29 @@ impl MessageLog {
     pub fn has_accepted(&self, group: GroupId, start: HybridTimestamp, holder: NodeId) -> bool {
         let accepted = self.accepted.get(&group);
         accepted.is_some_and(|accepted| accepted.contains(&(start, holder)))
+    }
+
+    /// The nodes that have been ready for the lease after this one.
+    pub fn ready_after(&self, lease: &Lease) -> impl Iterator<Item = NodeId> {
+        let ready = self.ready.get(&lease.group).into_iter().flatten();
+        ready.filter_map(|(start, node)| (*start == lease.start).then_some(*node))
+    }
+
+    /// Whether the holder of a lease has sent a Done that covers it.
+    pub fn is_done(&self, lease: &Lease) -> bool {
+        self.done_until.get(&lease.holder_id) >= Some(&lease.expiration)
+    }
+
+    /// Whether the holder of a lease has requested that it is not prolonged.
+    pub fn is_stop_requested(&self, lease: &Lease) -> bool {
+        let starts = [None, Some(lease.start)].into_iter();
+        (starts.map(|start| (lease.group, lease.holder_id, start)))
+            .any(|stop| self.stops.contains(&stop))
+    }
+
+    /// Whether a node is or was draining.
+    pub fn has_drained(&self, name: &NodeName) -> bool {
+        self.drained.contains(name)
     }
 
     /// Checks a node's answer to an offer. `previous` is the group's last accepted lease that has
@@ -162,13 +210,17 @@ impl MessageLog {
             }
         }
         let accepted = self.accepted.entry(group).or_default();
-        let lease = (answer.start, answer.node);
-        if let Err(position) = accepted.binary_search(&lease) {
-            accepted.insert(position, lease);
-        }
-        if accepted.len() > MAX_ACCEPTED {
-            accepted.remove(0);
-        }
+        insert_latest(accepted, (answer.start, answer.node), MAX_ACCEPTED);
         Ok(())
+    }
+}
+
+/// Inserts a value into an ascending list, and keeps the last `max` values.
+fn insert_latest<T: Ord>(list: &mut Vec<T>, value: T, max: usize) {
+    if let Err(position) = list.binary_search(&value) {
+        list.insert(position, value);
+    }
+    if list.len() > max {
+        list.remove(0);
     }
 }

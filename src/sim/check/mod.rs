@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
-//! | `messages` | answers to offers |
+//! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
 //! | `serving` | which nodes serve a group, and the order of tracker events |
 //! | `availability` | renewals, offers and takeovers while faults last |
 //! | `liveness` | recovery after the end of all faults |
@@ -32,7 +32,7 @@ use crate::placement::rules::Rules;
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::liveness::LivenessCheck;
 use crate::sim::check::messages::MessageLog;
-use crate::sim::check::serving::{ServingCheck, TrackerLog};
+use crate::sim::check::serving::{ServingCheck, TrackerLog, check_done};
 use crate::sim::check::stored::StoreModel;
 use crate::sim::check::violation::{CheckCounts, CheckResult, check_failed};
 use crate::sim::observer::Observer;
@@ -148,8 +148,10 @@ impl Observer for Checker {
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let result = (self.store_model).on_stored(cluster, update, &self.message_log, &self.counts);
         self.record(cluster, result);
-        let result = self.availability.on_stored(cluster, update, &self.counts);
+        let result =
+            (self.availability).on_stored(cluster, update, &self.message_log, &self.counts);
         self.record(cluster, result);
+        self.liveness.on_stored(cluster, update);
     }
 
     fn on_concurrent_write(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
@@ -193,6 +195,7 @@ impl Observer for Checker {
 
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
+            ClusterEvent::Done(node, _, until) => check_done(cluster, *node, *until, &self.counts),
             ClusterEvent::TrackerEvents(node, id, events) => {
                 self.tracker_log
                     .on_events(cluster, *node, *id, events, &self.counts)

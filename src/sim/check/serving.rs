@@ -14,8 +14,8 @@ use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
-use crate::placement::replica;
-use crate::placement::tracker::TrackerEvent;
+use crate::placement::replica::{self, Replica};
+use crate::placement::tracker::{TrackerEvent, route};
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
 };
@@ -56,12 +56,9 @@ enum Scope {
 impl ServingCheck {
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         self.scope = match event {
-            Event::Node { input, .. } => match input {
-                replica::Input::Offered { offer, .. } => Scope::Groups(vec![offer.group]),
-                replica::Input::CaughtUp(group, _) | replica::Input::Resign(group, _) => {
-                    Scope::Groups(vec![*group])
-                }
-            },
+            Event::Node { inputs, .. } => {
+                Scope::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
+            }
             // A clock that steps or drifts may change which nodes serve.
             Event::Operation(index) => {
                 let operation = cluster.scenario().operations.get(*index);
@@ -163,6 +160,7 @@ impl ServingCheck {
                 counts.count(Invariant::OneServer);
                 counts.count(Invariant::RightToServe);
                 self.check_right(cluster, *index, *group, *physical, replica.incarnation().id)?;
+                check_start_and_route(replica, *group, *physical, counts)?;
                 if let Some((other, other_physical)) = server.replace((*index, *physical)) {
                     let describe = |index, physical| {
                         let clock = format_clock(physical);
@@ -249,6 +247,76 @@ impl ServingCheck {
             ),
         )
     }
+}
+
+/// Checks that the clock of a node that serves a group has reached the lease's start, and that requests find the node.
+fn check_start_and_route(
+    replica: &Replica,
+    group: GroupId,
+    physical: u64,
+    counts: &CheckCounts,
+) -> CheckResult {
+    let (batch, name, time) = (
+        replica.batch(),
+        &replica.incarnation().name,
+        replica.time(physical),
+    );
+    let fail = |invariant, first| {
+        let second = format!(
+            "{name} serves the group at {} on its clock",
+            format_time(time)
+        );
+        check_failed(invariant, Some(group), first, second)
+    };
+    if let Some(row) = batch.get(group).filter(|row| row.start() > time) {
+        return fail(
+            Invariant::RightToServe,
+            format!("its lease starts at {}", format_time(row.start())),
+        );
+    }
+    counts.count(Invariant::Routed);
+    match route(batch, group, time) {
+        Some(node) if node == name => Ok(()),
+        node => fail(
+            Invariant::Routed,
+            format!("the look-up names {}", node.map_or("no node", |it| it)),
+        ),
+    }
+}
+
+/// Checks a node that has just become done with the leases that expire until a time.
+pub(crate) fn check_done(
+    cluster: &Cluster,
+    index: usize,
+    until: HybridTimestamp,
+    counts: &CheckCounts,
+) -> CheckResult {
+    let Some((replica, _)) = cluster
+        .nodes()
+        .get(index)
+        .and_then(|it| it.replica(cluster.now()))
+    else {
+        return Ok(());
+    };
+    counts.count(Invariant::FinalDone);
+    let batch = replica.batch();
+    let is_covered = |group: &GroupId| {
+        batch
+            .get(*group)
+            .is_some_and(|row| row.expiration(batch.common_expiration()) <= until)
+    };
+    let group = replica.running_requests().find(is_covered);
+    let second = match group {
+        Some(_) => "a request runs under such a lease",
+        None if replica.time(0) < until => "its clock shows less if the machine's clock steps back",
+        None => return Ok(()),
+    };
+    let name = &replica.incarnation().name;
+    let first = format!(
+        "{name} was done with the leases that expire until {}",
+        format_time(until)
+    );
+    check_failed(Invariant::FinalDone, group, first, second)
 }
 
 /// Checks that each node reports a lease as elected once, after the end of the previous one.

@@ -17,7 +17,9 @@ use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::{RecordKind, StoreReply, StoreRequest};
-use crate::placement::record::{self, BATCH_KEY, EPOCH_KEY, StoredState, delta_key};
+use crate::placement::record::{
+    self, BATCH_KEY, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key,
+};
 use crate::placement::storage_policy::required_version_for;
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::transitions::{
@@ -149,6 +151,7 @@ impl StoreModel {
                 driver: call.driver,
                 sent_at: call.sent_at,
                 write: write.clone(),
+                stored_done: BTreeMap::new(),
             });
         }
     }
@@ -169,10 +172,19 @@ impl StoreModel {
             driver,
             sent_at,
             write,
-        }) = &self.pending_write
+            stored_done,
+        }) = &mut self.pending_write
         else {
             return Ok(());
         };
+        if write.cause.handed_over > 0 {
+            let entry = store.get(DONE_KEY, None).ok().flatten();
+            let entry = entry.filter(|entry| entry.mod_revision == *revision);
+            *stored_done = entry
+                .and_then(|it| decode_done(&it).ok())
+                .unwrap_or_default();
+        }
+        let (driver, sent_at, write) = (&*driver, &*sent_at, &*write);
         let name = Process::Driver(*driver);
         self.writes += 1;
         counts.count(Invariant::NoLostUpdate);
@@ -249,19 +261,12 @@ impl StoreModel {
                 format!("the driver stored revision {revision}, which requires {version}"),
             );
         }
-        if self.is_exhaustive(write.batch.len()) {
+        if is_exhaustive(self.writes, write.batch.len()) {
             counts.count(Invariant::EncodingRoundTrip);
             let stored = read_back(store, *revision)?;
             compare(*revision, &write.batch, stored.delta_log.batch())?;
         }
         Ok(())
-    }
-
-    /// Whether to check all leases of the current write.
-    fn is_exhaustive(&self, leases: usize) -> bool {
-        leases <= MAX_EXHAUSTIVE_LEASES
-            || self.writes.is_power_of_two()
-            || self.writes.is_multiple_of(leases as u64 / LEASES_PER_WRITE)
     }
 
     pub fn on_concurrent_write(&mut self, store: &dyn Metastorage) -> CheckResult {
@@ -291,7 +296,7 @@ impl StoreModel {
         }
         let write = self.pending_write.take();
         let concurrent_write = self.concurrent_write.take();
-        let is_exhaustive = self.is_exhaustive(update.batch.len());
+        let is_exhaustive = is_exhaustive(self.writes, update.batch.len());
         if let Some(write) = write.as_ref().filter(|_| is_exhaustive) {
             compare(update.revision, &write.write.batch, &update.batch)?;
         }
@@ -501,6 +506,13 @@ impl StoreModel {
             format!("{name} received {}", describe_lease(received.get(group))),
         )
     }
+}
+
+/// Whether to check all leases of the write with this number.
+fn is_exhaustive(writes: u64, leases: usize) -> bool {
+    leases <= MAX_EXHAUSTIVE_LEASES
+        || writes.is_power_of_two()
+        || writes.is_multiple_of(leases as u64 / LEASES_PER_WRITE)
 }
 
 fn leases_of(batch: &LeaseBatch, holder: NodeId) -> BTreeMap<GroupId, Lease> {

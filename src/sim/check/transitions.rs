@@ -1,11 +1,13 @@
 //! Checks the change of each lease from one stored batch to the next.
 
+use std::collections::BTreeMap;
+
 use crate::cluster::context::Micros;
 use crate::cluster::scenario::Process;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::placement::messages::BatchWrite;
 use crate::placement::rules::Rules;
@@ -22,6 +24,8 @@ pub(crate) struct DriverWrite {
     /// True time of the driver's decision.
     pub sent_at: Micros,
     pub write: Box<BatchWrite>,
+    /// The Done that the store has for the revision of this write.
+    pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The previous leases of a group.
@@ -180,6 +184,18 @@ impl Transition<'_> {
         if is_denial_revoked || is_denied_prolonged || is_shortened {
             return self.fail(Invariant::MonotonicLeases);
         }
+        if old.prolongable && !new.prolongable && self.write.is_some() {
+            self.counts.count(Invariant::RequestedDenial);
+            let log = self.message_log;
+            if !log.is_stop_requested(old)
+                && !log.has_drained(&old.holder_name)
+                && log.ready_after(old).next().is_none()
+            {
+                let first =
+                    "no node had requested the end of this lease, or was ready for the next one";
+                return self.fail_because(Invariant::RequestedDenial, first.to_owned());
+            }
+        }
         if !old.accepted && new.accepted {
             return self.check_accepted(new);
         }
@@ -190,19 +206,25 @@ impl Transition<'_> {
     }
 
     fn check_prolonged(&self, old: &Lease, new: &Lease) -> CheckResult {
-        let Some(DriverWrite {
-            driver,
-            sent_at,
-            write,
-        }) = self.write
-        else {
+        let Some(DriverWrite { write, .. }) = self.write else {
             return self.fail(Invariant::NoLostUpdate);
         };
         self.counts.count(Invariant::LegalProlongation);
         if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
             return self.fail(Invariant::LegalProlongation);
         }
-        let (name, id) = (&new.holder_name, new.holder_id);
+        self.check_holder_is_up(new, Invariant::LegalProlongation)
+    }
+
+    /// Checks that the writer's topology contained the holder of a lease.
+    fn check_holder_is_up(&self, lease: &Lease, invariant: Invariant) -> CheckResult {
+        let Some(DriverWrite {
+            driver, sent_at, ..
+        }) = self.write
+        else {
+            return Ok(());
+        };
+        let (name, id) = (&lease.holder_name, lease.holder_id);
         if (self.message_log).topology_contained(*driver, *sent_at, name, id) {
             return Ok(());
         }
@@ -211,7 +233,7 @@ impl Transition<'_> {
             Process::Driver(*driver),
             short_id(id)
         );
-        self.fail_because(Invariant::LegalProlongation, first)
+        self.fail_because(invariant, first)
     }
 
     fn check_granted(&self, new: &Lease) -> CheckResult {
@@ -223,10 +245,22 @@ impl Transition<'_> {
         if latest.is_some_and(|latest| new.start <= latest) {
             return self.fail(Invariant::StartsIncrease);
         }
-        if new.accepted {
+        if let Some(last) = self.last_accepted() {
+            self.counts.count(Invariant::PrimaryKept);
+            if last.expiration.after(new.start, self.skew) {
+                return self.fail_after(Invariant::PrimaryKept, last, "");
+            }
+        }
+        if !new.accepted {
+            return Ok(());
+        }
+        self.counts.count(Invariant::AnsweredAcceptance);
+        let mut ready = (self.old.iter()).flat_map(|old| self.message_log.ready_after(old));
+        if !ready.any(|node| node == new.holder_id) {
             return self.fail(Invariant::AnsweredAcceptance);
         }
-        Ok(())
+        self.check_holder_is_up(new, Invariant::ReachableHolder)?;
+        self.check_disjoint(new)
     }
 
     fn check_accepted(&self, new: &Lease) -> CheckResult {
@@ -234,20 +268,42 @@ impl Transition<'_> {
         if !(self.message_log).has_accepted(self.group, new.start, new.holder_id) {
             return self.fail(Invariant::AnsweredAcceptance);
         }
-        let Some(last) = self
-            .history
-            .and_then(|history| history.last_accepted.as_ref())
-        else {
+        self.check_disjoint(new)
+    }
+
+    fn check_disjoint(&self, new: &Lease) -> CheckResult {
+        let Some(last) = self.last_accepted() else {
             return Ok(());
         };
         self.counts.count(Invariant::DisjointLeases);
-        if new.start.after(last.expiration, self.skew) {
+        let stored_done = self
+            .write
+            .and_then(|it| it.stored_done.get(&last.holder_id));
+        let why = if new.start.after(last.expiration, self.skew) {
             return Ok(());
-        }
-        let first = format!(
-            "the group's previous lease was {}",
-            describe_lease(Some(last))
-        );
-        self.fail_because(Invariant::DisjointLeases, first)
+        } else if new.start <= last.expiration {
+            ""
+        } else if !self.message_log.is_done(last) {
+            ", whose holder was not done"
+        } else if stored_done < Some(&last.expiration) {
+            ", whose holder's Done is not stored"
+        } else {
+            return Ok(());
+        };
+        self.fail_after(Invariant::DisjointLeases, last, why)
+    }
+
+    /// The group's last accepted lease before a new one, or before one that is accepted now.
+    fn last_accepted(&self) -> Option<&Lease> {
+        let old = self.old.as_ref().filter(|old| old.accepted);
+        old.or(self.history.and_then(|it| it.last_accepted.as_ref()))
+    }
+
+    fn fail_after(&self, invariant: Invariant, last: &Lease, why: &str) -> CheckResult {
+        let last = describe_lease(Some(last));
+        self.fail_because(
+            invariant,
+            format!("the group's previous lease was {last}{why}"),
+        )
     }
 }

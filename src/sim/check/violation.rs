@@ -44,12 +44,19 @@ macro_rules! invariants {
 invariants! {
     DisjointLeases "disjoint-leases"
         "accepted leases of a group do not overlap: the time between them exceeds the maximum clock \
-         skew",
+         skew, unless the first holder was done and that is stored",
+    PrimaryKept "primary-kept"
+        "no lease starts at a time for which `primary` can have named the previous holder",
+    FinalDone "final-done"
+        "a node is done with a lease only when no request runs under it, and no step of its clock can make it \
+         valid again",
     OneServer "one-server"
         "at most one node serves a group at any true time",
     RightToServe "right-to-serve"
         "a node serves a group only by an accepted lease of its own id that it has received from the \
-         store and that has not expired on its clock",
+         store and that has started and not expired on its clock",
+    Routed "routed"
+        "while a node serves a group, the look-up for requests names that node",
     TokensGrow "tokens-grow"
         "the start of the lease under which a group is served never goes back",
     StartsIncrease "starts-increase"
@@ -60,9 +67,12 @@ invariants! {
          prolonged",
     LegalProlongation "legal-prolongation"
         "only accepted, unexpired leases are prolonged, and only if the holder is up under the same id",
+    RequestedDenial "requested-denial"
+        "a driver denies a lease only if its holder has requested that or is draining, or if a successor is \
+         ready",
     AnsweredAcceptance "answered-acceptance"
-        "a lease is stored as accepted only after it was stored as granted and its holder has accepted \
-         it",
+        "a lease is stored as accepted only after its holder has accepted the granted lease, or was ready \
+         for it",
     AcceptanceWaits "acceptance-waits"
         "a node accepts a lease only after the group's previous lease has expired on every clock",
     NoLostUpdate "no-lost-update"
@@ -88,7 +98,8 @@ invariants! {
         "a new lease goes to a node with a correct clock and without recent failures, if a replica is \
          on such a node",
     ReachableHolder "reachable-holder"
-        "a lease offered to a node that the driver cannot reach is offered to another replica",
+        "a lease offered to a node that the driver cannot reach is offered to another replica, and a \
+         prepared successor gets its lease only while it is up",
     ServedInTime "served-in-time"
         "no group stays without a server beyond the bound, while a driver, the store and a replica \
          can work together",
@@ -111,6 +122,9 @@ impl Invariant {
             }
             Self::ReachableHolder if !rules.tracks_node_health => {
                 Some("an unanswered offer stays until the acceptance limit")
+            }
+            Self::FinalDone | Self::RequestedDenial if !rules.hands_over_leases => {
+                Some("there is no handover")
             }
             _ => None,
         }

@@ -40,7 +40,7 @@ fn invalid_arguments_exit_with_code_2() {
         (&["--driver", "ftp://driver"], "http://HOST:PORT"),
         (
             &["--driver", "http://driver", "--exchange-version", "9"],
-            "supports the versions 0 to 1",
+            "supports the versions 0 to 2",
         ),
         (&["--driver", "http://a,http://a"], "twice"),
     ] {

@@ -61,6 +61,26 @@ fn restarted_driver_waits_for_the_leases_of_a_node_that_is_cut_off() {
     }
 }
 
+/// With a slow store, the next batch would come too late.
+#[test]
+fn batch_for_a_confirmation_renews_the_leases() {
+    let run = run_scenario(
+        "duration = '1m'
+         cluster = { tables = 4, partitions = 5, drivers = 2 }
+         exchange = { nodes = 3 }
+         operation = [
+             { at = '20s', do = 'crash-node', node = 'node1' },
+             { at = '30s', do = 'restart-driver' },
+             { at = '30s', do = 'create-tables' },
+         ]",
+    );
+    for pair in run.log.updates.windows(2).filter(|it| it[0].0 > 30.0) {
+        let [before, after] = [0, 1].map(|index| pair[index].1.batch.common_expiration());
+        let is_same_tick = pair[1].0 - pair[0].0 < 0.45;
+        assert!(after > before || is_same_tick, "at {} s", pair[1].0);
+    }
+}
+
 #[test]
 fn new_cluster_does_not_wait_if_all_nodes_are_up() {
     // Nodes with connections first have to get the time of a driver.

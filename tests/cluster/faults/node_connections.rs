@@ -69,7 +69,7 @@ fn upgraded_drivers_offer_the_packet_versions_of_their_release_at_once() {
     ));
     let store = MemoryStore::new_crashable().unwrap();
     let mut simulation = Simulation::new(scenario.unwrap(), store).unwrap();
-    for (seconds, version) in [(9, 0), (40, 1)] {
+    for (seconds, version) in [(9, 0), (40, 2)] {
         let time = Duration::from_secs(seconds);
         simulation.run_for(time, &mut ()).unwrap();
         let peers = simulation.cluster().exchange_peers();

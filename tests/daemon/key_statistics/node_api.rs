@@ -147,7 +147,7 @@ async fn invalid_requests_get_an_error_that_names_the_problem() {
 async fn health_fails_when_the_event_loop_stands_still() {
     let node = TestNode::start(1, true).await;
     node.handle
-        .summary
+        .summaries()
         .send_modify(|summary| summary.updated_at -= 4_000_000);
     let (status, _, body) = send(&node, "GET", "/healthz", "").await;
     let health: Value = serde_json::from_slice(&body).unwrap();

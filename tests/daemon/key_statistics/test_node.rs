@@ -1,12 +1,15 @@
-//! The HTTP server of a node, without the node: the test provides windows and replies to requests.
+//! The HTTP server of a node that does not run: the test provides its windows.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use leasehold::daemon::clock::uptime;
-use leasehold::daemon::node::handle::{NodeServer, NodeSummary, Totals, pair};
+use leasehold::daemon::node::handle::NodeHandle;
+use leasehold::exchange::config::BatchingConfig;
+use leasehold::exchange::packet::SUPPORTED_VERSIONS;
 use leasehold::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold::model::lease::LoadReport;
+use leasehold::node::{Node, NodeConfig};
 use leasehold::placement::load_meter::LoadMeter;
 use leasehold::server::auth::Access;
 use leasehold::server::node::{NodeService, serve};
@@ -18,7 +21,7 @@ use tokio::task::JoinHandle;
 pub struct TestNode {
     pub address: SocketAddr,
     pub incarnation: Incarnation,
-    pub handle: NodeServer,
+    pub handle: NodeHandle,
     server: JoinHandle<()>,
 }
 
@@ -30,23 +33,21 @@ impl TestNode {
 
     pub async fn with_token(number: u64, supports_binary: bool, token: Option<&str>) -> Self {
         let incarnation = incarnation(number);
-        let (handle, node) = pair(NodeSummary {
-            name: incarnation.name.clone(),
-            id: incarnation.id,
-            drivers: Vec::new(),
-            error: None,
-            updated_at: uptime(),
-            serving: 0,
-            is_leaving: false,
-            totals: Totals::default(),
-        });
+        let config = NodeConfig {
+            host: "host".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: 0,
+        };
+        let handle = NodeHandle::new(Node::new(uptime(), incarnation.clone(), config, 0));
         let access = Access {
             token: token.map(str::to_owned),
             local_only: true,
             ..Access::default()
         };
         let service = NodeService {
-            node,
+            node: handle.clone(),
             access,
             supports_binary,
         };

@@ -117,6 +117,7 @@ fn write_request(
     let groups = known.delta_log.batch().rows().iter().map(|row| row.group());
     let changed = groups.filter(|group| batch.get(*group).is_none()).collect();
     let write = BatchWrite {
+        done_until: Default::default(),
         epoch: epoch_of(epoch),
         previous_revision: known.revision,
         previous_time: None,

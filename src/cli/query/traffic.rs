@@ -1,4 +1,4 @@
-//! `leasehold peers`: prints connections and traffic between driver and nodes.
+//! `leasehold nodes traffic`: prints connections and traffic between driver and nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -13,16 +13,16 @@ use crate::server::api::{CountEntry, ExchangeStatus, TrafficSummary, TrafficTota
 
 /// Show connections and traffic between a placement driver and its node processes
 ///
-/// Queries a running instance. Shows for each node the protocol version, the connection and the
+/// Shows for each node the protocol version, the connection and the
 /// queued bytes, and the total traffic since the start of the instance. "revision" is that of the
 /// leases that were last sent to the node. "raw" is data before compression, "wire" all that was
 /// sent, with headers. The ratio is raw divided by wire.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    leasehold peers\n  \
-    leasehold peers --by peer\n  \
-    leasehold peers --url http://127.0.0.1:7117 --json")]
-pub(crate) struct Peers {
+    leasehold nodes traffic\n  \
+    leasehold nodes traffic --by node\n  \
+    leasehold nodes traffic --url http://127.0.0.1:7117 --json")]
+pub(super) struct Traffic {
     #[command(flatten)]
     instance: InstanceArgs,
     /// How to group the traffic
@@ -40,7 +40,7 @@ pub(crate) struct Peers {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum GroupBy {
     /// By node
-    Peer,
+    Node,
     /// By kind of packet
     Kind,
     /// By compression method
@@ -50,15 +50,15 @@ enum GroupBy {
 impl GroupBy {
     fn key(self, entry: &CountEntry) -> &str {
         match self {
-            Self::Peer => &entry.peer,
+            Self::Node => &entry.peer,
             Self::Kind => entry.kind.as_str(),
             Self::Method => entry.method.as_str(),
         }
     }
 }
 
-impl Peers {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+impl Traffic {
+    pub(super) fn run(self) -> Result<(), CommandError> {
         let client = self.instance.open()?;
         let exchange: ExchangeStatus = client.get("/v1/peers", &[])?;
         print_with(|out| {
@@ -127,7 +127,7 @@ fn print_counts(
     wide: bool,
 ) -> io::Result<()> {
     let name = match by {
-        GroupBy::Peer => "node",
+        GroupBy::Node => "node",
         GroupBy::Kind => "kind",
         GroupBy::Method => "method",
     };
@@ -246,7 +246,7 @@ mod tests {
         };
         let mut text = Vec::new();
         print_peers(&mut text, &exchange, false).unwrap();
-        print_counts(&mut text, &exchange.counts, GroupBy::Peer, false).unwrap();
+        print_counts(&mut text, &exchange.counts, GroupBy::Node, false).unwrap();
         print_totals(&mut text, &exchange).unwrap();
         assert_fits_80_columns(&String::from_utf8(text).unwrap());
     }

@@ -1,0 +1,442 @@
+//! For how long a node's share of 25,000 partitions is not served, against the same keys under an etcd lease.
+//!
+//! ```sh
+//! cargo bench --features etcd --bench handover      # needs etcd; about three minutes
+//! ```
+//!
+//! Both systems run as processes and use the same etcd server, tuned for a fast failover. Times are taken in the
+//! processes that serve, on the machine's common clock: from the last moment at which the old holder may serve, until both
+//! successors may serve all its partitions. Trials alternate between the systems.
+//!
+//! The successors on etcd do what is fastest there: they watch one key of the old owner, not all, know which keys to take,
+//! and send all their transactions of 1,000 keys at once.
+//!
+//! The last table compares the packet of a list of leases with a columnar block of the same list.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
+#![allow(clippy::disallowed_methods, reason = "real processes take real time")]
+
+use std::collections::BTreeSet;
+use std::env;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp};
+use leasehold::daemon::clock::uptime;
+use leasehold::exchange::block::{self, Block, Column, Values};
+use leasehold::exchange::config::{BatchingConfig, ConnectionConfig};
+use leasehold::exchange::endpoint::Endpoint;
+use leasehold::exchange::message::Hello;
+use leasehold::exchange::node_connection::NodeConnection;
+use leasehold::exchange::packet::SUPPORTED_VERSIONS;
+use leasehold::model::workload::SplitMix64;
+use leasehold::{
+    EmbeddedNode, HybridTimestamp, Incarnation, LeaseEvent, LeaseId, NodeId, NodeOptions,
+};
+
+const PARTITIONS: usize = 25_000;
+const KEYS_PER_TRANSACTION: usize = 1_000;
+const TRIALS: usize = 7;
+
+/// The shortest time to live of an etcd lease, seconds.
+const ETCD_TTL: i64 = 1;
+
+/// Longest wait for anything.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Planned,
+    Killed,
+}
+
+fn main() {
+    let arguments: Vec<_> = env::args().skip(1).collect();
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap()
+    };
+    match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["node", number, driver] => runtime().block_on(leasehold_node(number, driver)),
+        ["owner", number, server, prefix] => {
+            runtime().block_on(etcd_owner(number.parse().unwrap(), server, prefix))
+        }
+        _ => {
+            compare_systems();
+            compare_packets();
+        }
+    }
+}
+
+fn compare_systems() {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, peer) = (free_address(), free_address());
+    let _etcd = Process::start(
+        Command::new("etcd")
+            .arg("--data-dir")
+            .arg(directory.path())
+            .stdout(Stdio::null()),
+        &format!(
+            "--listen-client-urls http://{server} --advertise-client-urls http://{server} --listen-peer-urls http://{peer} \
+             --heartbeat-interval 10 --election-timeout 100 --max-txn-ops {KEYS_PER_TRANSACTION}"
+        ),
+    );
+    sleep(Duration::from_secs(2));
+    let mut random = SplitMix64::new(1);
+    println!("milliseconds not served, {TRIALS} trials      min  median     max");
+    for (end, title, timings) in [
+        (End::Planned, "planned stop", "--lease-interval 5s"),
+        (
+            End::Killed,
+            "kill -9",
+            "--lease-interval 500ms --max-skew 20ms",
+        ),
+    ] {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for trial in 0..TRIALS {
+            let prefix = format!("{}-{trial}", end as u8);
+            // The end comes at any moment between two renewals.
+            let mut delay = || Duration::from_millis(1_000 + random.below(1_000));
+            ours.push(leasehold_trial(&server, &prefix, timings, end, delay()));
+            theirs.push(etcd_trial(&server, &prefix, end, delay()));
+        }
+        let interval = timings.split(' ').nth(1).unwrap();
+        let ours = print_row(&format!("{title}, leases of {interval}"), ours);
+        let theirs = print_row(&format!("{title}, etcd with a TTL of {ETCD_TTL}s"), theirs);
+        println!("{:36}{:16.2}", "  leasehold over etcd", ours / theirs);
+    }
+}
+
+/// Returns the median.
+fn print_row(title: &str, mut times: Vec<f64>) -> f64 {
+    times.sort_by(f64::total_cmp);
+    let (min, median, max) = (times[0], times[times.len() / 2], times[times.len() - 1]);
+    println!("{title:36}{min:8.0}{median:8.0}{max:8.0}");
+    median
+}
+
+fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: Duration) -> f64 {
+    let address = free_address();
+    let _driver = Process::start(
+        Command::new(env!("CARGO_BIN_EXE_leasehold")).stdout(Stdio::null()),
+        &format!("driver --listen {address} --store etcd://{server}/leasehold-{prefix} {timings}"),
+    );
+    trial(
+        |number| format!("node {number} http://{address}"),
+        end,
+        delay,
+    )
+}
+
+fn etcd_trial(server: &str, prefix: &str, end: End, delay: Duration) -> f64 {
+    trial(
+        |number| format!("owner {number} {server} etcd-{prefix}"),
+        end,
+        delay,
+    )
+}
+
+/// Starts three processes, and ends the first when they have even shares. Returns the time not served, milliseconds.
+///
+/// A process prints `serves COUNT TIME` when the number of its partitions changes, and `until 0 TIME` for the last moment at
+/// which it may serve. A line on its standard input makes it stop as planned.
+fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 {
+    let (sender, lines) = channel();
+    let mut processes =
+        [0, 1, 2].map(|number| Process::start_own(number, &arguments(number), sender.clone()));
+    let mut reports = Reports {
+        lines,
+        counts: [0; 3],
+        until: 0,
+    };
+    reports.wait_for(|counts| {
+        counts.iter().sum::<usize>() == PARTITIONS
+            && counts.iter().all(|it| *it > PARTITIONS / 3 - 200)
+    });
+    sleep(delay);
+    let killed_at = uptime();
+    match end {
+        End::Planned => writeln!(processes[0].0.stdin.as_mut().unwrap()).unwrap(),
+        End::Killed => processes[0].0.kill().unwrap(),
+    }
+    let served_at = reports.wait_for(|counts| counts[1] + counts[2] == PARTITIONS);
+    let stopped_at = match end {
+        End::Planned => reports.until,
+        End::Killed => killed_at,
+    };
+    assert!(
+        stopped_at >= killed_at,
+        "the last moment of serving is not reported"
+    );
+    served_at
+        .checked_sub(stopped_at)
+        .expect("two processes have served") as f64
+        / 1e3
+}
+
+struct Reports {
+    lines: Receiver<(usize, String)>,
+    counts: [usize; 3],
+    until: u64,
+}
+
+impl Reports {
+    /// Returns the time from which the condition holds.
+    fn wait_for(&mut self, condition: impl Fn(&[usize; 3]) -> bool) -> u64 {
+        let mut latest = 0;
+        loop {
+            let (number, line) = self
+                .lines
+                .recv_timeout(TIMEOUT)
+                .expect("the processes report");
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                ["until", _, time] => self.until = time.parse().unwrap(),
+                [_, count, time] => {
+                    self.counts[number] = count.parse().unwrap();
+                    latest = latest.max(time.parse().unwrap());
+                }
+                _ => panic!("unexpected line: {line}"),
+            }
+            if condition(&self.counts) {
+                return latest;
+            }
+        }
+    }
+}
+
+/// A process that is killed when this is dropped.
+struct Process(Child);
+
+impl Process {
+    fn start(command: &mut Command, arguments: &str) -> Self {
+        let child = command
+            .args(arguments.split(' '))
+            .stderr(Stdio::null())
+            .spawn();
+        Self(child.unwrap_or_else(|error| panic!("{:?}: {error}", command.get_program())))
+    }
+
+    /// Starts this program again, and sends its lines.
+    fn start_own(number: usize, arguments: &str, sender: Sender<(usize, String)>) -> Self {
+        let mut command = Command::new(env::current_exe().unwrap());
+        let mut process = Self::start(
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()),
+            arguments,
+        );
+        let lines = BufReader::new(process.0.stdout.take().unwrap()).lines();
+        spawn(move || {
+            lines
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send((number, line)))
+        });
+        process
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn free_address() -> String {
+    TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .to_string()
+}
+
+async fn stop_requested() {
+    let _ = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+}
+
+async fn leasehold_node(number: &str, driver: &str) {
+    let (node, mut events) = EmbeddedNode::join(NodeOptions::new(number, [driver]))
+        .await
+        .unwrap();
+    let (leaving, mut count, mut ending) = (node.clone(), 0, BTreeSet::new());
+    tokio::spawn(async move {
+        stop_requested().await;
+        leaving.leave().await
+    });
+    loop {
+        // A renewal can be on its way when the node begins to leave, so the deadline is read again and again.
+        let event = tokio::time::timeout(Duration::from_millis(200), events.next()).await;
+        match event {
+            Ok(Some(LeaseEvent::Acquired(leases))) => {
+                count += leases.iter().filter(|it| !ending.remove(*it)).count()
+            }
+            Ok(Some(LeaseEvent::Ending(leases))) => ending.extend(leases),
+            Ok(Some(LeaseEvent::Ended(leases))) => {
+                count -= leases.len();
+                ending.retain(|lease| leases.binary_search(lease).is_err());
+            }
+            Ok(None) => return,
+            Err(_) => {
+                if let Some(request) = ending.first().and_then(|it| node.begin_request(it.group)) {
+                    let left = request.deadline().saturating_duration_since(Instant::now());
+                    println!("until 0 {}", uptime() + left.as_micros() as u64);
+                }
+                continue;
+            }
+        }
+        println!("serves {count} {}", uptime());
+    }
+}
+
+/// Owns each third key. The owners 1 and 2 take the keys of owner 0 when its lease has ended.
+async fn etcd_owner(number: usize, server: &str, prefix: &str) {
+    let mut client = Client::connect([server], None).await.unwrap();
+    // The time to live of the successors has no effect on the result. A long one keeps their leases during the start.
+    let ttl = if number == 0 { ETCD_TTL } else { 60 };
+    let lease = client.lease_grant(ttl, None).await.unwrap();
+    assert_eq!(lease.ttl(), ttl);
+    let (mut keeper, _answers) = client.lease_keep_alive(lease.id()).await.unwrap();
+    tokio::spawn(async move {
+        while keeper.keep_alive().await.is_ok() {
+            tokio::time::sleep(Duration::from_secs(ttl as u64) / 3).await;
+        }
+    });
+    let key = |partition: usize| format!("{prefix}/table/{}/{}", partition / 25, partition % 25);
+    let own: Vec<_> = (number..PARTITIONS).step_by(3).map(key).collect();
+    let mut watch = client.watch(key(0), None).await.unwrap();
+    take_keys(&client, &own, number, lease.id()).await;
+    println!("serves {} {}", own.len(), uptime());
+    if number == 0 {
+        stop_requested().await;
+        println!("until 0 {}", uptime());
+        client.lease_revoke(lease.id()).await.unwrap();
+        return;
+    }
+    let half: Vec<_> = (3 * (number - 1)..PARTITIONS).step_by(6).map(key).collect();
+    while let Some(response) = watch.message().await.unwrap() {
+        if response
+            .events()
+            .iter()
+            .any(|it| it.event_type() == EventType::Delete)
+        {
+            take_keys(&client, &half, number, lease.id()).await;
+            println!("serves {} {}", own.len() + half.len(), uptime());
+        }
+    }
+}
+
+/// Creates keys that must not exist.
+async fn take_keys(client: &Client, keys: &[String], number: usize, lease: i64) {
+    let transactions = keys.chunks(KEYS_PER_TRANSACTION).map(|keys| {
+        let are_free = keys
+            .iter()
+            .map(|key| Compare::create_revision(&**key, CompareOp::Equal, 0));
+        let put = |key: &String| {
+            TxnOp::put(
+                &**key,
+                number.to_string(),
+                Some(PutOptions::new().with_lease(lease)),
+            )
+        };
+        let transaction = Txn::new().when(are_free.collect::<Vec<_>>());
+        let (mut client, puts) = (client.kv_client(), keys.iter().map(put).collect::<Vec<_>>());
+        async move {
+            assert!(
+                client
+                    .txn(transaction.and_then(puts))
+                    .await
+                    .unwrap()
+                    .succeeded()
+            )
+        }
+    });
+    futures_util::future::join_all(transactions).await;
+}
+
+/// A list of leases as the packet Ready has it, and as a block in a packet. Neither is compressed.
+fn compare_packets() {
+    const HEADER_BYTES: usize = 17;
+    let (mut node, mut random) = (connect(), SplitMix64::new(1));
+    println!("\nlist of leases   packet   block   time to write the block over the packet");
+    for count in [1, 25, 4_167] {
+        let mut leases = Vec::new();
+        for partition in (0..).filter(|_| random.below(6) == 0).take(count) {
+            let group = format!("table/{}/{}", 1 + partition / 25, partition % 25)
+                .parse()
+                .unwrap();
+            let start = HybridTimestamp::MIN.plus_millis(1_800_000_000_000);
+            leases.push(LeaseId { group, start });
+        }
+        let (packet_bytes, packet_time) = measure(|| {
+            node.ready(&leases);
+            node.poll_transmit(1).unwrap().len()
+        });
+        let (block_bytes, block_time) = measure(|| {
+            let column = |name, value: fn(&LeaseId) -> i64| {
+                Column::new(name, Values::I64(leases.iter().map(value).collect()))
+            };
+            let columns = vec![
+                column("table", |it| it.group.object().into()),
+                column("partition", |it| it.group.partition().into()),
+                column("start", |it| it.start.packed() as i64),
+            ];
+            let mut bytes = Vec::new();
+            block::encode(&Block::new(columns).unwrap(), &mut bytes).unwrap();
+            HEADER_BYTES + bytes.len()
+        });
+        println!(
+            "{count:14}{packet_bytes:7} B{block_bytes:6} B{:7.1}",
+            block_time / packet_time
+        );
+    }
+}
+
+/// The result of a function, and its shortest time in seconds.
+fn measure(mut function: impl FnMut() -> usize) -> (usize, f64) {
+    let runs = (0..200).map(|_| {
+        let started = Instant::now();
+        (function(), started.elapsed().as_secs_f64())
+    });
+    runs.min_by(|a, b| a.1.total_cmp(&b.1)).unwrap()
+}
+
+/// A node's connection to a driver on its own machine, after the handshake.
+fn connect() -> NodeConnection {
+    let (host, versions, batching) = (
+        "host".to_owned(),
+        SUPPORTED_VERSIONS,
+        BatchingConfig::default(),
+    );
+    let mut driver = Endpoint::new(ConnectionConfig {
+        node_count: 1,
+        host: host.clone(),
+        versions,
+        batching,
+        max_skew_ms: 500,
+        lease_interval_ms: 5_000,
+        catch_up_ms: 0,
+        heartbeat_ms: 250,
+    });
+    let node = Incarnation {
+        name: "a".into(),
+        id: NodeId::from_halves(1, 1),
+    };
+    let mut node = NodeConnection::new(
+        1,
+        Hello {
+            node,
+            host,
+            versions,
+            address: None,
+        },
+        &batching,
+    );
+    driver.add_connection(1, 1);
+    driver.receive(1, 1, &node.poll_transmit(1).unwrap(), &mut Vec::new());
+    node.receive(1, &driver.poll_transmit(1, 1, 1).unwrap(), &mut Vec::new());
+    while node.poll_transmit(1).is_some() {}
+    node
+}

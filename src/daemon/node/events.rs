@@ -1,0 +1,145 @@
+//! [`LeaseEvents`]: which groups an embedded node begins and ceases to serve.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio_stream::Stream;
+
+use crate::model::lease::LeaseId;
+use crate::node::Node;
+
+/// A change of the leases of an [`EmbeddedNode`](super::embedded::EmbeddedNode). Each list ascends by group.
+///
+/// Events are for preparing and cleaning up. When one is read it may be out of date: only
+/// [`begin_request`](super::embedded::EmbeddedNode::begin_request) says whether the node may serve now.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LeaseEvent {
+    /// The node may serve these groups. A lease can come again with the same start, if it was prolonged after all.
+    Acquired(Vec<LeaseId>),
+    /// These leases are not prolonged. The node serves until they expire, within one lease interval.
+    Ending(Vec<LeaseId>),
+    /// These leases have expired. After a failure, no [`Ending`](Self::Ending) comes first.
+    Ended(Vec<LeaseId>),
+}
+
+/// The stream of a node's [`LeaseEvent`]s. It ends with the node. Events wait in memory until they are read, so drop it if
+/// they are of no interest.
+#[derive(Debug)]
+pub struct LeaseEvents(UnboundedReceiver<LeaseEvent>);
+
+impl LeaseEvents {
+    /// The next event; `None` if the node has ended.
+    pub async fn next(&mut self) -> Option<LeaseEvent> {
+        self.0.recv().await
+    }
+}
+
+impl Stream for LeaseEvents {
+    type Item = LeaseEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<LeaseEvent>> {
+        self.0.poll_recv(context)
+    }
+}
+
+/// Compares the leases of a node with those of the last events.
+#[derive(Debug)]
+pub(super) struct LeaseEventSender {
+    sender: UnboundedSender<LeaseEvent>,
+    /// The leases that the node has served, each with whether it is ending. Ascending.
+    served: Vec<(LeaseId, bool)>,
+    is_leaving: bool,
+}
+
+impl LeaseEventSender {
+    pub fn new() -> (Self, LeaseEvents) {
+        let (sender, receiver) = unbounded_channel();
+        let sender = Self {
+            sender,
+            served: Vec::new(),
+            is_leaving: false,
+        };
+        (sender, LeaseEvents(receiver))
+    }
+
+    /// Sends the events since the last call. `has_changes` is whether the node has applied more than renewals.
+    pub fn update(&mut self, node: &mut Node, now: u64, has_changes: bool) {
+        let was_leaving = std::mem::replace(&mut self.is_leaving, node.is_leaving());
+        let is_same =
+            node.served_count(now) == self.served.len() as u64 && was_leaving == self.is_leaving;
+        if (is_same && !has_changes) || self.sender.is_closed() {
+            return;
+        }
+        let served = node.replica(now).into_iter().flat_map(|(replica, time)| {
+            let common = replica.batch().common_expiration();
+            let rows = replica.served_rows(time);
+            rows.map(move |row| {
+                (
+                    row.id(),
+                    !row.is_prolongable() || row.expiration(common) < common,
+                )
+            })
+        });
+        let served = served.map(|(lease, is_ending)| (lease, is_ending || self.is_leaving));
+        self.set_served(served.collect());
+    }
+
+    fn set_served(&mut self, served: Vec<(LeaseId, bool)>) {
+        let (mut ended, mut acquired, mut ending) = (Vec::new(), Vec::new(), Vec::new());
+        let mut before = self.served.iter().peekable();
+        for &(lease, is_ending) in &served {
+            let mut was_ending = None;
+            while let Some(&(old, is_old_ending)) = before.next_if(|(old, _)| *old <= lease) {
+                match old == lease {
+                    true => was_ending = Some(is_old_ending),
+                    false => ended.push(old),
+                }
+            }
+            if was_ending.is_none_or(|was_ending| was_ending && !is_ending) {
+                acquired.push(lease);
+            }
+            if is_ending && was_ending != Some(true) {
+                ending.push(lease);
+            }
+        }
+        ended.extend(before.map(|(lease, _)| *lease));
+        self.served = served;
+        let kinds: [fn(_) -> _; 3] = [LeaseEvent::Ended, LeaseEvent::Acquired, LeaseEvent::Ending];
+        for (leases, event) in [ended, acquired, ending].into_iter().zip(kinds) {
+            if !leases.is_empty() {
+                // The receiver may be gone.
+                let _ = self.sender.send(event(leases));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::hlc::HybridTimestamp;
+
+    #[test]
+    fn the_end_of_a_lease_comes_before_the_next_lease_of_its_group() {
+        let lease = |partition, start| LeaseId {
+            group: format!("table/1/{partition}").parse().unwrap(),
+            start: HybridTimestamp::MIN.plus_millis(start),
+        };
+        let (a, b, next_b) = (lease(0, 1), lease(1, 1), lease(1, 2));
+        let (mut sender, mut events) = LeaseEventSender::new();
+        sender.set_served(vec![(a, false), (b, false)]);
+        sender.set_served(vec![(a, true), (b, true)]);
+        sender.set_served(vec![(a, false), (next_b, false)]);
+        sender.set_served(Vec::new());
+        let events: Vec<_> = std::iter::from_fn(|| events.0.try_recv().ok()).collect();
+        let expected = [
+            LeaseEvent::Acquired(vec![a, b]),
+            LeaseEvent::Ending(vec![a, b]),
+            LeaseEvent::Ended(vec![b]),
+            LeaseEvent::Acquired(vec![a, next_b]),
+            LeaseEvent::Ended(vec![a, next_b]),
+        ];
+        assert_eq!(events, expected);
+    }
+}

@@ -1,0 +1,55 @@
+//! `leasehold nodes`: lists, drains, resumes, adds and removes node processes.
+
+use crate::queries::{failure, json, run, text};
+use crate::support::processes::{Instance, Node};
+
+#[test]
+fn nodes_are_drained_resumed_removed_and_added_again() {
+    let instance = Instance::start(&["--nodes", "2", "--replicas", "2"]);
+    let nodes =
+        |arguments: &[&str]| run(&[&["nodes"], arguments, &["--url", &instance.url]].concat());
+    assert!(text(&nodes(&[])).starts_with("No node has connected yet"));
+    let _a = Node::start(&instance, "a", &[]);
+    let mut b = Node::start(&instance, "b/1", &[]);
+    instance.until("the shares are even", |status| {
+        status.nodes.len() == 2 && status.nodes.iter().all(|node| node.leases == 20)
+    });
+    assert!(text(&nodes(&[])).contains("b/1   up     member          20   1.00"));
+
+    assert_eq!(
+        text(&nodes(&["drain", "b/1"])),
+        "b/1 is drained: it holds no lease\n"
+    );
+    let kept = failure(&nodes(&["drain", "a"]), 1);
+    assert!(
+        kept.contains("keeps 40 leases") && kept.contains("table/1/0, "),
+        "{kept}"
+    );
+    let refused = failure(&nodes(&["remove", "a"]), 1);
+    assert!(
+        refused.contains("40 partitions would have no replica"),
+        "{refused}"
+    );
+    assert!(failure(&nodes(&["drain", "c"]), 1).contains("there is no node `c`"));
+    text(&nodes(&["resume", "a"]));
+    assert_eq!(
+        json(&nodes(&["resume", "b/1", "--json"]))["nodes"][1]["leases"],
+        20
+    );
+
+    assert_eq!(text(&nodes(&["remove", "b/1"])), "b/1 is removed\n");
+    let (code, log) = b.wait();
+    assert!(
+        code == Some(1) && log.contains("was removed from the cluster"),
+        "{log}"
+    );
+    assert!(failure(&nodes(&["remove", "a"]), 1).contains("a is the last node"));
+    let waiting = failure(&nodes(&["add", "b/1", "--timeout", "300ms"]), 1);
+    assert!(waiting.contains("not complete after 300ms"), "{waiting}");
+    let _b = Node::start(&instance, "b/1", &[]);
+    assert!(text(&nodes(&["add", "b/1"])).starts_with("b/1 is a member, and holds"));
+    // A removal is no failure, after which it would wait for a minute.
+    instance.until("it has its share again", |status| {
+        status.nodes.iter().all(|node| node.leases == 20)
+    });
+}
