@@ -449,13 +449,20 @@ fn with_query(path: &str, query: &[(&str, &str)]) -> String {
         result.push(if index == 0 { '?' } else { '&' });
         result.push_str(name);
         result.push('=');
-        for byte in value.bytes() {
-            match byte {
-                b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => {
-                    result.push(char::from(byte));
-                }
-                _ => result.push_str(&format!("%{byte:02X}")),
+        result.push_str(&percent_encode(value));
+    }
+    result
+}
+
+/// Escapes a text for the query of a URL. Slashes stay.
+fn percent_encode(text: &str) -> String {
+    let mut result = String::new();
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => {
+                result.push(char::from(byte));
             }
+            _ => result.push_str(&format!("%{byte:02X}")),
         }
     }
     result

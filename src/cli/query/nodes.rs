@@ -13,7 +13,7 @@ use crate::cli::output::{
     CommandError, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
 };
 use crate::cli::query::traffic::Traffic;
-use crate::cli::query::{Client, InstanceArgs};
+use crate::cli::query::{Client, InstanceArgs, percent_encode};
 use crate::cluster::members::{MemberState, NodeCommand, list_groups};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::clock::monotonic;
@@ -121,11 +121,7 @@ impl Change {
     fn run(self, command: NodeCommand) -> Result<(), CommandError> {
         live::abort_on_signal()?;
         let client = self.instance.open()?;
-        let name: String = self
-            .name
-            .bytes()
-            .map(|byte| format!("%{byte:02X}"))
-            .collect();
+        let name = percent_encode(&self.name).replace('/', "%2F");
         let (method, path) = match command {
             NodeCommand::Drain | NodeCommand::Resume => {
                 (Method::POST, format!("/v1/nodes/{name}/{command}"))
