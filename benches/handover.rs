@@ -294,8 +294,8 @@ async fn leasehold_node(number: &str, driver: &str) {
 /// Owns each third key. The owners 1 and 2 take the keys of owner 0 when its lease has ended.
 async fn etcd_owner(number: usize, server: &str, prefix: &str) {
     let mut client = Client::connect([server], None).await.unwrap();
-    // The time to live of the successors has no effect on the result. A long one keeps their leases during the start.
-    let ttl = if number == 0 { ETCD_TTL } else { 60 };
+    // The leases of the successors outlast the benchmark. Deleting their keys would stall the server in a later trial.
+    let ttl = if number == 0 { ETCD_TTL } else { 3_600 };
     let lease = client.lease_grant(ttl, None).await.unwrap();
     assert_eq!(lease.ttl(), ttl);
     let (mut keeper, _answers) = client.lease_keep_alive(lease.id()).await.unwrap();

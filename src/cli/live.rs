@@ -180,13 +180,13 @@ fn describe_steady_state(status: &Status) -> String {
         return String::new();
     };
     let seconds = |us: u64| decimal(us as f64 / 1e6, 3);
-    let cluster = Duration::from_millis(status.elapsed_ms.saturating_sub(steady.elapsed_ms));
+    let cluster_ms = status.elapsed_ms.saturating_sub(steady.elapsed_ms);
     format!(
         "\nall leases granted after {} of cluster time, {} s of real time\nthe next {} took {} s, {} s of \
          it for snapshots",
         humantime::format_duration(Duration::from_millis(steady.elapsed_ms)),
         seconds(steady.real_us),
-        humantime::format_duration(Duration::from_secs(cluster.as_secs())),
+        humantime::format_duration(Duration::from_secs(cluster_ms.saturating_add(500) / 1_000)),
         seconds(status.real_us.saturating_sub(steady.real_us)),
         seconds(status.snapshot_us.saturating_sub(steady.snapshot_us)),
     )

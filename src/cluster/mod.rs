@@ -578,6 +578,11 @@ impl Cluster {
             .map_or(&[], |driver| driver.placement().kept_by(node))
     }
 
+    /// Time until leases move for even shares to a node that has returned, milliseconds.
+    pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
+        self.main_driver()?.placement().trusted_in_ms(node)
+    }
+
     /// All nodes: up, down or removed.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes

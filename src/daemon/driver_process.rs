@@ -570,6 +570,7 @@ impl StateMachine for DriverProcess {
                 membership: states.of(name),
                 leases: member.map_or(0, served),
                 kept: KeptLeases::of(self.driver.placement().kept_by(name)),
+                trusted_in_ms: self.driver.placement().trusted_in_ms(name),
                 starts: 0,
                 clock_ahead_ms: ahead_ms.saturating_neg() as f64,
             }

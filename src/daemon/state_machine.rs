@@ -159,6 +159,7 @@ impl StateMachine for Cluster {
                 state: state.to_owned(),
                 membership: self.member_states().of(&node.name),
                 kept: KeptLeases::of(self.kept_by(&node.name)),
+                trusted_in_ms: self.trusted_in_ms(&node.name),
                 leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
                 // The first nodes have started with the cluster.
                 starts: u64::from(node.index < self.scenario().cluster.nodes as usize),

@@ -510,6 +510,9 @@ pub struct NodeStatus {
     /// If it is draining: the leases that no other node can take. A standby driver does not know them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptLeases>,
+    /// If it has failed or stopped recently: time until leases move to it for even shares, milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted_in_ms: Option<u64>,
     /// Accepted leases that it holds. For a node process, those under which it reports to serve.
     pub leases: u64,
     /// Number of its starts since this process started.

@@ -236,13 +236,33 @@ pub struct Pause {
 pub struct AppliedLeases {
     /// Time of the newest batch. The node ignores batches with an earlier time.
     pub batch_time: Option<HybridTimestamp>,
-    /// Common expiration of that batch.
+    /// Common expiration of that batch, or the latest expiration of the node's own leases if that is later. While most
+    /// leases end, theirs is the common one.
     pub expiration: Option<HybridTimestamp>,
     /// Until this time the node may have served under leases that are not in that batch: leases that the store has
     /// lost, or those of an earlier incarnation.
     pub held_until: Option<HybridTimestamp>,
     /// Whether batches reach the node in one ordered stream, the store's watch, and not from several drivers.
     pub is_from_watch: bool,
+}
+
+impl AppliedLeases {
+    /// Until when the node can serve without a newer batch. `stored` is the common expiration of the stored batch.
+    ///
+    /// A batch without accepted leases has the expiration of its offers, which can be minutes ahead. So a batch with another
+    /// expiration than the stored one counts for at most one lease interval.
+    pub fn valid_until(
+        &self,
+        stored: HybridTimestamp,
+        lease_interval_ms: u64,
+    ) -> Option<HybridTimestamp> {
+        match (self.expiration?, self.batch_time) {
+            (expiration, Some(time)) if expiration != stored => {
+                Some(expiration.min(time.plus_millis(lease_interval_ms)))
+            }
+            (expiration, _) => Some(expiration),
+        }
+    }
 }
 
 /// Node → driver: the groups that the node leads and that need a new lease, because they have none

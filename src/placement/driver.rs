@@ -21,7 +21,7 @@ use crate::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
 use crate::placement::balance::{BalanceConfig, BalancePolicy, Balancer};
 use crate::placement::grants::GrantWindow;
 use crate::placement::handover::Handovers;
-use crate::placement::health::clock_error_ms;
+use crate::placement::health::{Renewals, clock_error_ms, has_valid_leases};
 use crate::placement::leadership::{Leadership, Role};
 use crate::placement::leases::LeaseTable;
 use crate::placement::lost_leases::{LostLeases, Members};
@@ -73,6 +73,8 @@ pub struct PlacementDriver {
     batch_time: HybridTimestamp,
     /// Whether this driver has certainly written the stored batch, at `batch_time`.
     is_batch_own: bool,
+    /// See [`Renewals::since`].
+    renewed_since: HybridTimestamp,
     /// Requests to stop prolongation, for the next batch.
     stops: BTreeMap<GroupId, StopProlongation>,
     /// Leaders of groups that need a new lease. They get the first offer.
@@ -159,6 +161,7 @@ impl PlacementDriver {
             may_take_over: true,
             batch_time: HybridTimestamp::MIN,
             is_batch_own: false,
+            renewed_since: HybridTimestamp::MIN,
             stops: BTreeMap::new(),
             leaders: BTreeMap::new(),
             handovers: Handovers::default(),
@@ -253,6 +256,13 @@ impl PlacementDriver {
     /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
     pub fn kept_by(&self, node: &str) -> &[GroupId] {
         self.share_balancer.kept_by(node)
+    }
+
+    /// Time until leases move for even shares to a node that has returned, milliseconds. Only the active driver knows it.
+    pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
+        let is_known = self.role().is_active() && self.reported_topology.id_of(node).is_some();
+        let left_ms = (self.view.health.trusted_at(node, &self.timings)).saturating_sub(self.now);
+        (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
     }
 
     /// Whether a draining node certainly holds no lease. Only the active driver can know that.
@@ -883,6 +893,9 @@ impl PlacementDriver {
         self.write_failures = 0;
         self.unstored_since = None;
         self.on_epoch_confirmed();
+        if self.renewals().is_none() {
+            self.renewed_since = self.clock.peek(self.physical);
+        }
         (self.leases.revision, self.batch_time) = (revision, write.time);
         for (group, change) in &plan.changes {
             // The negotiation continues if only the expiration of its lease has changed.
@@ -1254,18 +1267,8 @@ impl PlacementDriver {
             self.renew_soon();
         }
         self.view.health.report_arrived(report);
-        // Only while the stored leases are renewed in time can the node be blamed for expired ones.
-        let is_renewed = self.leases.steady_count() > 0
-            && self
-                .leases
-                .batch()
-                .common_expiration()
-                .after(self.clock.peek(self.physical), self.timings.max_skew_ms);
-        let is_valid = report.leases.expiration > Some(report.sent);
-        let has_valid_leases = (is_valid || is_renewed).then_some(is_valid);
-        self.view
-            .health
-            .record_progress(report.node, has_valid_leases, self.now);
+        let is_valid = has_valid_leases(report, self.renewals(), &self.timings);
+        (self.view.health).record_progress(report.node, is_valid, self.now);
         self.on_reported_leases(report);
         match clock_error_ms(report, self.physical, self.timings.max_skew_ms) {
             Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms),
@@ -1278,6 +1281,14 @@ impl PlacementDriver {
         self.with_outages(|outages, time, groups| {
             outages.on_report(report, time, is_active.then_some(groups));
         });
+    }
+
+    /// The renewals of the steady leases. `None` if there are none, or if they have expired on some clock.
+    fn renewals(&self) -> Option<Renewals> {
+        let expiration = self.leases.batch().common_expiration();
+        let is_valid = expiration.after(self.clock.peek(self.physical), self.timings.max_skew_ms);
+        let since = self.renewed_since;
+        (is_valid && self.leases.steady_count() > 0).then_some(Renewals { expiration, since })
     }
 
     /// The name of a node that is up.

@@ -22,7 +22,7 @@
 //! but is not answered because the replica still catches up, does not make a node unreachable.
 //!
 //! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
-//! show expired leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
+//! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
 //! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,6 +188,30 @@ pub(crate) fn clock_error_ms(report: &NodeReport, physical: u64, max_skew_ms: u6
     }
 }
 
+/// Stored leases that are renewed in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Renewals {
+    /// Their common expiration.
+    pub expiration: HybridTimestamp,
+    /// When the last batch was stored whose predecessor had no such leases.
+    pub since: HybridTimestamp,
+}
+
+/// Whether a report shows that renewals reach the node in time. `None` if the node could not have valid leases.
+pub(crate) fn has_valid_leases(
+    report: &NodeReport,
+    renewals: Option<Renewals>,
+    timings: &Timings,
+) -> Option<bool> {
+    // The first of these batches has as long to arrive as each later one.
+    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= report.sent;
+    let Some(stored) = renewals.filter(is_due) else {
+        return (report.leases.expiration > Some(report.sent)).then_some(true);
+    };
+    let until = (report.leases).valid_until(stored.expiration, timings.lease_interval_ms);
+    Some(until > Some(report.sent))
+}
+
 impl NodeHealth {
     /// Records a message that showed a wrong clock. Returns whether this is new.
     pub fn record_wrong_clock(&mut self, node: NodeId, ahead_ms: i64, now: u64) -> bool {
@@ -263,10 +287,15 @@ impl NodeHealth {
 
     /// Whether leases may move to a node although their holder could keep them.
     pub fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
-        let interruptions = self.interruptions.get(&node.name);
-        self.can_take_leases(node.id)
-            && self.absences(&node.name, false) == 0
-            && interruptions.is_none_or(|it| now >= it.ended_at + it.delay_ms(timings))
+        self.can_take_leases(node.id) && self.trusted_at(&node.name, timings) <= now
+    }
+
+    /// When the absences and interruptions of a node that is up stop counting against it.
+    pub fn trusted_at(&self, name: &str, timings: &Timings) -> u64 {
+        let absences = (self.absences.get(name)).filter(|_| self.absences(name, false) > 0);
+        let interruptions = self.interruptions.get(name);
+        let after_interruptions = interruptions.map(|it| it.ended_at + it.delay_ms(timings));
+        (absences.map(|it| it.forget_at).max(after_interruptions)).unwrap_or(0)
     }
 
     /// Whether a node would get a new lease and serve it, as far as the driver knows.

@@ -205,6 +205,7 @@ impl Replica {
 
     /// Returns the report for the driver. `physical` is the node's physical clock, milliseconds.
     pub fn report(&self, physical: u64) -> NodeReport {
+        let common = self.batch_time.map(|_| self.batch.common_expiration());
         NodeReport {
             node: self.incarnation.id,
             sent: self.clock.peek(physical),
@@ -212,7 +213,7 @@ impl Replica {
             last_offer_time: self.last_offer_time,
             leases: AppliedLeases {
                 batch_time: self.batch_time,
-                expiration: self.batch_time.map(|_| self.batch.common_expiration()),
+                expiration: common.max(self.expirations().max()),
                 held_until: self.held_until,
                 is_from_watch: true,
             },

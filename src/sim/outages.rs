@@ -115,6 +115,17 @@ impl OutageLog {
     pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         match event {
             ClusterEvent::AllServed(period) => self.periods.push(*period),
+            // The wait for a group's first server need not be recorded, but may be.
+            ClusterEvent::ServingStarted(starts) => {
+                let waits = starts.iter().filter(|it| !it.was_served);
+                let longest = waits.map(|it| it.unserved_for).max();
+                self.periods.extend(longest.map(|wait| UnservedPeriod {
+                    from: cluster.now().saturating_sub(wait),
+                    to: Some(cluster.now()),
+                    groups: 0,
+                    longest: 0,
+                }));
+            }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
                 // The driver reports the open outages that are stored.
                 self.recorded.retain(|_, outage| outage.to_ms.is_some());

@@ -55,7 +55,7 @@ fn single_faults_are_listed_with_a_cause_that_fits() {
     let (listed, fitting) = score.fitting();
     assert!(score.long_periods > 150, "{score:#?}");
     assert!(100 * score.listed >= 99 * score.long_periods, "{score:#?}");
-    assert!(100 * fitting >= 95 * listed, "{score:#?}");
+    assert_eq!(fitting, listed, "{score:#?}");
     assert_eq!((score.without_operation, score.spurious), (0, 0));
 }
 
@@ -72,6 +72,28 @@ fn end_of_an_outage_is_no_further_outage() {
         let score = score_of(&Scenario::parse(&scenario).unwrap(), 50);
         assert_eq!((score.recorded, score.listed), (50, 50), "{fault}");
     }
+}
+
+/// The node with the fastest clock reports expired leases before they have expired on the driver's clock.
+#[test]
+fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
+    let scenario = "duration = '1m30s'
+        cluster = { tables = 4 }
+        clocks = { clock-skew = '400ms' }
+        operation = [{ at = '30s', do = 'stall-store', for = '12s' }]";
+    let score = score_of(&Scenario::parse(scenario).unwrap(), 20);
+    assert_eq!((score.recorded, score.fitting()), (20, (20, 20)));
+}
+
+/// The batch that the node has applied last has no accepted lease, so its common expiration is two minutes ahead.
+#[test]
+fn holder_that_never_receives_its_accepted_leases_is_stalled() {
+    let scenario = "duration = '1m'
+        cluster = { tables = 4 }
+        failures = { catch-up = '3s' }
+        operation = [{ at = '1s', do = 'cut-watch', target = 'node2', for = '2m' }]";
+    let score = score_of(&Scenario::parse(scenario).unwrap(), 20);
+    assert_eq!((score.recorded, score.spurious), (20, 0));
 }
 
 #[test]
@@ -99,6 +121,44 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
             assert_outage(&run, cause);
         }
     }
+}
+
+#[test]
+fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
+    for (interval_ms, at_ms) in [
+        (500, 10_020),
+        (500, 10_230),
+        (2_000, 10_100),
+        (2_000, 10_900),
+    ] {
+        for connected in [0, 3] {
+            let run = run_scenario(&format!(
+                "duration = '30s'\ntables = 4\nexchange-nodes = {connected}\n\
+                 lease-interval = '{interval_ms}ms'\nmax-skew = '20ms'\n\
+                 operation = [{{ at = '{at_ms}ms', do = 'crash-node', node = 'node1' }}]"
+            ));
+            let measures = &run.result.measures;
+            let true_ms = measures.unserved.max().unwrap() / 1_000;
+            let recorded_ms = measures.outages[0].duration_ms(0);
+            // Half of the longest time between two reports, and some time for messages.
+            assert!(
+                recorded_ms.abs_diff(true_ms) <= interval_ms / 4 + 20,
+                "{recorded_ms} of {true_ms}"
+            );
+        }
+    }
+}
+
+#[test]
+fn move_that_waits_for_a_driver_is_not_listed_as_planned() {
+    let run = run_with(
+        "drivers = 2",
+        &[
+            "at = '30s'\ndo = 'drain-node'\nnode = 'node1'",
+            "at = '34500ms'\ndo = 'crash-driver'",
+        ],
+    );
+    assert_outage(&run, NoDriver);
 }
 
 #[test]

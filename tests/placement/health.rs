@@ -50,6 +50,31 @@ fn set_topology(harness: &mut Harness, numbers: &[u64]) {
 }
 
 #[test]
+fn reports_that_cross_the_first_renewal_after_a_gap_stall_no_node() {
+    let is_stalled = |it: &DriverEvent| matches!(it, DriverEvent::Stalled(_));
+    let mut harness = Harness::with_leases(30);
+    // The leases that were just published have 2.5 s to reach the nodes.
+    for (milliseconds, expected) in [(2_000, false), (3_000, true)] {
+        for _ in 0..milliseconds / 500 {
+            harness.input(Input::NodeReport(NodeReport {
+                done_until: None,
+                node: node(1).id,
+                sent: at(harness.time),
+                last_driver_time: None,
+                last_offer_time: None,
+                is_leaving: false,
+                pause: None,
+                leases: AppliedLeases::default(),
+            }));
+            report_clock(&mut harness, 2, 0);
+            report_clock(&mut harness, 3, 0);
+            harness.advance(500);
+        }
+        assert_eq!(harness.events.iter().any(is_stalled), expected);
+    }
+}
+
+#[test]
 fn acceptance_from_a_node_with_a_wrong_clock_counts_as_declined() {
     let mut harness = Harness::with_offer();
     let (holder, offer) = harness.offers.remove(0);

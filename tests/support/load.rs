@@ -59,6 +59,7 @@ pub fn show(view: &View) {
             starts: 1,
             membership: Default::default(),
             kept: None,
+            trusted_in_ms: None,
             clock_ahead_ms: 0.0,
         });
     }

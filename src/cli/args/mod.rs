@@ -49,8 +49,8 @@ pub(crate) struct AccessArgs {
     /// other machines can reach the address
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Allow HTTP requests that change the cluster: create or drop tables, move leases, and with
-    /// `run` inject faults
+    /// Allow HTTP requests that change the cluster: create or drop tables, move leases, drain,
+    /// add or remove nodes, and with `run` inject faults
     #[arg(long)]
     allow_faults: bool,
     #[command(flatten)]

@@ -169,6 +169,11 @@ impl InstanceArgs {
     /// A client for `--url`, if it is given.
     fn client(&self) -> Result<Option<Client>, CommandError> {
         match (&self.url, self.token_file.as_deref()) {
+            // The parser sees no conflict between flags before and after a subcommand.
+            (Some(_), _) if self.data != Path::new(DEFAULT_DATA) => {
+                let why = "--url and --data both select an instance: give only one of them";
+                Err(CommandError::Usage(why.to_owned()))
+            }
             (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
             (None, None) if self.tls.files()?.is_some() => {
                 let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --cacert";

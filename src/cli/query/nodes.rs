@@ -31,10 +31,10 @@ const MAX_IDLE_INTERVALS: u64 = 4;
 ///
 /// "share" is a node's number of leases over the average of the nodes that are up and not draining.
 /// The commands that change a node wait until the leases have moved, and need an instance that
-/// allows changes (see docs/HTTP.md). Ctrl-C ends the wait, not the change.
+/// runs with --allow-faults. Ctrl-C ends the wait, not the change.
 #[derive(Debug, Args)]
 #[command(
-    args_conflicts_with_subcommands = true,
+    mut_args = |arg| arg.global(true),
     after_help = "Examples:
   leasehold nodes
   leasehold nodes drain node2
@@ -80,8 +80,6 @@ struct Change {
     /// Name of the node
     #[arg(value_parser = parse_name)]
     name: String,
-    #[command(flatten)]
-    instance: InstanceArgs,
     /// Return as soon as the change is stored
     #[arg(long)]
     no_wait: bool,
@@ -93,22 +91,20 @@ struct Change {
         conflicts_with = "no_wait"
     )]
     timeout: humantime::Duration,
-    /// Print the nodes as JSON at the end
-    #[arg(long)]
-    json: bool,
 }
 
 impl Nodes {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        let (client, json) = (&self.instance.open()?, self.json);
         match self.command {
-            Some(Command::Drain(change)) => change.run(NodeCommand::Drain),
-            Some(Command::Resume(change)) => change.run(NodeCommand::Resume),
-            Some(Command::Add(change)) => change.run(NodeCommand::Add),
-            Some(Command::Remove(change)) => change.run(NodeCommand::Remove),
-            Some(Command::Traffic(traffic)) => traffic.run(),
+            Some(Command::Drain(change)) => change.run(NodeCommand::Drain, client, json),
+            Some(Command::Resume(change)) => change.run(NodeCommand::Resume, client, json),
+            Some(Command::Add(change)) => change.run(NodeCommand::Add, client, json),
+            Some(Command::Remove(change)) => change.run(NodeCommand::Remove, client, json),
+            Some(Command::Traffic(traffic)) => traffic.run(client, json),
             None => {
-                let nodes: api::Nodes = self.instance.open()?.get("/v1/nodes", &[])?;
-                print_with(|out| match self.json {
+                let nodes: api::Nodes = client.get("/v1/nodes", &[])?;
+                print_with(|out| match json {
                     true => write_json(out, &nodes),
                     false => print_nodes(out, &nodes.nodes),
                 })
@@ -118,9 +114,8 @@ impl Nodes {
 }
 
 impl Change {
-    fn run(self, command: NodeCommand) -> Result<(), CommandError> {
+    fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
         live::abort_on_signal()?;
-        let client = self.instance.open()?;
         let name = percent_encode(&self.name).replace('/', "%2F");
         let (method, path) = match command {
             NodeCommand::Drain | NodeCommand::Resume => {
@@ -138,9 +133,9 @@ impl Change {
                 ),
                 client.get("/v1/nodes", &[])?,
             ),
-            false => self.wait(&client, command)?,
+            false => self.wait(client, command)?,
         };
-        print_with(|out| match self.json {
+        print_with(|out| match json {
             true => write_json(out, &nodes),
             false => writeln!(out, "{text}"),
         })
@@ -161,15 +156,19 @@ impl Change {
             max_idle_ms: MAX_IDLE_INTERVALS * scenario.timings.lease_interval_ms,
             last_change: None,
         };
+        let add_hint = |error: CommandError| {
+            let hint = "The change is stored, and continues when a driver runs";
+            CommandError::Failed(format!("{}. {hint}", error.message()))
+        };
         let (started, bar) = (monotonic(), progress_bar("{wide_msg}"));
         let _status_line = StatusLineGuard::new(&bar);
         let (mut complete_since, mut has_hinted) = (None, false);
         loop {
-            let nodes: api::Nodes = client.get("/v1/nodes", &[])?;
+            let nodes: api::Nodes = client.get("/v1/nodes", &[]).map_err(add_hint)?;
             match wait.progress(&nodes) {
                 // The successors may not serve yet, for example if the node is down.
                 Progress::Complete(text) => {
-                    let status: Status = client.get("/v1/status", &[])?;
+                    let status: Status = client.get("/v1/status", &[]).map_err(add_hint)?;
                     let held: u64 = nodes.nodes.iter().map(|node| node.leases).sum();
                     let missing = status.groups.saturating_sub(held);
                     let waited_ms = complete_since
@@ -236,9 +235,10 @@ impl Wait<'_> {
                 _ => Progress::Waiting(format!("{name} is not listed")),
             };
         };
-        if self
-            .last_change
-            .is_none_or(|(leases, _)| leases != node.leases)
+        if node.trusted_in_ms.is_some()
+            || self
+                .last_change
+                .is_none_or(|(leases, _)| leases != node.leases)
         {
             self.last_change = Some((node.leases, nodes.time));
         }
@@ -283,10 +283,18 @@ impl Wait<'_> {
                             "{name} is a member, and {holds}.\nLeases move for even shares only with --balance count."
                         ))
                     }
+                    _ if node.trusted_in_ms > Some(self.max_idle_ms) => {
+                        Progress::Complete(format!(
+                            "{name} is a member, and {of_share}.\n{}",
+                            describe_trust(node).unwrap_or_default()
+                        ))
+                    }
                     _ if is_idle => Progress::Complete(format!(
-                        "{name} is a member, and {of_share}.\nIt has too few replicas for more, or has failed recently and gets them later."
+                        "{name} is a member, and {of_share}.\nNo more leases move to it: it has too few replicas, or does not serve in time."
                     )),
-                    _ => Progress::Waiting(format!("{name} {of_share}")),
+                    _ => Progress::Waiting(
+                        describe_trust(node).unwrap_or_else(|| format!("{name} {of_share}")),
+                    ),
                 }
             }
             (_, state) if is_idle => Progress::Failed(format!(
@@ -296,6 +304,15 @@ impl Wait<'_> {
             (_, state) => Progress::Waiting(format!("{name} is still {}", state.name())),
         }
     }
+}
+
+/// When a node that has returned gets its share.
+fn describe_trust(node: &NodeStatus) -> Option<String> {
+    let seconds = node.trusted_in_ms?.div_ceil(1_000);
+    let name = &node.name;
+    Some(format!(
+        "{name} was away recently: leases move to it in {seconds} s"
+    ))
 }
 
 /// The number of leases that each node has which is up and not draining, if their shares are even.
@@ -329,6 +346,10 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
         })
         .write(out)?;
     for node in nodes {
+        if let Some(text) = describe_trust(node).filter(|_| node.membership == MemberState::Member)
+        {
+            writeln!(out, "{text}")?;
+        }
         if let Some(kept) = &node.kept {
             let (leases, groups) = (
                 counted(kept.count, "lease"),
@@ -357,6 +378,7 @@ mod tests {
             state: state.to_owned(),
             membership,
             kept: None,
+            trusted_in_ms: None,
             leases,
             starts: 1,
             clock_ahead_ms: 0.0,

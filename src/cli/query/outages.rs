@@ -150,18 +150,30 @@ fn read_details(source: &Source, number: u64) -> Result<OutageDetails, CommandEr
     }
 }
 
+/// The time during which there was at least one outage.
+fn total_ms(outages: &[Outage], now: u64) -> u64 {
+    let period = |it: &Outage| (it.from_ms, it.to_ms.unwrap_or(now));
+    let mut periods: Vec<_> = outages.iter().map(period).collect();
+    periods.sort_unstable();
+    let (mut total, mut counted_until) = (0, 0);
+    for (from, to) in periods {
+        total += to.saturating_sub(from.max(counted_until));
+        counted_until = counted_until.max(to);
+    }
+    total
+}
+
 /// The number of outages, their durations and their causes.
 fn summarize(outages: &[Outage], now: u64) -> String {
     let Some(longest) = outages.iter().max_by_key(|it| it.duration_ms(now)) else {
         return String::new();
     };
-    let durations = outages.iter().map(|it| it.duration_ms(now));
     let is_exact = outages.iter().all(|it| it.to_ms.is_some() && !it.at_least);
     let mut text = format!(
         "{}, {}{} in total. `--explain {}` shows the longest, {}.\n",
         counted(outages.len() as u64, "outage"),
         if is_exact { "" } else { "≥" },
-        duration(durations.fold(0, u64::saturating_add)),
+        duration(total_ms(outages, now)),
         longest.number,
         marked_duration(longest, now),
     );
@@ -230,4 +242,31 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::outages::OutageCause;
+
+    #[test]
+    fn total_counts_overlapping_outages_once() {
+        let periods = [
+            (30, Some(35)),
+            (10, Some(20)),
+            (12, Some(14)),
+            (15, Some(22)),
+            (33, None),
+        ];
+        let outages = periods.map(|(from_ms, to_ms)| Outage {
+            number: 1,
+            from_ms,
+            to_ms,
+            partitions: 1,
+            nodes: Vec::new(),
+            cause: OutageCause::NodeLost,
+            at_least: false,
+        });
+        assert_eq!(total_ms(&outages, 40), 12 + 10);
+    }
 }

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use crate::cli::output::{
     CommandError, Table, bytes, count, counted, decimal, print_with, relative_time, write_json,
 };
-use crate::cli::query::InstanceArgs;
+use crate::cli::query::Client;
 use crate::server::api::{CountEntry, ExchangeStatus, TrafficSummary, TrafficTotals};
 
 /// Show connections and traffic between a placement driver and its node processes
@@ -16,25 +16,25 @@ use crate::server::api::{CountEntry, ExchangeStatus, TrafficSummary, TrafficTota
 /// Shows for each node the protocol version, the connection and the
 /// queued bytes, and the total traffic since the start of the instance. "revision" is that of the
 /// leases that were last sent to the node. "raw" is data before compression, "wire" all that was
-/// sent, with headers. The ratio is raw divided by wire.
+/// sent, with headers. The ratio is raw divided by wire. JSON is grouped by node, kind and method.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold nodes traffic\n  \
     leasehold nodes traffic --by node\n  \
     leasehold nodes traffic --url http://127.0.0.1:7117 --json")]
 pub(super) struct Traffic {
-    #[command(flatten)]
-    instance: InstanceArgs,
     /// How to group the traffic
-    #[arg(long, value_name = "WHAT", default_value = "kind")]
+    #[arg(
+        long,
+        value_name = "WHAT",
+        default_value = "kind",
+        conflicts_with = "json"
+    )]
     by: GroupBy,
     /// Show more columns: host, supported versions, connections, and input and output of the
     /// compressor
     #[arg(long, conflicts_with = "json")]
     wide: bool,
-    /// Print JSON, grouped by node, kind and method
-    #[arg(long, conflicts_with = "by")]
-    json: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -58,11 +58,10 @@ impl GroupBy {
 }
 
 impl Traffic {
-    pub(super) fn run(self) -> Result<(), CommandError> {
-        let client = self.instance.open()?;
+    pub(super) fn run(self, client: &Client, json: bool) -> Result<(), CommandError> {
         let exchange: ExchangeStatus = client.get("/v1/peers", &[])?;
         print_with(|out| {
-            if self.json {
+            if json {
                 write_json(out, &exchange)
             } else if exchange.peers.is_empty() && exchange.counts.is_empty() {
                 writeln!(

@@ -16,6 +16,9 @@ use crate::node::Node;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEvent {
     /// The node may serve these groups. A lease can come again with the same start, if it was prolonged after all.
+    ///
+    /// A request can begin before this event is read. The previous holder may have written until a moment ago, so the
+    /// first request under a lease must bring the group's data up to date.
     Acquired(Vec<LeaseId>),
     /// These leases are not prolonged. The node serves until they expire, within one lease interval.
     Ending(Vec<LeaseId>),

@@ -25,7 +25,7 @@ use crate::placement::rules::{Model, Rules};
 const MAX_PLANNED_MOVE_MS: u64 = 1_000;
 
 /// What a node reports counts only if it is at least this long after its last outage, milliseconds. Its clock can differ
-/// from the driver's, and the batch that has ended the outage needs time to reach it.
+/// from the driver's, and the batch that has ended the outage needs time to reach it. It shrinks with short leases.
 const MIN_REPORTED_MS: u64 = 500;
 
 /// Maximum number of changed outages that wait to be stored. The oldest one is dropped.
@@ -216,20 +216,24 @@ impl OutageDetector {
         };
         let (id, node) = (report.node, self.evidence.node(report.node));
         let mut recorded_until = node.recorded_until.max(self.recorded_until);
+        let min_ms = self.evidence.timings.scaled(MIN_REPORTED_MS);
         if let Some(pause) = report.pause {
             let to = sent.saturating_sub(pause.ended_ms_ago);
             let from = to.saturating_sub(pause.duration_ms).max(recorded_until);
-            if to >= from.saturating_add(MIN_REPORTED_MS) {
+            if to >= from.saturating_add(min_ms) {
                 self.record_pause(id, from, to, groups);
                 recorded_until = to;
             }
         }
         let (time, early_stop) = (report.sent.physical(), self.early_stop_ms());
-        let expired_for = (report.leases.expiration)
-            .and_then(|expiration| (time + early_stop).checked_sub(expiration.physical()));
-        let is_renewed = self.batch.common_expiration().physical() > now + early_stop;
-        let is_new = !node.has_missed_renewal
-            && sent >= recorded_until.max(node.served_again_at) + MIN_REPORTED_MS;
+        let (stored, timings) = (self.batch.common_expiration(), &self.evidence.timings);
+        let valid_until = report.leases.valid_until(stored, timings.lease_interval_ms);
+        let expired_for = valid_until.and_then(|it| (time + early_stop).checked_sub(it.physical()));
+        // Leases that no batch has renewed expire first on the clock that is ahead. That is no fault of its node.
+        let ahead_ms = u64::from(valid_until >= Some(stored)) * timings.max_skew_ms;
+        let is_renewed = stored.physical() > now + early_stop + ahead_ms;
+        let is_new =
+            !node.has_missed_renewal && sent >= recorded_until.max(node.served_again_at) + min_ms;
         match expired_for {
             Some(expired_for) if is_renewed && is_new => {
                 // A clock that has stepped shows a time that has not passed.
@@ -779,9 +783,8 @@ impl OpenOutage {
     /// Gives the outage the next number, unless it has one or is a planned move that is not late. Returns whether it has one.
     fn assign_number(&mut self, last_number: &mut u64, now: u64) -> bool {
         let outage = &mut self.record.outage;
-        let is_planned = [OutageCause::LeaseMoved, OutageCause::NodeStopped]
-            .contains(&outage.cause)
-            && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS;
+        let is_planned =
+            outage.cause.is_planned() && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS;
         if outage.number == 0 && !is_planned {
             *last_number = last_number.saturating_add(1);
             outage.number = *last_number;

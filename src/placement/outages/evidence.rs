@@ -61,7 +61,7 @@ pub(super) struct NodeEvidence {
     reported_at: Option<u64>,
     /// Time between its last two reports.
     report_interval: u64,
-    /// Time and common expiration of the newest batch that it has reported.
+    /// Time and expiration of the newest batch that it has reported.
     pub applied: Option<(u64, u64)>,
     /// Whether it has announced its end.
     is_leaving: bool,
@@ -279,6 +279,9 @@ impl Evidence {
             self.blame_holder(lapse, renewed_at, &mut diagnosis);
         }
         if let Some(time) = self.activated_at.filter(|time| *time > renewed_at) {
+            if diagnosis.cause.is_planned() && time > lapse.at {
+                diagnosis.cause = OutageCause::NoDriver;
+            }
             let (text, setting) = ("a driver became active", Some(Setting::Takeover));
             (diagnosis.steps).push(self.step(time, StepKind::DriverActive, text, setting));
         }
@@ -359,7 +362,8 @@ impl Evidence {
                 let text = format!("last report of {name}");
                 add_step(time, StepKind::LastReport, text, None);
                 // It has stopped before its next report was due.
-                let is_silent = time + 2 * MAX_REPORT_INTERVAL_MS < lapse.at;
+                let is_silent =
+                    Some(time) < left_at || time + 2 * MAX_REPORT_INTERVAL_MS < lapse.at;
                 let stopped_at = (time + node.report_interval / 2).min(lapse.at);
                 diagnosis.from = if is_silent { stopped_at } else { lapse.at };
             }

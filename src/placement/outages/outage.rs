@@ -36,6 +36,13 @@ impl Outage {
     }
 }
 
+impl OutageCause {
+    /// Whether the leases have ended on purpose.
+    pub fn is_planned(self) -> bool {
+        matches!(self, Self::LeaseMoved | Self::NodeStopped)
+    }
+}
+
 macro_rules! causes {
     ($($(#[doc = $doc:literal])+ $variant:ident $name:literal,)*) => {
         /// Why partitions were not served. If an outage lasted long for another reason than the one that began it, that

@@ -134,7 +134,8 @@ function updateRow(item, node, i, groups) {
   const details = isDriver() ? (node.state === 'up' ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
   const membership = isMember || part('.state').textContent === node.membership ? '' : `${node.membership}, `;
   const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} without another replica, ` : '';
-  setText(part('.details'), `${membership}${kept}${id}, ${details}`);
+  const trust = isMember && node.trusted_in_ms ? `gets its share in ${Math.ceil(node.trusted_in_ms / 1_000)} s, ` : '';
+  setText(part('.details'), `${membership}${kept}${trust}${id}, ${details}`);
   setText(part('.drain'), isMember ? 'Drain' : 'Resume');
   part('.drain').title = isMember ? 'Move the leases to other nodes' : 'Give the node leases again';
   part('.details').title = node.id ?? '';

@@ -4,20 +4,21 @@
 //! waits only until the drivers have had enough time since the last fault that does prevent
 //! renewals.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{Event, StoreCall};
+use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::members::MemberState;
 use crate::cluster::network::LinkState;
 use crate::cluster::scenario::{Action, Process, Scenario};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{NodeId, NodeName};
-use crate::placement::messages::{StoreReply, StoreRequest};
+use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::topology::Topology;
+use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::negotiation::{candidates, is_candidate};
 use crate::placement::rules::Rules;
 use crate::sim::check::liveness::recovery_time;
@@ -128,6 +129,9 @@ pub(crate) struct AvailabilityCheck {
     /// Last time at which a message between any processes could be lost or delayed.
     impaired_at: Micros,
     nodes: Vec<NodeHistory>,
+    /// For each driver: its last topology, and the nodes that it has lost or not reached since its start. A fault of one
+    /// link is not in the cluster's topology, but that driver rightly counts it against the node.
+    lost_by_driver: BTreeMap<usize, (Topology, BTreeSet<NodeName>)>,
     /// The earliest expiration of the leases that are to be prolonged in the latest batch that watchers
     /// were sent, milliseconds.
     earliest_expiration: Option<u64>,
@@ -202,6 +206,9 @@ impl AvailabilityCheck {
         ) {
             self.changed_at = now;
         }
+        if let Event::DriverUp(driver) = event {
+            self.lost_by_driver.remove(driver);
+        }
         match event {
             Event::WatchSent { event, .. } => {
                 let Some(update) = &event.update else {
@@ -235,6 +242,22 @@ impl AvailabilityCheck {
                 Ok(())
             }
             _ => Ok(()),
+        }
+    }
+
+    pub fn on_cluster_event(&mut self, event: &ClusterEvent) {
+        match event {
+            ClusterEvent::Topology(driver, new) => {
+                let (old, lost) = self.lost_by_driver.entry(*driver).or_default();
+                let is_lost = |it: &Incarnation| !new.is_leaving(it) && !new.is_alive(it.id);
+                lost.extend(old.nodes().filter(is_lost).map(|node| node.name));
+                old.clone_from(new);
+            }
+            ClusterEvent::Driver(driver, DriverEvent::Unreachable(node)) => {
+                let (_, lost) = self.lost_by_driver.entry(*driver).or_default();
+                lost.insert(node.clone());
+            }
+            _ => {}
         }
     }
 
@@ -493,6 +516,7 @@ impl AvailabilityCheck {
                 let is_healthy = id.is_some_and(|id| history.is_healthy_since(id, window_start));
                 is_healthy
                     && history.absences.is_empty()
+                    && !(self.lost_by_driver.values()).any(|(_, lost)| lost.contains(name))
                     && history.is_draining.was(false, window_start)
             })
         };

@@ -184,6 +184,7 @@ impl Observer for Checker {
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.message_log.on_cluster_event(cluster, event);
+        self.availability.on_cluster_event(event);
         let result = match event {
             ClusterEvent::LeasesApplied(index, id, update) => {
                 self.serving.on_applied(cluster, *index, *id, update);

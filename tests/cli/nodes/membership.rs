@@ -53,3 +53,28 @@ fn nodes_are_drained_resumed_removed_and_added_again() {
         status.nodes.iter().all(|node| node.leases == 20)
     });
 }
+
+#[test]
+fn node_that_has_crashed_is_listed_with_the_time_until_it_gets_leases() {
+    let instance = Instance::start(&["--nodes", "2", "--replicas", "2"]);
+    let nodes = |arguments: &[&str]| run(&[&["nodes", "--url", &instance.url], arguments].concat());
+    let _a = Node::start(&instance, "a", &[]);
+    let b = Node::start(&instance, "b", &[]);
+    instance.until("the shares are even", |status| {
+        status.nodes.len() == 2 && status.nodes.iter().all(|node| node.leases == 20)
+    });
+    drop(b);
+    instance.until("a has all leases", |status| status.nodes[0].leases == 40);
+    let _b = Node::start(&instance, "b", &[]);
+    instance.until("b is back", |status| {
+        status.nodes[1].trusted_in_ms.is_some()
+    });
+    for arguments in [&[][..], &["resume", "b"]] {
+        let output = text(&nodes(arguments));
+        assert!(
+            output.contains("b was away recently: leases move to it in "),
+            "{output}"
+        );
+    }
+    assert!(failure(&nodes(&["drain", "a", "--data", "other"]), 2).contains("only one of them"));
+}

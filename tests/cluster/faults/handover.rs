@@ -2,9 +2,11 @@
 
 use leasehold::cluster::event::ClusterEvent;
 use leasehold::cluster::members::MemberState;
+use leasehold::cluster::scenario::{Action, Scenario};
 use leasehold::placement::messages::DriverEvent;
+use leasehold::placement::outages::OutageCause;
 
-use crate::recorded_run::{RecordedRun, run_scenario};
+use crate::recorded_run::{RecordedRun, run_scenario, run_with};
 
 /// Runs 300 groups for three minutes: with nodes that watch the store, and with nodes that get packets.
 fn run(nodes: u32, settings: &str, operations: &[&str]) -> [RecordedRun; 2] {
@@ -52,6 +54,30 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
                 longest_gap_ms(&run)
             );
             assert_eq!(outages(&run), 0, "{operation}");
+        }
+    }
+}
+
+/// With slow links a Done crosses the batch with the next leases. While most leases end, theirs is the common expiration.
+#[test]
+fn planned_moves_make_no_node_look_stalled() {
+    let mut scenario = Scenario::parse(
+        "duration = '5m'
+         cluster = { tables = 4, partitions = 5 }
+         [swarm]
+         from = '15s'
+         until = '4m'
+         always = ['rolling-restart', 'drain-node', 'resume-node', 'add-node', 'resign']",
+    )
+    .unwrap();
+    let swarm = scenario.swarm.as_mut().unwrap();
+    swarm.without = Action::ALL.to_vec();
+    swarm.without.retain(|it| !swarm.always.contains(it));
+    for seed in 0..40 {
+        let result = run_with(&scenario.for_seed(seed), &mut ());
+        assert_eq!(result.violation, None, "seed {seed}");
+        for outage in result.measures.outages {
+            assert_ne!(outage.cause, OutageCause::NodeStalled, "seed {seed}");
         }
     }
 }

@@ -102,3 +102,25 @@ fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
         assert_eq!(run.result.measures.unserved_at_end, 0, "seed {seed}");
     }
 }
+
+/// driver1 loses node2 again and again while it is the standby. Later it prefers node1, which has failed less often.
+#[test]
+fn node_that_only_one_driver_has_lost_is_not_taken_for_reliable() {
+    let run = run_scenario(
+        "duration = '2m30s'
+         tables = 4
+         nodes = 2
+         replicas = 2
+         drivers = 2
+         exchange-nodes = 2
+         detection = '155ms'
+         operation = [
+           { at = '10s', do = 'corrupt-packets', from = 'driver1', to = 'node2', for = '20s', percent = 10 },
+           { at = '50s', do = 'pause-driver', for = '3s' },
+           { at = '100s', do = 'restart-node', node = 'node1', down = '1s' },
+           { at = '105s', do = 'restart-node', node = 'node1', down = '1s' },
+           { at = '110s', do = 'restart-node', node = 'node1', down = '1s' },
+           { at = '130s', do = 'create-tables', count = 1 }]",
+    );
+    assert!(run.lease_count("node1", 135.0) > 0);
+}
