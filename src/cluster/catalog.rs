@@ -375,11 +375,6 @@ impl<'a> Placement<'a> {
         replicas: usize,
         old_sets: &[Arc<[Replica]>],
     ) -> Self {
-        let hash = |name: &str| {
-            (name.bytes()).fold(0, |state, byte| {
-                SplitMix64::new(state ^ u64::from(byte)).next()
-            })
-        };
         let indexes: BTreeMap<_, _> = new.iter().zip(0..).collect();
         let left = |set: &Arc<[Replica]>| {
             let voters = set.iter().filter(|replica| replica.is_voter);
@@ -390,7 +385,7 @@ impl<'a> Placement<'a> {
         Self {
             nodes: new
                 .iter()
-                .map(|name| (name, hash(name), !old.contains(name)))
+                .map(|name| (name, SplitMix64::hash(0, name), !old.contains(name)))
                 .collect(),
             replicas,
             old_sets: old_sets.iter().map(left).collect(),

@@ -312,6 +312,11 @@ impl SplitMix64 {
         mix(self.0)
     }
 
+    /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and leases go.
+    pub(crate) fn hash(seed: u64, name: &str) -> u64 {
+        (name.bytes()).fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())
+    }
+
     /// Returns a number below `bound`: the high half of a 128-bit product.
     pub const fn below(&mut self, bound: u64) -> u64 {
         ((self.next() as u128 * bound as u128) >> 64) as u64

@@ -208,10 +208,7 @@ pub(crate) fn choose_holder(
 
 /// A hash of (name, group). Must be the same in every release: it decides which node gets a lease.
 fn hash(name: &str, group: GroupId) -> u64 {
-    let mixed = name.bytes().fold(group.packed(), |state, byte| {
-        SplitMix64::new(state ^ u64::from(byte)).next()
-    });
-    SplitMix64::new(mixed).next()
+    SplitMix64::new(SplitMix64::hash(group.packed(), name)).next()
 }
 
 #[cfg(test)]
