@@ -339,7 +339,9 @@ impl KeyRange<'_> {
             let ideal = self.begin + part as f64 * self.part_weight();
             let next = self.points.partition_point(|point| point.begin < ideal);
             let neighbours = self.points.iter().skip(next.saturating_sub(1)).take(2);
-            let unused = neighbours.filter(|point| point.begin > last);
+            // In a sample, the first key of the range can be a point with a later position.
+            let is_after_first = |point: &Point| Some(&point.key) > self.first.as_ref();
+            let unused = neighbours.filter(|point| point.begin > last && is_after_first(point));
             let closest = unused.min_by(|a, b| {
                 let distance = |point: &Point| (point.begin - ideal).abs();
                 distance(a).total_cmp(&distance(b))

@@ -285,6 +285,49 @@ fn any_statistics() -> impl Strategy<Value = Vec<TableStatistics>> {
     prop::collection::vec(statistics, 0..4)
 }
 
+/// Asserts what holds for the split and the hot keys of any distribution.
+fn assert_consistent(distribution: &WeightDistribution, parts: usize) {
+    let split = split(distribution, parts);
+    let (boundaries, parts) = (&split.boundaries, parts.max(1));
+    let ascend = boundaries.is_sorted_by(|a, b| a.key < b.key && a.position < b.position);
+    let are_inside = boundaries
+        .iter()
+        .all(|it| it.position > 0.0 && it.position < 1.0);
+    assert!(
+        boundaries.len() < parts && ascend && are_inside,
+        "{split:?}"
+    );
+    assert!(
+        (0.999..parts as f64 + 1e-6).contains(&split.imbalance),
+        "{split:?}"
+    );
+    let hot = hot_keys(distribution)
+        .into_iter()
+        .map(|it| (it.key, it.share));
+    let shares: BTreeMap<_, _> = hot.collect();
+    assert!(shares.values().sum::<f64>() < 1.0 + 1e-6, "{shares:?}");
+}
+
+/// Random keys rarely include a hot key together with its successor, so this test tries all combinations.
+#[test]
+fn all_samples_of_adjacent_keys_are_split_consistently() {
+    let keys: [&[u8]; 7] = [b"", b"\0", b"a", b"b", b"b\0", b"b\0\0", b"ba"];
+    for combination in 0..4_usize.pow(keys.len() as u32) {
+        let mut statistics = TableStatistics::new(StatisticsMode::Distinct);
+        for (index, key) in keys.into_iter().enumerate() {
+            match [0, 1, 1_000, u64::MAX / 3][(combination >> (2 * index)) & 3] {
+                0 => {}
+                weight => statistics.add(key, weight),
+            }
+        }
+        for _level in 0..3 {
+            let distribution = WeightDistribution::of([&statistics], 1);
+            (2..7).for_each(|parts| assert_consistent(&distribution, parts));
+            statistics.downsample();
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn boundaries_ascend_and_number_less_than_the_parts(
@@ -292,14 +335,6 @@ proptest! {
         sampling_interval in prop::sample::select(vec![1, 10]),
         parts in 0..40_usize,
     ) {
-        let distribution = WeightDistribution::of(&statistics, sampling_interval);
-        let split = split(&distribution, parts);
-        prop_assert!(split.boundaries.len() < parts.max(1));
-        prop_assert!(split.boundaries.is_sorted_by(|a, b| a.key < b.key && a.position < b.position));
-        prop_assert!(split.boundaries.iter().all(|it| it.position > 0.0 && it.position < 1.0));
-        prop_assert!(split.imbalance >= 0.999 && split.imbalance <= parts.max(1) as f64 + 1e-6);
-        let hot = hot_keys(&distribution).into_iter().map(|it| (it.key, it.share));
-        let shares: BTreeMap<_, _> = hot.collect();
-        prop_assert!(shares.values().sum::<f64>() < 1.0 + 1e-6);
+        assert_consistent(&WeightDistribution::of(&statistics, sampling_interval), parts);
     }
 }
