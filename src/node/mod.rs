@@ -38,6 +38,9 @@ use crate::sketch::statistics::KeySnapshot;
 /// Time until the node connects to a driver again, microseconds.
 const RECONNECT_DELAY: u64 = 250_000;
 
+/// Shorter pauses of the process are not reported, milliseconds. It shrinks with short leases.
+const MIN_PAUSE_MS: u64 = 1_000;
+
 /// Settings of a node that all its incarnations share.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -519,7 +522,10 @@ impl Node {
     /// While the node follows a driver, its heartbeats make it run regularly.
     fn detect_pause(&mut self, now: u64) {
         let followed = self.held.as_ref().filter(|held| held.driver.is_some());
-        let max_gap_ms = followed.map(|held| held.welcome.heartbeat_ms.saturating_mul(2));
+        let max_gap_ms = followed.map(|held| {
+            let min_ms = scaled(MIN_PAUSE_MS, held.welcome.lease_interval_ms);
+            held.welcome.heartbeat_ms.saturating_mul(2).max(min_ms)
+        });
         self.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
     }
 

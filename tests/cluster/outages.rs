@@ -149,6 +149,27 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
     }
 }
 
+/// A node that is lost just before its pause ends can have two outages: the pause, and the move of its leases.
+#[test]
+fn pause_below_a_second_is_listed_with_short_leases() {
+    for pause_ms in [300, 400, 600, 900] {
+        for (seed, connected) in (0..10).flat_map(|seed| [(seed, 0), (seed, 3)]) {
+            let scenario = format!(
+                "seed = {seed}\nduration = '15s'\ntables = 4\nexchange-nodes = {connected}\n\
+                 lease-interval = '500ms'\nmax-skew = '20ms'\n\
+                 operation = [{{ at = '10s', do = 'pause-node', node = 'node1', for = '{pause_ms}ms' }}]"
+            );
+            let measures = run_scenario(&scenario).result.measures;
+            let true_ms = measures.unserved.max().unwrap() / 1_000;
+            let recorded_ms: u64 = measures.outages.iter().map(|it| it.duration_ms(0)).sum();
+            assert!(
+                recorded_ms.abs_diff(true_ms) <= 145,
+                "{recorded_ms} of {true_ms}: {scenario}"
+            );
+        }
+    }
+}
+
 #[test]
 fn move_that_waits_for_a_driver_is_not_listed_as_planned() {
     let run = run_with(

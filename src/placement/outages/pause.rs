@@ -2,9 +2,6 @@
 
 use crate::model::lease::Pause;
 
-/// Shorter pauses are not reported, milliseconds.
-const MIN_PAUSE_MS: u64 = 1_000;
-
 /// A pause is in all reports for this time after its end, because reports can be lost. Milliseconds.
 const REPORTED_FOR_MS: u64 = 10_000;
 
@@ -18,10 +15,11 @@ pub struct PauseDetector {
 }
 
 impl PauseDetector {
-    /// Records that the process runs. It runs again within `max_gap`; `None` if no timer ensures that.
+    /// Records that the process runs. If its next run is more than `max_gap` later, that is a pause. `None` if no timer
+    /// makes it run within such a time.
     pub fn on_run(&mut self, now: u64, max_gap: Option<u64>) {
         if let Some((last, max_gap)) = self.last_run
-            && now.saturating_sub(last) > max_gap.max(MIN_PAUSE_MS)
+            && now.saturating_sub(last) > max_gap
         {
             self.last_pause = Some((last, now));
         }
