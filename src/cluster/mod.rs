@@ -685,7 +685,8 @@ impl Cluster {
     /// Whether at least one driver can renew leases and no fault affects any driver that can. Then they run,
     /// their clocks are right, and the store answers with an extra delay of at most `store_delay`
     /// microseconds. The batches of one of them reach the store, but that may be a standby: see
-    /// [`is_active_driver_blocked`](Self::is_active_driver_blocked).
+    /// [`is_active_driver_blocked`](Self::is_active_driver_blocked). A standby that may reach no node does not count,
+    /// because it does not take over.
     pub fn can_renew(&self, store_delay: Micros) -> bool {
         let stored = self.store.latest().map(|batch| batch.required_version);
         let required_version = stored.unwrap_or_default();
@@ -700,6 +701,7 @@ impl Cluster {
         let has_slow_driver = drivers.clone().any(is_too_slow);
         let can_write = |driver: &DriverProcess| {
             self.now() >= driver.blocked_until
+                && (driver.is_active() || driver.reaches_any(&self.nodes, &self.network))
                 && !is_too_slow(driver)
                 && (!has_slow_driver || driver.reaches_all(self.nodes.len(), &self.network))
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, ProcessClock};
+use crate::cluster::process::{Mailbox, NodeProcess, ProcessClock};
 use crate::cluster::scenario::{CrashPoint, Process};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
@@ -116,6 +116,15 @@ impl DriverProcess {
     pub fn reaches_all(&self, nodes: usize, network: &Network) -> bool {
         let driver = Process::Driver(self.index);
         (0..nodes).all(|node| !network.has_faults_between(driver, Process::Node(node)))
+    }
+
+    /// Whether it must know of a node that is up: one that watches the store, or has a link to it without faults.
+    pub fn reaches_any(&self, nodes: &[NodeProcess], network: &Network) -> bool {
+        let driver = Process::Driver(self.index);
+        let mut up = nodes.iter().filter(|node| node.away_since().is_none());
+        up.any(|node| {
+            !node.uses_push() || !network.has_faults_between(driver, Process::Node(node.index))
+        })
     }
 
     /// The clocks of the driver's machine.

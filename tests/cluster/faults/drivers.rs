@@ -3,7 +3,7 @@
 use leasehold::cluster::event::ClusterEvent;
 use leasehold::placement::messages::DriverEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
+use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations, run_with_packets};
 
 fn crash_count(run: &RecordedRun) -> usize {
     run.count(|event| matches!(event, ClusterEvent::DriverDown(_)))
@@ -64,6 +64,17 @@ fn paused_driver_steps_down_after_it_was_replaced() {
         "{stepped_down:?}"
     );
     run.assert_no_elections_after(30.0);
+}
+
+/// Meanwhile no driver can renew, so the expired leases are no violation.
+#[test]
+fn standby_that_reaches_no_node_takes_over_when_it_does_again() {
+    let run = run_with_packets(&[
+        "at = '5s'\ndo = 'partition'\nfrom = 'driver2'\nto = 'nodes'\nfor = '45s'",
+        "at = '10s'\ndo = 'block-batches'\ntarget = 'driver1'\nfor = '50s'",
+    ]);
+    let active = run.active_after(2, 10.0).unwrap();
+    assert!((50.0..58.0).contains(&active), "{active}");
 }
 
 #[test]
