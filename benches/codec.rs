@@ -16,12 +16,12 @@ use criterion::measurement::WallTime;
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main,
 };
-use leasehold::codec::samples::Sample;
-use leasehold::codec::{self, Format, LeaseBatchView};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::ids::GroupKind;
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::samples::Sample;
+use leasehold::internals::codec::{self, Format, LeaseBatchView};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::ids::GroupKind;
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::Workload;
 
 const WORKLOADS: [Workload; 3] = [Workload::Reference, Workload::Steady, Workload::Churn];
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.
@@ -47,7 +47,7 @@ fn codec(criterion: &mut Criterion) {
             let id = |way: &str, step: &str| BenchmarkId::new(way, step);
 
             group.bench_function(id("rows", "to_vec"), |bencher| {
-                bencher.iter(|| black_box(batch.rows()).to_vec());
+                bencher.iter(|| black_box(batch.rows()).contiguous().into_owned());
             });
             for format in FORMATS {
                 serialize_and_deserialize(&mut group, format, &batch);

@@ -13,12 +13,12 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use leasehold::codec::DeltaLog;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, Incarnation};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::{SplitMix64, Workload};
+use leasehold::internals::codec::DeltaLog;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, Incarnation};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::{SplitMix64, Workload};
 
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.
 const TABLES: [u32; 3] = [40, 1000, 40_000];
@@ -31,7 +31,10 @@ fn granted(batch: &LeaseBatch, count: usize) -> (LeaseBatch, Vec<GroupId>) {
     let timestamp = |physical| HybridTimestamp::new(physical, 0).unwrap();
     let mut changes = BTreeMap::new();
     while changes.len() < count {
-        let row = &batch.rows()[random.below(batch.len() as u64) as usize];
+        let row = batch
+            .rows()
+            .get(random.below(batch.len() as u64) as usize)
+            .unwrap();
         let nodes = batch.dictionary().nodes().len() as u64;
         let (id, name) = batch.dictionary().node(random.below(nodes) as u32);
         let start = now + random.below(50);

@@ -10,8 +10,6 @@
 //!
 //! The successors on etcd do what is fastest there: they watch one key of the old owner, not all, know which keys to take,
 //! and send all their transactions of 1,000 keys at once.
-//!
-//! The last table compares the packet of a list of leases with a columnar block of the same list.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -25,17 +23,9 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp};
-use leasehold::daemon::clock::uptime;
-use leasehold::exchange::block::{self, Block, Column, Values};
-use leasehold::exchange::config::{BatchingConfig, ConnectionConfig};
-use leasehold::exchange::endpoint::Endpoint;
-use leasehold::exchange::message::Hello;
-use leasehold::exchange::node_connection::NodeConnection;
-use leasehold::exchange::packet::SUPPORTED_VERSIONS;
-use leasehold::model::workload::SplitMix64;
-use leasehold::{
-    EmbeddedNode, HybridTimestamp, Incarnation, LeaseEvent, LeaseId, NodeId, NodeOptions,
-};
+use leasehold::internals::daemon::clock::uptime;
+use leasehold::internals::model::workload::SplitMix64;
+use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
 
 const PARTITIONS: usize = 25_000;
 const KEYS_PER_TRANSACTION: usize = 1_000;
@@ -68,7 +58,6 @@ fn main() {
         }
         _ => {
             compare_systems();
-            compare_packets();
         }
     }
 }
@@ -354,89 +343,4 @@ async fn take_keys(client: &Client, keys: &[String], number: usize, lease: i64) 
         }
     });
     futures_util::future::join_all(transactions).await;
-}
-
-/// A list of leases as the packet Ready has it, and as a block in a packet. Neither is compressed.
-fn compare_packets() {
-    const HEADER_BYTES: usize = 17;
-    let (mut node, mut random) = (connect(), SplitMix64::new(1));
-    println!("\nlist of leases   packet   block   time to write the block over the packet");
-    for count in [1, 25, 4_167] {
-        let mut leases = Vec::new();
-        for partition in (0..).filter(|_| random.below(6) == 0).take(count) {
-            let group = format!("table/{}/{}", 1 + partition / 25, partition % 25)
-                .parse()
-                .unwrap();
-            let start = HybridTimestamp::MIN.plus_millis(1_800_000_000_000);
-            leases.push(LeaseId { group, start });
-        }
-        let (packet_bytes, packet_time) = measure(|| {
-            node.ready(&leases);
-            node.poll_transmit(1).unwrap().len()
-        });
-        let (block_bytes, block_time) = measure(|| {
-            let column = |name, value: fn(&LeaseId) -> i64| {
-                Column::new(name, Values::I64(leases.iter().map(value).collect()))
-            };
-            let columns = vec![
-                column("table", |it| it.group.object().into()),
-                column("partition", |it| it.group.partition().into()),
-                column("start", |it| it.start.packed() as i64),
-            ];
-            let mut bytes = Vec::new();
-            block::encode(&Block::new(columns).unwrap(), &mut bytes).unwrap();
-            HEADER_BYTES + bytes.len()
-        });
-        println!(
-            "{count:14}{packet_bytes:7} B{block_bytes:6} B{:7.1}",
-            block_time / packet_time
-        );
-    }
-}
-
-/// The result of a function, and its shortest time in seconds.
-fn measure(mut function: impl FnMut() -> usize) -> (usize, f64) {
-    let runs = (0..200).map(|_| {
-        let started = Instant::now();
-        (function(), started.elapsed().as_secs_f64())
-    });
-    runs.min_by(|a, b| a.1.total_cmp(&b.1)).unwrap()
-}
-
-/// A node's connection to a driver on its own machine, after the handshake.
-fn connect() -> NodeConnection {
-    let (host, versions, batching) = (
-        "host".to_owned(),
-        SUPPORTED_VERSIONS,
-        BatchingConfig::default(),
-    );
-    let mut driver = Endpoint::new(ConnectionConfig {
-        node_count: 1,
-        host: host.clone(),
-        versions,
-        batching,
-        max_skew_ms: 500,
-        lease_interval_ms: 5_000,
-        catch_up_ms: 0,
-        heartbeat_ms: 250,
-    });
-    let node = Incarnation {
-        name: "a".into(),
-        id: NodeId::from_halves(1, 1),
-    };
-    let mut node = NodeConnection::new(
-        1,
-        Hello {
-            node,
-            host,
-            versions,
-            address: None,
-        },
-        &batching,
-    );
-    driver.add_connection(1, 1);
-    driver.receive(1, 1, &node.poll_transmit(1).unwrap(), &mut Vec::new());
-    node.receive(1, &driver.poll_transmit(1, 1, 1).unwrap(), &mut Vec::new());
-    while node.poll_transmit(1).is_some() {}
-    node
 }

@@ -9,9 +9,9 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use leasehold::codec::{Format, encode};
-use leasehold::metastorage::sled::disk_size;
-use leasehold::model::workload::{RENEWAL_INTERVAL_MS, Workload};
+use leasehold::internals::codec::{Format, encode};
+use leasehold::internals::metastorage::sled::disk_size;
+use leasehold::internals::model::workload::{RENEWAL_INTERVAL_MS, Workload};
 
 const DUMP_BYTES: usize = 1_000_000_000;
 

@@ -21,10 +21,10 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold::model::ids::{Incarnation, NodeId, ObjectId};
-use leasehold::model::lease::LoadReport;
-use leasehold::sketch::encoding::{Decoder, Encoding, chunks};
-use leasehold::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
+use leasehold::internals::model::ids::{Incarnation, NodeId, ObjectId};
+use leasehold::internals::model::lease::LoadReport;
+use leasehold::internals::sketch::encoding::{Decoder, Encoding, chunks};
+use leasehold::internals::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 use peak_alloc::PeakAlloc;
 use serde_json::{Value, json};
 use support::{Options, measure, median, number};

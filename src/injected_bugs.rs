@@ -77,6 +77,16 @@ bugs! {
     SuccessorNotChecked "a prepared successor gets the lease although it has left the topology",
 }
 
+impl Bug {
+    /// The bug that skips the wait for lost leases, when a driver has read the batch of this revision.
+    pub(crate) const fn no_wait_after(revision: u64) -> Self {
+        match revision {
+            0 => Self::NoWaitAfterDeletion,
+            _ => Self::NoWaitAfterRestore,
+        }
+    }
+}
+
 #[cfg(test)]
 thread_local! {
     static ENABLED_BUG: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };

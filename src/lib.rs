@@ -1,7 +1,15 @@
 //! **leasehold**: a lease manager for a cluster's metadata that you can simulate, run and measure.
 //!
-//! The library reads and writes lease batches in several byte formats, has the placement driver and the
-//! nodes as state machines without I/O, and simulates clusters of them under faults.
+//! The library reads and writes lease batches in several byte formats, simulates clusters under faults, forecasts
+//! their outages, and makes a program a node of a real cluster.
+//!
+//! | to | begin at |
+//! |---|---|
+//! | read and write leases | [`decode`], [`encode`], [`LeaseBatch`] |
+//! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
+//! | forecast outages and stored bytes | [`plan`] |
+//! | import a dump of Apache Ignite 3 | `import`, with the feature `program` |
+//! | hold leases in your program | `EmbeddedNode`, with the feature `program` |
 //!
 //! # Cargo features
 //!
@@ -12,7 +20,7 @@
 //! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `program` | a C compiler |
 //! | `etcd` | leases stored in etcd. Includes `tls` | `protoc` |
 //!
-//! To use the formats, the protocol or the simulator in a program of your own, leave out the default features:
+//! To use the formats or the simulator in a program of your own, leave out the default features:
 //!
 //! ```toml
 //! [dependencies]
@@ -50,81 +58,79 @@
 //! let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new()))?;
 //! simulation.run_for(Duration::from_secs(60), &mut ())?;
 //! let stored = read_leases(simulation.store(), None)?.expect("a batch is stored");
-//! assert_eq!(stored.delta_log.batch().len(), 20);
+//! assert_eq!(stored.batch().len(), 20);
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Three short programs in docs/examples show more. Run them with `cargo run --no-default-features --example NAME`:
+//! Three short programs in docs/examples show more. Run them with `cargo run --example NAME`:
 //!
 //! * `decode`: decode a batch of Apache Ignite 3, and compare its size in all formats
-//! * `lease`: drive a [`PlacementDriver`] by hand through the life of a lease
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
 //! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
-//!
-//! docs/ARCHITECTURE.md explains the modules. They are reachable by path for the tests, the benchmarks and the
-//! program, but only the names on this page are meant for other crates.
 
 #![forbid(unsafe_code)]
 // docs.rs shows the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Without the program, much of the crate has no caller.
+#![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
 #[cfg(feature = "program")]
-#[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
-pub mod cluster;
-#[doc(hidden)]
-pub mod codec;
+mod cli;
+mod cluster;
+mod codec;
 #[cfg(feature = "program")]
 mod counted;
 #[cfg(feature = "program")]
-#[doc(hidden)]
-pub mod daemon;
-#[doc(hidden)]
-pub mod driver;
-pub mod exchange;
+mod daemon;
+mod driver;
+mod exchange;
 #[cfg(feature = "program")]
 pub mod import;
 mod injected_bugs;
-#[doc(hidden)]
-pub mod metastorage;
-#[doc(hidden)]
-pub mod model;
-#[doc(hidden)]
-pub mod node;
-pub mod placement;
-#[doc(hidden)]
+mod metastorage;
+mod model;
+mod node;
+mod placement;
 pub mod plan;
 #[cfg(feature = "program")]
 mod retry;
 #[cfg(feature = "program")]
+mod server;
+mod sim;
+mod sketch;
+
+/// The private modules, for this crate's tests and benchmarks.
+#[cfg(feature = "internals")]
 #[doc(hidden)]
-pub mod server;
+pub mod internals {
+    macro_rules! expose {
+        ($($name:ident)*) => {$(
+            pub mod $name {
+                pub use crate::$name::*;
+            }
+        )*};
+    }
+    expose!(cluster codec driver exchange metastorage model node placement sim sketch);
+    #[cfg(feature = "program")]
+    expose!(daemon server);
+}
+
+#[cfg(feature = "program")]
 #[doc(hidden)]
-pub mod sim;
-#[doc(hidden)]
-pub mod sketch;
+pub use crate::cli::main as run_program;
 
 // Leases and their byte formats.
 pub use crate::codec::{
-    DecodeError, DecodeErrorKind, Decoded, EncodeError, Format, LeaseBatchView, decode, decode_as,
-    encode, naive_size,
+    DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, LeaseBatchView,
+    decode, decode_as, encode, naive_size,
 };
-pub use crate::model::batch::{LeaseBatch, Row};
+pub use crate::model::batch::{BatchError, LeaseBatch};
 pub use crate::model::hlc::HybridTimestamp;
-pub use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-pub use crate::model::lease::{Lease, LeaseId};
-
-// The protocol: the placement driver and a node, as state machines.
-pub use crate::model::lease::{GrantDecision, LeaseGranted, LeaseGrantedResponse};
-pub use crate::model::timings::Timings;
-pub use crate::model::topology::{Assignment, ReaderVersion, Topology};
-pub use crate::placement::driver::PlacementDriver;
-pub use crate::placement::messages::{ClockReadings, Input as DriverInput, Output as DriverOutput};
-pub use crate::placement::record::{StoredState, execute_request, read as read_leases};
-pub use crate::placement::replica::{Input as ReplicaInput, Output as ReplicaOutput, Replica};
-pub use crate::placement::storage_policy::{RetentionConfig, StorageFormat};
+pub use crate::model::ids::{GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName};
+pub use crate::model::lease::{Lease, LeaseId, LeaseState};
+pub use crate::model::row::Row;
+pub use crate::model::rows::Rows;
 
 // A node in a program of one's own.
 #[cfg(feature = "program")]
@@ -140,12 +146,13 @@ pub use crate::daemon::tls::{Tls, TlsFiles};
 pub use crate::metastorage::memory::MemoryStore;
 #[cfg(feature = "program")]
 pub use crate::metastorage::sled::{SledOptions, SledStore};
-pub use crate::metastorage::store::{Metastorage, StoreError, Transaction};
+pub use crate::metastorage::store::{Metastorage, StoreError};
+pub use crate::placement::record::{ReadError, StoredState, read as read_leases};
 
 // Simulation.
 pub use crate::cluster::Cluster;
 pub use crate::cluster::scenario::{Scenario, ScenarioError};
-pub use crate::sim::check::Checker;
-pub use crate::sim::check::Violation;
+pub use crate::model::timings::Timings;
+pub use crate::sim::check::{Checker, Invariant, Violation};
 pub use crate::sim::measure::{Distribution, MetricsCollector, RunMetrics};
 pub use crate::sim::{Observer, Simulation, SimulationError};

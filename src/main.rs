@@ -1,5 +1,5 @@
 //! Entry point of the `leasehold` program.
 
 fn main() -> std::process::ExitCode {
-    leasehold::cli::main()
+    leasehold::run_program()
 }

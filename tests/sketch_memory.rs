@@ -9,9 +9,9 @@ mod samples;
 
 use std::sync::Arc;
 
-use leasehold::model::ids::ObjectId;
-use leasehold::sketch::encoding::{Encoding, chunks};
-use leasehold::sketch::statistics::{KeyStatistics, StatisticsMode};
+use leasehold::internals::model::ids::ObjectId;
+use leasehold::internals::sketch::encoding::{Encoding, chunks};
+use leasehold::internals::sketch::statistics::{KeyStatistics, StatisticsMode};
 use peak_alloc::PeakAlloc;
 use samples::{decode, encode, snapshot};
 

@@ -31,7 +31,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let mut printed = None;
     for second in 1..=90 {
         simulation.run_for(Duration::from_secs(1), &mut collector)?;
-        let unserved = simulation.cluster().serving().unserved_count();
+        let unserved = simulation.cluster().unserved_count();
         if printed != Some(unserved) {
             println!("{second:>2} s: {unserved} partitions are not served");
             printed = Some(unserved);

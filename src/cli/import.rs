@@ -18,7 +18,7 @@ use crate::metastorage::sled::{SledOptions, SledStore};
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Create a data directory from the leases of an Apache Ignite 3 cluster
+/// Create a data directory from the leases of Apache Ignite 3
 ///
 /// Reads a dump of a node's metastorage, as RocksDB's `ldb --hex scan` prints it. Each batch of
 /// leases keeps its revision, its time and its bytes. Of the other keys only the replicas of the

@@ -196,10 +196,10 @@ fn describe_steady_state(status: &Status) -> String {
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
     /// Log filter, as in RUST_LOG: error, warn, info, debug or a list of targets with levels
-    #[arg(long, value_name = "FILTER")]
+    #[arg(long, hide_short_help = true, value_name = "FILTER")]
     log: Option<String>,
     /// Log format. With json each line on standard error is a JSON object
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
+    #[arg(long, hide_short_help = true, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
 }
 

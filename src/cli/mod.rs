@@ -10,6 +10,7 @@ mod basis;
 mod check;
 mod driver;
 mod formats;
+mod help;
 mod import;
 mod input;
 mod live;
@@ -56,7 +57,7 @@ use crate::cli::store_bench::StoreBench;
     name = "leasehold",
     version,
     propagate_version = true,
-    max_term_width = 100
+    max_term_width = 80
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -139,8 +140,8 @@ pub fn main() -> ExitCode {
 
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.
 fn program() -> clap::Command {
-    Arguments::command().mut_subcommands(|command| {
-        args::settings::add_flags(command).mut_args(|arg| {
+    help::group_commands(Arguments::command()).mut_subcommands(|command| {
+        help::shorten(args::settings::add_flags(command)).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
             arg.allow_negative_numbers(has_value)
         })

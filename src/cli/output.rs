@@ -395,6 +395,14 @@ pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>
     table.text()
 }
 
+/// The line below a list that leaves out `omitted` items. Empty if that is 0.
+pub(crate) fn more_in_json(omitted: usize) -> String {
+    match omitted {
+        0 => String::new(),
+        _ => format!("and {} more: --json has all\n", count(omitted as u64)),
+    }
+}
+
 /// Items in lines of less than 80 columns, two spaces apart.
 pub(crate) fn wrapped_list(items: impl Iterator<Item = String>) -> String {
     wrap(items, "  ")

@@ -49,7 +49,7 @@ pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
     /// End the repeating operations of the stored cluster
-    #[arg(long, conflicts_with = "scenario")]
+    #[arg(long, hide_short_help = true, conflicts_with = "scenario")]
     end_operations: bool,
 
     /// Speed of cluster time: a multiple of real time, or max. With max, a crash loses the last 250 ms of real time, but nothing that was shown as stored

@@ -55,7 +55,7 @@ built_in! {
     "watch-lag"
 }
 
-/// List the built-in scenarios, or print one as a template for your own
+/// List the built-in scenarios, or print one as a template
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold scenarios
@@ -183,7 +183,7 @@ impl Completions {
     }
 }
 
-/// Print the manual page, or write the manual pages of all commands into a directory
+/// Print the manual page, or write all pages into a directory
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold man | man -l -

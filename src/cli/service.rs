@@ -54,7 +54,11 @@ pub(crate) struct ServiceArgs {
 
     /// Inject store faults: constant extra latency, random extra delay up to TIME, and percentages
     /// of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
-    #[arg(long, value_name = "latency=TIME,delay=TIME,fail=N,lose=N,corrupt=N")]
+    #[arg(
+        long,
+        hide_short_help = true,
+        value_name = "latency=TIME,delay=TIME,fail=N,lose=N,corrupt=N"
+    )]
     store_faults: Option<StoreFaults>,
 
     #[command(flatten)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::cluster::queue::Micros;
 use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
 use crate::model::topology::{Assignment, Assignments, Replica};
 use crate::model::workload::SplitMix64;
@@ -35,9 +36,9 @@ pub struct Catalog {
     /// Number of replicas of a group, if there are enough nodes.
     replicas: usize,
     /// Groups whose replicas are not the drawn ones, or are moving.
-    moved: BTreeMap<GroupId, AssignedSets>,
+    moved: GroupMap<AssignedSets>,
     /// Leaders of groups that are not led by their first replica.
-    leaders: BTreeMap<GroupId, NodeName>,
+    leaders: GroupMap<NodeName>,
 }
 
 /// Indexes of a group's replica sets.
@@ -83,8 +84,8 @@ impl Catalog {
             nodes,
             replicas: wanted,
             sets,
-            moved: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            moved: GroupMap::new(),
+            leaders: GroupMap::new(),
         }
     }
 
@@ -108,19 +109,18 @@ impl Catalog {
     /// Places the groups as in an existing cluster. A group without an assignment gets replicas that include its
     /// leaseholder. Each leaseholder leads its group.
     pub fn restore_placement(&mut self, assignments: &Assignments, leases: &LeaseBatch) {
-        let mut indexes = BTreeMap::new();
-        for (group, assignment) in assignments {
-            let stable = *indexes.entry(&assignment.stable).or_insert_with(|| {
-                self.sets.push(assignment.stable.clone());
-                self.sets.len() - 1
+        // Most groups share their set with many others, so its address saves comparing names.
+        let mut indexes: BTreeMap<_, _> = self.sets.iter().cloned().zip(0..).collect();
+        let mut by_address = BTreeMap::new();
+        for (group, assignment) in assignments.iter() {
+            let address = assignment.stable.as_ptr();
+            let stable = *by_address.entry(address).or_insert_with(|| {
+                *indexes.entry(assignment.stable.clone()).or_insert_with(|| {
+                    self.sets.push(assignment.stable.clone());
+                    self.sets.len() - 1
+                })
             });
-            self.moved.insert(
-                *group,
-                AssignedSets {
-                    stable,
-                    pending: None,
-                },
-            );
+            self.place(*group, stable);
         }
         for row in leases.rows() {
             let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
@@ -136,15 +136,21 @@ impl Catalog {
                 replicas.any(|replica| replica.name == *holder)
             };
             if let Some(stable) = [own].into_iter().chain(others).find(has_holder) {
-                self.moved.insert(
-                    group,
-                    AssignedSets {
-                        stable,
-                        pending: None,
-                    },
-                );
-                self.set_leader(group, holder.clone());
+                self.place(group, stable);
+                if self.sets[stable]
+                    .first()
+                    .is_some_and(|it| it.name != *holder)
+                {
+                    self.set_leader(group, holder.clone());
+                }
             }
+        }
+    }
+
+    fn place(&mut self, group: GroupId, stable: usize) {
+        if self.assigned_sets(group).stable != stable {
+            let pending = None;
+            self.moved.insert(group, AssignedSets { stable, pending });
         }
     }
 
@@ -192,8 +198,7 @@ impl Catalog {
 
     /// Number of tables.
     pub fn table_count(&self) -> usize {
-        let is_table = |(kind, _): &&(GroupKind, i32)| *kind == GroupKind::Table;
-        self.objects.keys().filter(is_table).count()
+        self.objects.len() - self.objects.range((GroupKind::Zone, i32::MIN)..).count()
     }
 
     /// Whether a group exists.
@@ -227,6 +232,16 @@ impl Catalog {
             stable: set(assigned.stable),
             pending: assigned.pending.map(set).unwrap_or_default(),
         }
+    }
+
+    /// Whether a node has a replica of a group, or is getting one.
+    pub(crate) fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
+        let AssignedSets { stable, pending } = self.assigned_sets(group);
+        let sets = [Some(stable), pending]
+            .into_iter()
+            .filter_map(|set| self.sets.get(set?));
+        sets.flat_map(|set| set.iter())
+            .any(|replica| replica.name == *name)
     }
 
     /// Starts to move the replicas of a group to the next set.
@@ -294,23 +309,24 @@ impl Catalog {
         let old_sets = std::mem::take(&mut self.sets);
         let mut placement = Placement::new(&self.nodes, &nodes, self.replicas, &old_sets);
         let mut moved = std::mem::take(&mut self.moved);
-        for (group, assigned) in &mut moved {
+        moved.retain(|group, assigned| {
             let slot = self.slot(*group);
             assigned.stable = placement.place(slot, assigned.stable);
             assigned.pending = assigned.pending.map(|set| placement.place(slot, set));
-        }
+            true
+        });
         for (slot, set) in self.slots.iter_mut().enumerate() {
             *set = placement.place(slot, *set);
         }
         (self.sets, self.moved) = (placement.sets, moved);
         self.nodes = nodes;
         let mut leaders = std::mem::take(&mut self.leaders);
-        leaders.retain(|group, leader| self.assignment(*group).has_replica_on(leader));
+        leaders.retain(|group, leader| self.has_replica_on(*group, leader));
         self.leaders = leaders;
         let changed = before
-            .into_iter()
-            .filter(|(group, old)| self.assignment(*group) != *old);
-        changed.map(|(group, _)| group).collect()
+            .iter()
+            .filter(|(group, old)| self.assignment(**group) != **old);
+        changed.map(|(group, _)| *group).collect()
     }
 
     /// The leader of a group's consensus; `None` during an election and if all replicas are away.
@@ -327,7 +343,7 @@ impl Catalog {
         elects_any: bool,
         away_since: impl Fn(&str) -> Option<Micros>,
     ) -> Option<NodeName> {
-        let replicas = self.assignment(group).stable;
+        let replicas = self.sets.get(self.assigned_sets(group).stable)?;
         let first = &replicas.first()?.name;
         let leader = self.leaders.get(&group).unwrap_or(first);
         match away_since(leader) {
@@ -343,9 +359,9 @@ impl Catalog {
                 };
                 let drawn =
                     SplitMix64::new(self.seed ^ group.packed() ^ since).below(choices as u64);
-                let next = up.nth(drawn as usize)?;
+                let next = up.nth(drawn as usize)?.clone();
                 self.set_leader(group, next.clone());
-                Some(next.clone())
+                Some(next)
             }
         }
     }

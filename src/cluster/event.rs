@@ -12,16 +12,15 @@ use crate::driver::clock::ClockState;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::endpoint::ConnectionId;
 use crate::metastorage::store::Revision;
-use crate::model::batch::Row;
-use crate::model::diff::LeaseUpdate;
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
+use crate::model::row::Row;
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::messages::{self, DriverEvent, RequestId, StoreReply, StoreRequest};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::replica;
-use crate::placement::tracker::TrackerEvent;
 use crate::sketch::statistics::KeySnapshot;
 
 /// An event in the queue. `index` is that of a node or driver, from 0.
@@ -146,13 +145,12 @@ impl Event {
         }
     }
 
-    /// Whether the event may change which groups a node serves. This includes a periodic event, for leases that
+    /// Whether the event may change which groups any node serves. This includes a periodic event, for leases that
     /// expire.
     pub(crate) fn may_change_serving(&self) -> bool {
         matches!(
             self,
-            Self::Watch { .. }
-                | Self::WatchSent { .. }
+            Self::WatchSent { .. }
                 | Self::NodeUp(_)
                 | Self::NodeDown(_)
                 | Self::Operation(_)
@@ -539,8 +537,8 @@ pub enum ClusterEvent {
     DriverClock(usize, ClockState),
     /// The driver with this index adds this number of milliseconds to its machine's clock from now on.
     DriverClockMoved(usize, i64),
-    /// The node with this index and id has applied leases.
-    LeasesApplied(usize, NodeId, Arc<LeaseUpdate>),
+    /// The node with this index and id has applied leases, with these changes since the last ones that it had.
+    LeasesApplied(usize, NodeId, Arc<LeaseUpdate>, LeaseChanges),
     /// The node with this index has received an offer over a connection.
     OfferReceived(usize, LeaseGranted),
     /// An operation was carried out.
@@ -559,8 +557,6 @@ pub enum ClusterEvent {
     MemberState(NodeName, MemberState),
     /// An operation of the scenario was refused, for this reason.
     OperationRefused(String),
-    /// A node, given by index and id, has seen leases begin and end.
-    TrackerEvents(usize, NodeId, Vec<TrackerEvent>),
     /// Nodes serve groups that no node served before this event.
     ServingStarted(Vec<ServingStart>),
     /// All groups are served again that had been served before.

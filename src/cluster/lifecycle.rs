@@ -47,7 +47,7 @@ impl Cluster {
         self.close_connections(node);
         self.network.reset_stream(node);
         self.nodes[index].stop(&mut self.ctx, id);
-        self.is_serving_outdated = true;
+        self.changed_nodes.push(index);
     }
 
     /// Adds a node to the topology, if it can be reached.

@@ -40,7 +40,6 @@ pub mod scenario;
 pub mod serving;
 pub mod settings;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::rngs::ChaCha8Rng;
@@ -55,13 +54,16 @@ use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::members::{MemberState, MemberStates};
 use crate::cluster::network::{LinkState, MessageCounts, Network};
-use crate::cluster::process::{DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess};
+use crate::cluster::process::{
+    DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess, node_index,
+};
 use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario};
 use crate::cluster::serving::ServingState;
 use crate::driver::{Driver, DriverInput};
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
+use crate::model::dictionary::Node;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::topology::{Assignments, Topology};
@@ -73,9 +75,7 @@ use crate::placement::replica;
 /// Maximum number of events of one [`Cluster::step_until`].
 const MAX_EVENTS_PER_STEP: usize = 64;
 
-/// A simulated cluster. The caller takes and handles events in a loop, and carries out the outputs. It reports
-/// the results with [`complete_store_call`](Self::complete_store_call) and
-/// [`schedule_watch_event`](Self::schedule_watch_event).
+/// The drivers, nodes and network of a [`Simulation`](crate::Simulation).
 pub struct Cluster {
     ctx: Context,
     /// Generator for node reports, so that they don't change other draws.
@@ -91,8 +91,8 @@ pub struct Cluster {
     /// Nodes that the scenario adds later count as removed until then.
     member_states: MemberStates,
     serving: ServingState,
-    /// Whether a node has applied leases since `serving` was updated.
-    is_serving_outdated: bool,
+    /// Indexes of the nodes that have applied leases or stopped since `serving` was updated.
+    changed_nodes: Vec<usize>,
     /// The drivers, and the nodes that watch the store, that the membership service considers up.
     topology: Topology,
     /// Traffic of drivers that have stopped.
@@ -124,6 +124,9 @@ pub struct RestoredState {
     pub member_states: MemberStates,
 }
 
+// The caller takes and handles events in a loop, and carries out the outputs. It reports the results with
+// `complete_store_call` and `schedule_watch_event`.
+#[doc(hidden)]
 impl Cluster {
     /// Starts the cluster of a valid scenario. Time is in microseconds since the Unix epoch.
     pub fn new(scenario: Scenario, started_at: Micros) -> Self {
@@ -182,9 +185,9 @@ impl Cluster {
             clients: Clients::new(scenario.seed, started_at),
             catalog,
             member_states,
-            serving: ServingState::default(),
+            serving: ServingState::new(ctx.scenario.timings.max_skew_ms),
             topology: Topology::default(),
-            is_serving_outdated: false,
+            changed_nodes: Vec::new(),
             stopped_traffic: TrafficCounts::default(),
             next_node_index: state.next_node_index,
             healed_at: None,
@@ -285,11 +288,14 @@ impl Cluster {
     /// not count.
     pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: Micros) {
         let common = batch.common_expiration();
-        let ids: BTreeMap<_, _> = self.nodes.iter().map(|it| (&it.name, it.id())).collect();
+        let is_up = |node: &Node| {
+            let process = self.node(batch.dictionary().name(node.name));
+            process.is_some_and(|it| it.id() == Some(node.id))
+        };
+        let are_up: Vec<_> = batch.dictionary().nodes().iter().map(is_up).collect();
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
             let expiration = row.expiration(common).physical() * MICROS_PER_MILLI;
-            let (holder, name) = batch.dictionary().node(row.holder());
-            let has_holder = ids.get(name) == Some(&Some(holder));
+            let has_holder = are_up.get(row.holder() as usize) == Some(&true);
             if !self.catalog.contains(row.group()) {
                 continue;
             }
@@ -380,6 +386,7 @@ impl Cluster {
             Event::Expiration { index, .. } => self.finish_expired(index),
             Event::RequestsEnd { index, groups, .. } => self.end_requests(index, &groups),
             Event::Watch { index, batch, .. } => {
+                self.changed_nodes.push(index);
                 // A driver may wait for the confirmation of this batch before it publishes the new leases.
                 if self.nodes[index].on_batch(&mut self.ctx, &batch)
                     && self.ctx.scenario.rules().waits_for_lost_leases
@@ -433,8 +440,11 @@ impl Cluster {
             Event::ReplicasMoved(groups) => self.finish_moves(&groups),
             Event::Heal => self.heal(),
         }
-        if may_change_serving || self.is_serving_outdated {
+        let has_changes = !self.changed_nodes.is_empty();
+        if may_change_serving || (has_changes && self.serving.may_have_expired(self.now())) {
             self.update_serving();
+        } else if has_changes {
+            self.update_serving_of_changed_nodes();
         }
     }
 
@@ -448,16 +458,21 @@ impl Cluster {
 
     /// Reports which groups are served again.
     fn update_serving(&mut self) {
+        self.changed_nodes.clear();
+        self.changed_nodes.extend(0..self.nodes.len());
+        self.update_serving_of_changed_nodes();
+    }
+
+    fn update_serving_of_changed_nodes(&mut self) {
         let now = self.now();
-        let latest = self.store.latest().map(|watched| &*watched.update);
-        self.is_serving_outdated = false;
-        let nodes = self.nodes.iter().map(|node| node.leases(now));
+        let nodes =
+            (self.changed_nodes.drain(..)).map(|index| (index, self.nodes[index].leases(now)));
         let exists = |group| self.catalog.contains(group);
         let expects_renewal = |index: usize, group| {
             let node = self.nodes.get(index);
             node.is_some_and(|node| node.expects_renewal(group, &self.catalog))
         };
-        let (starts, ended) = (self.serving).update(now, nodes, latest, exists, expects_renewal);
+        let (starts, ended) = (self.serving).update(now, nodes, exists, expects_renewal);
         if !starts.is_empty() {
             self.ctx.emit(ClusterEvent::ServingStarted(starts));
         }
@@ -540,9 +555,8 @@ impl Cluster {
     }
 }
 
-/// What observers and the daemon read.
 impl Cluster {
-    /// Time of the last event.
+    /// Time of the last event, microseconds since the Unix epoch.
     pub fn now(&self) -> Micros {
         self.ctx.now
     }
@@ -562,6 +576,15 @@ impl Cluster {
         self.ctx.trace.value()
     }
 
+    /// Number of groups that no node serves.
+    pub fn unserved_count(&self) -> usize {
+        self.serving.unserved_count()
+    }
+}
+
+// What observers and the daemon read.
+#[doc(hidden)]
+impl Cluster {
     /// Name of a process.
     pub fn name_of(&self, process: Process) -> String {
         self.names.name(ProcessSelector::One(process))
@@ -586,6 +609,11 @@ impl Cluster {
     /// All nodes: up, down or removed.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
+    }
+
+    /// The node with this name.
+    pub fn node(&self, name: &str) -> Option<&NodeProcess> {
+        self.nodes.get(node_index(&self.nodes, name)?)
     }
 
     /// Tables, zones and the replicas of their groups.
@@ -671,8 +699,7 @@ impl Cluster {
     /// Whether an accepted lease ends as planned: it was denied, its holder is stopped, its replica has moved, or its
     /// group was dropped.
     pub fn is_planned_end(&self, lease: &Lease) -> bool {
-        let holder = self.nodes.iter().find(|it| it.name == lease.holder_name);
-
+        let holder = self.node(&lease.holder_name);
         !lease.prolongable
             || holder.is_some_and(|it| !it.expects_renewal(lease.group, &self.catalog))
     }

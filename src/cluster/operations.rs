@@ -18,8 +18,8 @@ use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess, local_t
 use crate::cluster::scenario::{
     Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, StoreSettings,
 };
-use crate::model::batch::Row;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::model::row::Row;
 use crate::placement::leadership::Role;
 use crate::placement::messages::Input;
 use crate::placement::replica;
@@ -377,7 +377,7 @@ impl Cluster {
         };
         let (id, rows) = (replica.incarnation().id, replica.batch().rows());
         let first = self.ctx.rng.random_range(0..rows.len().max(1));
-        let groups: Vec<_> = (rows.iter().cycle().skip(first).take(rows.len()))
+        let groups: Vec<_> = (rows.iter_from(first).chain(rows.iter().take(first)))
             .map(|row| row.group())
             .filter(|group| replica.serves(*group, physical))
             .take(count)
@@ -547,6 +547,7 @@ impl From<NodeCommandError> for AdminError {
 }
 
 /// Admin commands.
+#[doc(hidden)]
 impl Cluster {
     /// Executes a command at a time, but not after the next event. Appends the outputs that result at once.
     ///

@@ -192,7 +192,7 @@ impl Cluster {
         match output {
             NodeOutput::Applied(update, changes) => {
                 self.nodes[index].report_applied(&mut self.ctx, update, &changes);
-                self.is_serving_outdated = true;
+                self.changed_nodes.push(index);
             }
             NodeOutput::Offered(offer) => self.ctx.emit(ClusterEvent::OfferReceived(index, offer)),
             NodeOutput::Answered(answer) => {

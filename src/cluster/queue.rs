@@ -60,7 +60,7 @@ impl<E> EventQueue<E> {
     }
 }
 
-/// Hash of the processed events (64-bit FNV-1a over words). Equal traces have equal hashes.
+/// Hash of the processed events. Equal traces have equal hashes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TraceHash(u64);
 
@@ -73,9 +73,9 @@ impl Default for TraceHash {
 impl TraceHash {
     /// Adds a word.
     pub fn add_word(&mut self, word: u64) {
-        for byte in word.to_le_bytes() {
-            self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3);
-        }
+        self.0 = (self.0 ^ word)
+            .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+            .rotate_left(29);
     }
 
     /// Adds several words.

@@ -11,10 +11,10 @@ use crate::cluster::process::{NodeProcess, node_index};
 use crate::cluster::scenario::Process;
 use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
-use crate::model::batch::Row;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{LeaderReport, LeaseGranted, Prepare, StopProlongation};
+use crate::model::row::Row;
 use crate::placement::messages::{DriverEvent, Input, Output};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::replica::{self, DelayedInputs};
@@ -387,8 +387,8 @@ impl Cluster {
             row.is_prolongable()
                 && node.is_some_and(|(id, name)| self.topology().id_of(name) == Some(id))
         };
-        let rows = batch.map_or(&[][..], |batch| batch.rows());
-        let mut prolonged = rows.iter().filter(is_prolonged).map(Row::group).peekable();
+        let rows = batch.into_iter().flat_map(|batch| batch.rows());
+        let mut prolonged = rows.filter(is_prolonged).map(Row::group).peekable();
         let needs_lease = |group: &GroupId| {
             while prolonged.next_if(|next| next < group).is_some() {}
             prolonged.peek() != Some(group)

@@ -1,15 +1,15 @@
 //! [`ServingState`]: which groups are served by a node, and since when the others are not.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::cluster::queue::{MICROS_PER_MILLI, Micros};
-use crate::metastorage::store::Revision;
-use crate::model::batch::{LeaseBatch, Row};
-use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{LeaseChanges, diff};
+use crate::model::group_map::{GroupMap, GroupSet};
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
+use crate::model::row::Row;
 
 /// The groups that no node serves.
 ///
@@ -20,7 +20,7 @@ use crate::model::lease::Lease;
 pub struct ServingState {
     /// What each node could serve at the last update.
     nodes: Vec<KnownLeases>,
-    unserved: BTreeMap<GroupId, Unserved>,
+    unserved: GroupMap<Unserved>,
     /// Groups that had a valid lease when the cluster was started, by the expiration of that lease.
     resumed: BTreeMap<Micros, Vec<GroupId>>,
     /// Number of unserved groups that a node has served before.
@@ -32,9 +32,11 @@ pub struct ServingState {
     /// The present outage, if there is one. `longest` does not include groups that are still unserved.
     outage: Option<UnservedPeriod>,
     /// Groups that were unserved during the present outage.
-    affected: BTreeSet<GroupId>,
-    /// The own expirations in the batch that was received last. Many nodes receive the same one.
-    own_expirations: (LeaseBatch, Arc<[u64]>),
+    affected: GroupSet,
+    /// Until this cluster time, no node's clock passes the expiration of a lease.
+    unexpired_until: Micros,
+    /// By how much a message can move the hybrid clock of a node, milliseconds.
+    max_skew_ms: u64,
 }
 
 /// A group that no node serves.
@@ -73,13 +75,13 @@ pub struct UnservedPeriod {
 /// The leases from which a node decides now what it serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLeases<'a> {
-    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch. If the node stops serving
-    /// before a lease expires, that much later.
+    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch. In a model whose nodes stop
+    /// serving some time before a lease expires, that time is added.
     pub physical: u64,
     /// Id of the node.
     pub id: NodeId,
-    /// Revision of the batch.
-    pub revision: Revision,
+    /// Number of updates that the node has applied, and the changes of the last one.
+    pub applied: (u64, &'a LeaseChanges),
     /// The leases that the node has received. May contain those of other nodes.
     pub batch: &'a LeaseBatch,
 }
@@ -87,28 +89,44 @@ pub(crate) struct NodeLeases<'a> {
 /// [`NodeLeases`] at the last update.
 #[derive(Debug, Default)]
 struct KnownLeases {
+    /// Cluster time of that update.
+    at: Micros,
     physical: u64,
     /// `None` if the node could not serve.
     id: Option<NodeId>,
-    revision: Revision,
+    applied: u64,
     batch: LeaseBatch,
-    /// The own expirations of accepted leases in the batch, ascending, milliseconds.
-    own_expirations: Arc<[u64]>,
+    /// Whether an accepted lease of the node has the common expiration.
+    has_common: bool,
+    /// The expirations of its other accepted leases, milliseconds.
+    own_expirations: BTreeSet<u64>,
 }
 
 impl KnownLeases {
     /// Whether the node has accepted the lease.
     fn holds(&self, row: &Row) -> bool {
-        row.is_accepted() && Some(self.batch.dictionary().node(row.holder()).0) == self.id
+        row.is_accepted() && Some(self.batch.holder_id(row)) == self.id
     }
 
-    /// Group and expiration (milliseconds) of each valid lease of the node.
-    fn valid(&self) -> impl Iterator<Item = (GroupId, u64)> {
-        let common = self.batch.common_expiration();
-        let expiration = move |row: &Row| row.expiration(common).physical();
-        let rows = self.batch.rows().iter();
-        let valid = rows.filter(move |row| expiration(row) > self.physical && self.holds(row));
-        valid.map(move |row| (row.group(), expiration(row)))
+    /// The node's leases whose expiration (milliseconds) matches, each with that expiration.
+    fn expiring(&self, matches: impl Fn(u64) -> bool + Copy) -> impl Iterator<Item = (&Row, u64)> {
+        let (common, matches_time) = (
+            self.batch.common_expiration(),
+            move |it: HybridTimestamp| matches(it.physical()),
+        );
+        let rows =
+            (self.expirations().any(matches)).then(|| self.batch.accepted_expiring(matches_time));
+        let held = rows.into_iter().flatten().filter(|row| self.holds(row));
+        held.map(move |row| (row, row.expiration(common).physical()))
+    }
+
+    fn expirations(&self) -> impl Iterator<Item = u64> {
+        let common = self
+            .has_common
+            .then(|| self.batch.common_expiration().physical());
+        common
+            .into_iter()
+            .chain(self.own_expirations.iter().copied())
     }
 
     /// Whether the node has a valid lease of the group.
@@ -118,18 +136,108 @@ impl KnownLeases {
         row.is_some_and(|row| row.expiration(common).physical() > self.physical)
     }
 
-    /// Whether the node's clock passes the expiration of a lease on its way to `physical`.
-    fn passes_expiration(&self, physical: u64) -> bool {
-        let common = self.batch.common_expiration().physical();
-        let passed = |time| {
-            let own = self.own_expirations.partition_point(|own| *own <= time);
-            (own, common <= time)
+    fn set(&mut self, now: Micros, node: Option<NodeLeases<'_>>) {
+        let Some(node) = node else {
+            if self.id.is_some() {
+                *self = Self::default();
+            }
+            return;
         };
-        passed(self.physical) != passed(physical)
+        if self.id != Some(node.id) || !self.batch.shares_rows_with(node.batch) {
+            let own = node.batch.accepted_with_own_expiration().iter();
+            let own = own.filter(|row| node.batch.holder_id(row) == node.id);
+            self.own_expirations.clear();
+            (self.own_expirations)
+                .extend(own.filter_map(|row| Some(row.own_expiration()?.physical())));
+            self.has_common = (node.batch.holders_on_common()).any(|(holder, _)| holder == node.id);
+            self.batch = node.batch.clone();
+        }
+        self.batch
+            .set_common_expiration(node.batch.common_expiration());
+        (self.at, self.physical) = (now, node.physical);
+        (self.id, self.applied) = (Some(node.id), node.applied.0);
+    }
+
+    /// Takes the present leases of the node. Appends the groups that it has stopped serving, each with the cluster time of
+    /// that, and those that it may have begun to serve. Calls `on_expired` for leases that have expired on a running node.
+    fn update(
+        &mut self,
+        (last_update, now): (Micros, Micros),
+        node: Option<NodeLeases<'_>>,
+        (stopped, started): (&mut Vec<(GroupId, Micros)>, &mut Vec<GroupId>),
+        mut on_expired: impl FnMut(&Row),
+    ) {
+        let (before, physical) = (self.physical, node.map_or(0, |it| it.physical));
+        // After a restore of the store, the common expiration can go back. That is not among the changes.
+        let is_same = |node: &NodeLeases<'_>| {
+            Some(node.id) == self.id
+                && node.batch.common_expiration() >= self.batch.common_expiration()
+        };
+        let same = node.filter(is_same);
+        for (row, expiration) in
+            self.expiring(|it| before < it && (same.is_none() || it <= physical))
+        {
+            same.inspect(|_| on_expired(row));
+            let at = match node {
+                // It served until its lease expired, at the latest.
+                None => now.min(self.at + (expiration - before) * MICROS_PER_MILLI),
+                // A hybrid clock jumps forward when a message has a later time.
+                Some(_) => {
+                    now.saturating_sub(physical.saturating_sub(expiration) * MICROS_PER_MILLI)
+                }
+            };
+            stopped.push((row.group(), at.max(last_update)));
+        }
+        let Some(node) = same else {
+            self.set(now, node);
+            return started.extend(
+                self.expiring(|it| it > physical)
+                    .map(|(row, _)| row.group()),
+            );
+        };
+        let (applied, last_changes) = node.applied;
+        if applied == self.applied && physical >= before {
+            (self.at, self.physical) = (now, physical);
+            return;
+        }
+        let changes = match applied == self.applied + 1 {
+            true => last_changes.clone(),
+            false => diff(&self.batch, node.batch).into(),
+        };
+        let is_valid = |it: &&Lease| {
+            it.accepted && it.holder_id == node.id && it.expiration.physical() > physical
+        };
+        for change in changes.of_holder(node.id) {
+            stopped.extend(
+                change
+                    .old
+                    .as_ref()
+                    .filter(is_valid)
+                    .map(|it| (it.group, now)),
+            );
+            started.extend(change.new.as_ref().filter(is_valid).map(|it| it.group));
+        }
+        // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
+        let expired = self.expiring(|it| it <= before.max(physical));
+        let expired: Vec<_> = expired.map(|(row, _)| row.group()).collect();
+        self.set(now, Some(node));
+        started.extend(expired.into_iter().filter(|group| self.serves(*group)));
     }
 }
 
 impl ServingState {
+    pub(crate) fn new(max_skew_ms: u64) -> Self {
+        Self {
+            max_skew_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Whether an [`update`](Self::update) needs all nodes, not only those with new leases.
+    pub(crate) fn may_have_expired(&self, now: Micros) -> bool {
+        now >= self.unexpired_until
+    }
+
     /// Adds groups that were created.
     pub(crate) fn add(&mut self, groups: impl IntoIterator<Item = GroupId>, now: Micros) {
         let unserved = Unserved {
@@ -180,7 +288,7 @@ impl ServingState {
     }
 
     fn stop_serving(&mut self, group: GroupId, at: Micros) {
-        self.unserved.entry(group).or_insert_with(|| {
+        self.unserved.get_or_insert_with(group, || {
             self.interrupted += 1;
             Unserved {
                 since: at,
@@ -208,8 +316,8 @@ impl ServingState {
         if self.interrupted > 0 {
             return None;
         }
-        self.affected.clear();
         let outage = self.outage.take()?;
+        self.affected = GroupSet::default();
         Some(UnservedPeriod {
             to: Some(now),
             ..outage
@@ -239,104 +347,47 @@ impl ServingState {
         }
     }
 
-    /// Compares the present leases of all nodes with those of the last update. `nodes` has `None` for a node that
-    /// can't serve. Returns the groups that are served again, or for the first time, and the
-    /// outage that this has ended. `latest` is the latest stored revision, and `exists` whether a group exists.
-    /// `expects_renewal` is false if the lease of the node with this index ends as planned.
+    /// Compares the present leases of some nodes with those of their last update. `nodes` has their indexes, and `None` for a
+    /// node that can't serve. Returns the groups that are served again, or for the first time, and the outage that this has
+    /// ended. `exists` is whether a group exists. `expects_renewal` is false if the lease of the node with this index ends as
+    /// planned.
     pub(crate) fn update<'a>(
         &mut self,
         now: Micros,
-        nodes: impl Iterator<Item = Option<NodeLeases<'a>>>,
-        latest: Option<&LeaseUpdate>,
+        nodes: impl ExactSizeIterator<Item = (usize, Option<NodeLeases<'a>>)>,
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
     ) -> (Vec<ServingStart>, Option<UnservedPeriod>) {
         self.interrupt_unserved_resumed(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
-
-        for (index, node) in nodes.enumerate() {
-            if self.nodes.len() == index {
-                self.nodes.push(KnownLeases::default());
+        if nodes.len() >= self.nodes.len() {
+            self.unexpired_until = Micros::MAX;
+        }
+        for (index, node) in nodes {
+            if self.nodes.len() <= index {
+                self.nodes.resize_with(index + 1, KnownLeases::default);
             }
-            let known = &self.nodes[index];
-            let (id, physical) = (node.map(|node| node.id), node.map_or(0, |it| it.physical));
-            // After a restore of the store, the common expiration can go back. That is not among the changes.
-            let is_restored = node
-                .is_some_and(|it| it.batch.common_expiration() < known.batch.common_expiration());
-            let is_same = id == known.id && !is_restored;
-            let passes_expiration = is_same && known.passes_expiration(physical);
-            if is_same && !passes_expiration && node.is_none_or(|it| it.revision == known.revision)
-            {
-                continue;
-            }
-            let stop = |(group, expiration): (GroupId, u64)| {
-                if node.is_none() {
-                    // It served until its lease expired, at the latest.
-                    let left = expiration.saturating_sub(known.physical) * MICROS_PER_MILLI;
-                    return (group, now.min(last_update + left));
-                }
-                let expired_for = physical.saturating_sub(expiration) * MICROS_PER_MILLI;
-                // A hybrid clock jumps forward when a message has a later time.
-                (group, now.saturating_sub(expired_for).max(last_update))
-            };
-            if !is_same || passes_expiration {
-                let valid = known.valid();
-                let ended = valid.filter(|(_, expiration)| !is_same || *expiration <= physical);
-                for (group, expiration) in ended {
-                    let is_prolongable = known.batch.get(group).is_some_and(Row::is_prolongable);
+            let known = &mut self.nodes[index];
+            known.update(
+                (last_update, now),
+                node,
+                (&mut stopped, &mut started),
+                |row| {
                     self.expiries +=
-                        u64::from(is_same && is_prolongable && expects_renewal(index, group));
-                    stopped.push(stop((group, expiration)));
-                }
-            }
-            let common = known.batch.common_expiration().physical();
-            let had_expired =
-                (known.own_expirations.first()).map_or(common, |own| common.min(*own)) <= physical;
-            let changes = match &node {
-                Some(node) if is_same => changes_since(known, node, latest),
-                _ => Cow::default(),
-            };
-            let held = |lease: &&Lease| {
-                let is_valid = lease.expiration.physical() > physical;
-                lease.accepted && is_valid && Some(lease.holder_id) == id
-            };
-            let old = changes.iter().filter_map(|it| it.old.as_ref());
-            stopped.extend(old.filter(held).map(|lease| (lease.group, now)));
-
-            self.set_known(index, node);
-            let known = &self.nodes[index];
-            // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was
-            // set back.
-            if !is_same || passes_expiration || had_expired {
-                started.extend(known.valid().map(|(group, _)| group));
-            } else {
-                let new = changes.iter().filter_map(|it| it.new.as_ref());
-                started.extend(new.filter(held).map(|lease| lease.group));
+                        u64::from(row.is_prolongable() && expects_renewal(index, row.group()));
+                },
+            );
+            let left = known.expirations().filter(|it| *it > known.physical).min();
+            if let Some(left) =
+                left.map(|it| (it - known.physical).saturating_sub(self.max_skew_ms))
+            {
+                // A clock that drifts is less than twice as fast as cluster time.
+                self.unexpired_until = self.unexpired_until.min(now + left * MICROS_PER_MILLI / 2);
             }
         }
         let starts = self.apply(now, stopped, started, exists);
         (starts, self.end_outage(now))
-    }
-
-    fn set_known(&mut self, index: usize, node: Option<NodeLeases<'_>>) {
-        let known = &mut self.nodes[index];
-        let Some(node) = node else {
-            *known = KnownLeases::default();
-            return;
-        };
-        if !known.batch.shares_rows_with(node.batch) {
-            let (batch, own_expirations) = &mut self.own_expirations;
-            if !batch.shares_rows_with(node.batch) {
-                let accepted = node.batch.rows().iter().filter(|row| row.is_accepted());
-                let own = accepted.filter_map(Row::own_expiration);
-                let own: BTreeSet<_> = own.map(|expiration| expiration.physical()).collect();
-                (*batch, *own_expirations) = (node.batch.clone(), own.into_iter().collect());
-            }
-            known.own_expirations = own_expirations.clone();
-        }
-        known.batch = node.batch.clone();
-        (known.physical, known.id, known.revision) = (node.physical, Some(node.id), node.revision);
     }
 
     /// Applies first all ends, then all starts: a lease may have been replaced since the last update.
@@ -370,10 +421,13 @@ impl ServingState {
             });
         }
         for (group, at) in stopped {
+            if !self.unserved.contains_key(&group) {
+                continue;
+            }
             // With a wrong clock, two nodes can have served the group.
             if !exists(group) || self.nodes.iter().any(|node| node.serves(group)) {
                 self.start_serving(group);
-            } else if self.unserved.contains_key(&group) {
+            } else {
                 self.add_to_outage(group, at, 0);
             }
         }
@@ -381,26 +435,9 @@ impl ServingState {
     }
 }
 
-/// The changes of a node's leases since the last update.
-fn changes_since<'a>(
-    known: &KnownLeases,
-    node: &NodeLeases<'_>,
-    latest: Option<&'a LeaseUpdate>,
-) -> Cow<'a, [LeaseChange]> {
-    let is_next = |update: &&LeaseUpdate| {
-        (update.previous_revision, update.revision) == (known.revision, node.revision)
-            && update.batch.shares_rows_with(node.batch)
-    };
-    match latest.filter(is_next) {
-        Some(update) => Cow::Borrowed(&*update.changes),
-        None => Cow::Owned(diff(&known.batch, node.batch)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::hlc::HybridTimestamp;
     use crate::model::workload::Workload;
 
     const SECOND: Micros = 1_000_000;
@@ -410,7 +447,8 @@ mod tests {
         state: ServingState,
         ids: [NodeId; 2],
         batch: LeaseBatch,
-        revision: Revision,
+        /// Number of batches so far. It grows by 2, so that the changes are computed.
+        applied: u64,
         /// Start of the test, microseconds.
         start: Micros,
     }
@@ -431,7 +469,7 @@ mod tests {
                 state,
                 ids,
                 batch,
-                revision: 1,
+                applied: 2,
                 start,
             }
         }
@@ -440,16 +478,19 @@ mod tests {
         /// them was not served, in seconds.
         fn update(&mut self, seconds: u64, is_up: [bool; 2]) -> (usize, f64) {
             let now = self.start + seconds * SECOND;
+            let changes = LeaseChanges::default();
             let nodes = self.ids.iter().zip(is_up).map(|(id, is_up)| {
                 let leases = NodeLeases {
                     physical: now / MICROS_PER_MILLI,
                     id: *id,
-                    revision: self.revision,
+                    applied: (self.applied, &changes),
                     batch: &self.batch,
                 };
                 is_up.then_some(leases)
             });
-            let (starts, _) = self.state.update(now, nodes, None, |_| true, |_, _| true);
+            let (starts, _) = self
+                .state
+                .update(now, nodes.enumerate(), |_| true, |_, _| true);
             let longest = starts.iter().map(|start| start.unserved_for).max();
             (starts.len(), longest.unwrap_or(0) as f64 / 1e6)
         }
@@ -457,7 +498,7 @@ mod tests {
         fn prolong(&mut self) {
             let expiration = self.batch.common_expiration().plus_millis(2_500);
             self.batch.set_common_expiration(expiration);
-            self.revision += 1;
+            self.applied += 2;
         }
 
         /// Gives all leases to the second node.
@@ -470,7 +511,7 @@ mod tests {
                 ..lease
             });
             self.batch = LeaseBatch::from_leases(&replaced.collect::<Vec<_>>()).unwrap();
-            self.revision += 1;
+            self.applied += 2;
         }
     }
 
@@ -523,17 +564,22 @@ mod tests {
         nodes.update(6, [true; 2]);
         // The first node restarts its clock, and has the old leases again.
         let now = nodes.start + 7 * SECOND;
-        let [old, new] = [(0, &outdated, 3), (1, &nodes.batch, nodes.revision)].map(
-            |(index, batch, revision)| {
+        let changes = LeaseChanges::default();
+        let [old, new] =
+            [(0, &outdated, 6), (1, &nodes.batch, nodes.applied)].map(|(index, batch, applied)| {
                 Some(NodeLeases {
                     physical: now / MICROS_PER_MILLI - 3_000 * (1 - index as u64),
                     id: nodes.ids[index],
-                    revision,
+                    applied: (applied, &changes),
                     batch,
                 })
-            },
+            });
+        (nodes.state).update(
+            now,
+            [old, new].into_iter().enumerate(),
+            |_| true,
+            |_, _| true,
         );
-        (nodes.state).update(now, [old, new].into_iter(), None, |_| true, |_, _| true);
         assert_eq!(nodes.update(8, [false, true]), (0, 0.0));
         assert_eq!(nodes.state.unserved_count(), 0);
     }

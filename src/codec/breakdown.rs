@@ -7,8 +7,9 @@ use crate::codec::compact::{self, HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION};
 use crate::codec::format::{DecodeError, Decoded, Format};
 use crate::codec::reader::Reader;
 use crate::codec::{decode, decode_as};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::row::Row;
 
 pub use crate::codec::format::Purpose;
 
@@ -42,7 +43,7 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
         })?,
         _ => counter.count_compact()?,
     }
-    let rows = decoded.batch.rows();
+    let rows = decoded.batch.rows().contiguous();
     let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
     let holes = objects.map(|object| {
         let partitions = object.last().map_or(0, |row| row.group().partition() + 1);
@@ -173,12 +174,12 @@ pub fn estimate_size(batch: &LeaseBatch) -> u64 {
     let dictionary = batch.dictionary();
     let names: usize = dictionary.names().iter().map(|name| name.len()).sum();
     let fixed = (ID_SIZE * (dictionary.nodes().len() + 1) + names) as f64;
-    let rows = batch.rows();
+    let rows = batch.rows().contiguous();
     let own_expirations = rows.iter().filter_map(Row::own_expiration);
     let own_expirations = own_expirations.map(HybridTimestamp::physical).collect();
     let logicals = rows.iter().map(|row| u64::from(row.logical_start()));
     let logicals = logicals.filter(|logical| *logical > 0).collect();
-    let bits = lease_bits(rows) + number_bits(own_expirations) + number_bits(logicals);
+    let bits = lease_bits(&rows) + number_bits(own_expirations) + number_bits(logicals);
     (fixed + bits / 8.0).round() as u64
 }
 

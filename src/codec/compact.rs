@@ -10,10 +10,11 @@ use crate::codec::dictionary;
 use crate::codec::format::{DecodeError, Decoded, EncodeError, Format};
 use crate::codec::reader::{self, Reader, invalid, out_of_range, put};
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{LeaseBatch, Row, most_frequent};
+use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::{GroupId, GroupKind};
+use crate::model::row::Row;
 
 /// Bytes 1 to 3 of a batch. Byte 0 is the version.
 pub(crate) const MAGIC: [u8; 3] = [0xEF, 0xBE, 0x43];
@@ -61,7 +62,7 @@ pub(crate) fn encode(
         Format::CompactV2 => 2,
         _ => 1,
     };
-    let rows = batch.rows();
+    let rows = &*batch.rows().contiguous();
     let first_zone = rows.partition_point(|row| row.group().kind() == GroupKind::Table);
     let (tables, zones) = rows.split_at(first_zone);
     if let (Format::CompactV1TablesOnly, Some(zone)) = (format, zones.first()) {
@@ -76,8 +77,9 @@ pub(crate) fn encode(
     if is_ambiguous && !bug_enabled(Bug::TooManyIdsPacked) {
         return Err(EncodeError::TooManyIdsForV1 { names, ids });
     }
-    let [(table_count, in_tables), (zone_count, in_zones)] = [tables, zones].map(count_elements);
-    let elements = in_tables + in_zones;
+    let [tables, zones] = [tables, zones].map(split_objects);
+    let objects = tables.iter().chain(&zones);
+    let elements: u64 = objects.map(|it| u64::from(partition_count(it))).sum();
     if elements > MAX_ELEMENTS {
         return Err(EncodeError::TooLarge {
             what: "a number of leases and holes",
@@ -86,30 +88,31 @@ pub(crate) fn encode(
         });
     }
     out.reserve(TYPICAL_LEASE_SIZE * rows.len());
-    let header = Header::of(batch, version);
+    let header = Header::of(rows, batch.common_expiration(), version);
     header.write(out);
     dictionary::write(&dictionary, out)?;
-    let packed = is_packed(version, names, ids);
-    let shift = if packed { PACKED_SHIFT } else { 0 };
-    let candidates = 0..batch.dictionary().names().len() as u32;
-    let candidates = candidates.map(|name| i64::from(used.name(name)) << shift);
-    let encoder = LeaseEncoder {
-        header,
-        batch_common: batch.common_expiration(),
-        candidates: candidates.chain([0]).collect(),
-        used,
-        packed,
-    };
-    encoder.write_section(tables, table_count, out);
+    let encoder = LeaseEncoder::new(batch, header, &used, is_packed(version, names, ids));
+    encoder.write_section(&tables, out);
     if format != Format::CompactV1TablesOnly {
-        encoder.write_section(zones, zone_count, out);
+        encoder.write_section(&zones, out);
     }
     Ok(())
 }
 
 /// The rows of each table or zone.
-fn objects(rows: &[Row]) -> impl Iterator<Item = &[Row]> {
-    rows.chunk_by(|a, b| a.group().same_object(b.group()))
+fn split_objects(mut rows: &[Row]) -> Vec<&[Row]> {
+    let mut objects: Vec<&[Row]> = Vec::new();
+    while let Some(first) = rows.first() {
+        let is_same =
+            |index| (rows.get(index)).is_some_and(|it: &Row| it.group().same_object(first.group()));
+        // Most objects have as many leases as the one before.
+        let len = match objects.last().map(|it| it.len()) {
+            Some(len) if is_same(len - 1) && !is_same(len) => len,
+            _ => (1..).take_while(|index| is_same(*index)).count() + 1,
+        };
+        objects.extend(rows.split_off(..len));
+    }
+    objects
 }
 
 /// The highest partition of an object plus one.
@@ -117,62 +120,95 @@ fn partition_count(object: &[Row]) -> u32 {
     object.last().map_or(0, |row| row.group().partition() + 1)
 }
 
-/// The number of tables or zones, and that of their leases and holes.
-fn count_elements(rows: &[Row]) -> (i64, u64) {
-    objects(rows).fold((0, 0), |(objects, elements), object| {
-        (objects + 1, elements + u64::from(partition_count(object)))
-    })
-}
-
-struct LeaseEncoder<'a> {
+struct LeaseEncoder {
     header: Header,
     /// The batch's common expiration, which may differ from the header's.
     batch_common: HybridTimestamp,
-    used: UsedEntries<'a>,
+    /// The index of each node as a holder.
+    holders: Vec<i64>,
     /// The index of each name as a candidate, shifted if it shares a number with the holder's. The last entry is 0
     /// and stands for no candidate.
     candidates: Vec<i64>,
     packed: bool,
+    short: ShortLeaseEncoder,
 }
 
-impl LeaseEncoder<'_> {
-    /// Writes all tables or all zones. `count` is their number.
-    fn write_section(&self, rows: &[Row], count: i64, out: &mut Vec<u8>) {
-        put(out, count);
+impl LeaseEncoder {
+    /// `used` are the dictionary entries that the rows use.
+    fn new(batch: &LeaseBatch, header: Header, used: &UsedEntries<'_>, packed: bool) -> Self {
+        let (dictionary, common) = (batch.dictionary(), header.common);
+        let shift = if packed { PACKED_SHIFT } else { 0 };
+        let candidates =
+            (0..dictionary.names().len() as u32).map(|it| i64::from(used.name(it)) << shift);
+        let holders = (0..dictionary.nodes().len() as u32).map(|it| i64::from(used.node(it)));
+        let mut short = ShortLeaseEncoder::default();
+        if common == batch.common_expiration() {
+            let flags = LOGICAL * u8::from(common.logical() != 0);
+            let limit = if packed { MAX_PACKED as i64 } else { 0x7F };
+            let holder = |index: i64| {
+                u16::from(index < limit) * u16::from_le_bytes([flags, (index + 1) as u8])
+            };
+            let candidate = |index: i64| u16::from_le_bytes([HAS_CANDIDATE, index as u8]);
+            let candidates = candidates.clone().filter(|_| packed).map(candidate);
+            short = ShortLeaseEncoder {
+                common: common.physical(),
+                holders: holders.clone().map(holder).collect(),
+                candidates: [0].into_iter().chain(candidates).collect(),
+            };
+        }
+        Self {
+            header,
+            batch_common: batch.common_expiration(),
+            holders: holders.collect(),
+            candidates: candidates.chain([0]).collect(),
+            packed,
+            short,
+        }
+    }
+
+    /// Writes all tables or all zones.
+    fn write_section(&self, objects: &[&[Row]], out: &mut Vec<u8>) {
+        put(out, objects.len() as i64);
         let mut previous = 0i32;
-        for object in objects(rows) {
+        for object in objects {
             let id = object.first().map_or(0, |row| row.group().object());
             put(out, id.wrapping_sub(previous).into());
             put(out, partition_count(object).into());
             previous = id;
             // Writing to a slice is much faster than appending to a vector.
             let start = out.len();
-            let max_size = partition_count(object) as usize + MAX_LEASE_SIZE * object.len();
-            out.resize(start + max_size, 0);
-            let mut room = out.get_mut(start..).unwrap_or_default();
-            let mut next = 0;
-            for row in object {
-                let partition = row.group().partition();
-                if partition > next {
-                    room.put_bytes(HOLE, (partition - next) as usize);
-                }
-                self.write_lease(row, &mut room);
-                next = partition + 1;
-            }
-            let unused = room.len();
-            out.truncate(out.len() - unused);
+            let holes = partition_count(object) as usize - object.len();
+            out.resize(start + holes + MAX_LEASE_SIZE * object.len(), 0);
+            let room = out.get_mut(start..).unwrap_or_default();
+            let size = self.write_object(object, room);
+            out.truncate(start + size);
         }
     }
 
-    #[inline]
+    /// Writes the elements of a table or zone. Returns their size.
+    fn write_object(&self, mut rows: &[Row], out: &mut [u8]) -> usize {
+        let (mut size, mut partition) = (0, 0);
+        loop {
+            let mut room = out.get_mut(size..).unwrap_or_default();
+            let (count, short_size) = self.short.write(rows, partition, room);
+            let Some((row, rest)) = rows.get(count..).and_then(<[Row]>::split_first) else {
+                return size + short_size;
+            };
+            room = room.get_mut(short_size..).unwrap_or_default();
+            let before = room.len();
+            room.put_bytes(HOLE, (row.group().partition() - partition) as usize - count);
+            self.write_lease(row, &mut room);
+            size += short_size + before - room.len();
+            (rows, partition) = (rest, row.group().partition() + 1);
+        }
+    }
+
     fn write_lease(&self, row: &Row, out: &mut impl BufMut) {
         let expiration = row.expiration(self.batch_common);
         let has_own_expiration = expiration != self.header.common;
         let (holder, candidate, accepted_and_prolongable) = row.raw_fields();
-        // Whether there is a candidate is often random, so a branch on it would be slow.
         let has_candidate = candidate != Row::NO_CANDIDATE;
-        let candidate = (candidate as usize).min(self.candidates.len() - 1);
-        let candidate = self.candidates[candidate];
+        let candidate = self.candidates[(candidate as usize).min(self.candidates.len() - 1)];
         let flag = |flag: u8, is_set: bool| flag * u8::from(is_set);
         out.put_u8(
             accepted_and_prolongable
@@ -180,7 +216,7 @@ impl LeaseEncoder<'_> {
                 | flag(OWN_EXPIRATION, has_own_expiration)
                 | flag(LOGICAL, expiration.logical() != 0),
         );
-        let holder = i64::from(self.used.node(holder));
+        let holder = self.holders[holder as usize];
         if self.packed {
             put(out, holder | candidate);
         } else {
@@ -198,6 +234,47 @@ impl LeaseEncoder<'_> {
         }
         put(out, expiration_ms - row.physical_start() as i64);
         put(out, row.logical_start().into());
+    }
+}
+
+/// Writes leases with the common expiration that take at most 8 bytes, each with one store. Nearly all leases are short.
+#[derive(Default)]
+struct ShortLeaseEncoder {
+    /// The physical part of the common expiration.
+    common: u64,
+    /// Flags and index of each holder as two bytes, for a lease without a candidate; 0 if the index takes more than one.
+    holders: Vec<u16>,
+    /// What a candidate adds to these bytes, by its index plus 1. The first entry is for no candidate, and the only one if a
+    /// candidate takes a number of its own.
+    candidates: Vec<u16>,
+}
+
+impl ShortLeaseEncoder {
+    /// Writes the first rows, until one is not short or does not have the next partition. Returns their number and size.
+    #[inline(never)]
+    fn write(&self, rows: &[Row], first_partition: u32, out: &mut [u8]) -> (usize, usize) {
+        const LOGICAL_0: u64 = 1;
+        let (holders, candidates) = (&self.holders[..], &self.candidates[..]);
+        let (mut count, mut size) = (0, 0);
+        for row in rows {
+            let (holder, candidate, flags) = row.raw_fields();
+            // Numbers are stored with 1 added.
+            let period = (self.common + 1).wrapping_sub(row.physical_start());
+            let is_next = row.group().partition() == first_partition + count;
+            let (true, 0, Some(holder @ 1..), Some(candidate), Some(bytes)) = (
+                is_next,
+                row.special_bits() | period >> 35,
+                holders.get(holder as usize),
+                candidates.get(candidate.wrapping_add(1) as usize),
+                out.get_mut(size..).and_then(|it| it.first_chunk_mut()),
+            ) else {
+                break;
+            };
+            let (times, len) = reader::to_short_varint(period, LOGICAL_0);
+            *bytes = (u64::from(holder + candidate + u16::from(flags)) | times << 16).to_le_bytes();
+            (count, size) = (count + 1, size + 3 + len);
+        }
+        (count as usize, size)
     }
 }
 
@@ -465,14 +542,12 @@ struct Header {
 impl Header {
     /// The common expiration is the most frequent one, which a batch with many own expirations may
     /// not have as its common one.
-    fn of(batch: &LeaseBatch, version: u8) -> Self {
-        let rows = batch.rows();
+    fn of(rows: &[Row], mut common: HybridTimestamp, version: u8) -> Self {
         let (mut own_expirations, mut minimum) = (0, MAX_PHYSICAL);
         for own in rows.iter().filter_map(Row::own_expiration) {
             own_expirations += 1;
             minimum = minimum.min(own.physical());
         }
-        let mut common = batch.common_expiration();
         if own_expirations < rows.len() {
             minimum = minimum.min(common.physical());
         }

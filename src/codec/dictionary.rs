@@ -6,9 +6,10 @@ use std::ops::RangeInclusive;
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::mutf8;
 use crate::codec::reader::{Reader, invalid, put};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::{Dictionary, Node};
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
+use crate::model::row::Row;
 
 const COUNT_RANGE: RangeInclusive<i64> = 0..=Row::INDEX_LIMIT as i64;
 const MIN_NAME_SIZE: usize = 1;
@@ -93,7 +94,7 @@ pub(crate) fn check_unique_ids(batch: &LeaseBatch, mut nodes: Vec<u32>) -> Resul
     };
     let mut rows = batch.rows_in_arrival_order();
     let row = rows.find(|row| row.holder() == *second);
-    let row = row.or(batch.rows().first());
+    let row = row.or(batch.rows().get(0));
     Err(EncodeError::IdWithTwoNames {
         group: row.map_or(GroupId::first_of(GroupKind::Table, 0), Row::group),
         id: id(first),

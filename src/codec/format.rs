@@ -20,7 +20,7 @@ pub enum Format {
     CompactV1,
     /// `compact-v1` that also supports more than 8 node ids under at most 8 names.
     CompactV2,
-    /// One column per field with an entropy coder; see [`columnar`](crate::codec::columnar).
+    /// One column per field with an entropy coder.
     Columnar,
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn write<T: Int>(bits: &mut BitWriter, values: &[T]) {
     write_column(bits, values, true);
 }
 
-/// Like [`write`], for values that are not in a slice.
+/// Like [`write()`], for values that are not in a slice.
 pub(crate) fn write_from<T: Int>(bits: &mut BitWriter, values: impl Iterator<Item = T>) {
     write(bits, &values.collect::<Vec<T>>());
 }

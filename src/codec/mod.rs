@@ -24,7 +24,9 @@ use crate::codec::reader::{decode_error, invalid};
 use crate::model::batch::LeaseBatch;
 
 pub use crate::codec::columnar::LeaseBatchView;
-pub use crate::codec::delta::{DeltaError, DeltaFrame, DeltaLog, is_delta};
+pub use crate::codec::delta::is_delta;
+#[cfg(feature = "internals")]
+pub use crate::codec::delta::{DeltaError, DeltaFrame, DeltaLog};
 pub use crate::codec::format::{
     DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, UnknownFormat,
 };

@@ -9,10 +9,11 @@ use std::ops::RangeInclusive;
 
 use crate::codec::format::{DecodeError, Decoded, EncodeError, Format};
 use crate::codec::reader::{Reader, invalid, out_of_range};
-use crate::model::batch::{BatchError, LeaseBatch, Row};
+use crate::model::batch::{BatchError, LeaseBatch};
 use crate::model::dictionary::DictionaryBuilder;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, IdError, NodeId, NodeName};
+use crate::model::row::Row;
 
 /// A Java serialization stream of Ignite's class for a table's partition, up to its two numbers.
 const GROUP_PREFIX: &[u8; 94] = b"\xac\xed\x00\x05sr\x00\x36org.apache.ignite.internal.replicator\
@@ -56,8 +57,7 @@ pub fn naive_size(batch: &LeaseBatch) -> usize {
 
 /// Appends a batch.
 pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    let is_zone = |row: &&Row| row.group().kind() == GroupKind::Zone;
-    if let Some(zone) = batch.rows().iter().find(is_zone) {
+    if let Some(zone) = batch.first_zone() {
         return Err(EncodeError::ZonesNotSupported {
             format: Format::Naive,
             group: zone.group(),
@@ -73,7 +73,7 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     let holders = holders.collect::<Result<Vec<_>, _>>()?;
     out.reserve(naive_size(batch));
     out.extend_from_slice(&encode_len("a number of leases", batch.len())?);
-    for row in batch.rows_in_arrival_order() {
+    batch.rows_in_arrival_order().for_each(|row| {
         out.extend_from_slice(&[row.is_accepted().into(), row.is_prolongable().into()]);
         out.extend_from_slice(&row.packed_start().to_le_bytes());
         let expiration = row.expiration(batch.common_expiration());
@@ -87,7 +87,7 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
         out.extend_from_slice(GROUP_PREFIX);
         out.extend_from_slice(&row.group().partition().to_be_bytes());
         out.extend_from_slice(&row.group().object().to_be_bytes());
-    }
+    });
     Ok(())
 }
 

@@ -13,8 +13,9 @@ use crate::daemon::cluster_settings::{StoredCluster, of_kind};
 use crate::daemon::imported::ImportedCluster;
 use crate::daemon::stored_settings::{self, StoredSettings};
 use crate::metastorage::store::{Condition, Metastorage, Revision, StoreError, Transaction};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupKind, Incarnation, NodeId, NodeName};
+use crate::model::row::Row;
 use crate::placement::record;
 
 /// Store key of the metadata.

@@ -19,7 +19,9 @@ use crate::daemon::metrics::Metrics;
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::{Metastorage, Revision, StoreError};
 use crate::model::diff::LeaseUpdate;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::GroupKind;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::placement::outages::{Outage, OutageRecord};
@@ -55,7 +57,7 @@ pub struct View {
     turn_due_at: AtomicU64,
     update: watch::Sender<Option<Arc<LeaseUpdate>>>,
     change_revisions: watch::Sender<ChangeRevisions>,
-    objects: watch::Sender<Arc<Objects>>,
+    objects: watch::Sender<Arc<ObjectList>>,
     scenario: watch::Sender<Arc<Scenario>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
     timeline: watch::Sender<Timeline>,
@@ -71,12 +73,15 @@ pub struct View {
     store: Arc<dyn Metastorage>,
 }
 
+/// The entries of [`Objects`], ascending. A list is much faster to copy after each change.
+type ObjectList = Vec<((GroupKind, i32), u32)>;
+
 /// The revisions at which leases changed last, other than by a prolongation.
 #[derive(Debug, Default)]
 struct ChangeRevisions {
     /// The first revision that this process has seen. Leases without an entry have not changed since.
     first_revision: Revision,
-    by_group: BTreeMap<GroupId, Revision>,
+    by_group: GroupMap<Revision>,
 }
 
 impl ChangeRevisions {
@@ -187,20 +192,24 @@ impl View {
     }
 
     /// The tables and zones.
-    pub fn objects(&self) -> Arc<Objects> {
+    pub fn objects(&self) -> Arc<ObjectList> {
         self.objects.borrow().clone()
     }
 
     /// Whether a partition exists, with or without a lease.
     pub fn has_group(&self, group: GroupId) -> bool {
         let objects = self.objects.borrow();
-        let partitions = objects.get(&(group.kind(), group.object()));
+        let index = objects.binary_search_by_key(&(group.kind(), group.object()), |it| it.0);
+        let partitions = index.ok().map(|index| &objects[index].1);
         partitions.is_some_and(|partitions| group.partition() < *partitions)
     }
 
     /// Sets the tables and zones.
-    pub fn set_objects(&self, objects: Objects) {
-        self.objects.send_replace(Arc::new(objects));
+    pub fn set_objects(&self, objects: &Objects) {
+        let list = objects
+            .iter()
+            .map(|(object, partitions)| (*object, *partitions));
+        self.objects.send_replace(Arc::new(list.collect()));
     }
 
     /// The scenario, with the present settings.

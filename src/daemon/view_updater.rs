@@ -20,7 +20,7 @@ use crate::daemon::view::{
     BatchStats, LeaseInfo, LiveEvent, NodeLoad, Renewal, Status, SteadyState, UnservedPeriod, View,
 };
 use crate::driver::clock::ClockState;
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::diff::{
     LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
 };
@@ -60,7 +60,6 @@ pub struct ViewUpdater {
     store_error: Option<String>,
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
-    held_leases: HeldLeases,
     /// The outages.
     pub outages: OutageLog,
     /// Groups whose offered holder has named another node.
@@ -84,7 +83,7 @@ impl ViewUpdater {
         stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         speed: Speed,
     ) -> Self {
-        view.set_objects(cluster.catalog().objects().clone());
+        view.set_objects(cluster.catalog().objects());
         view.metrics().speed.set(match speed {
             Speed::Times(factor) => factor,
             Speed::Max => 0.0,
@@ -95,7 +94,6 @@ impl ViewUpdater {
             started_at: now(),
             store_error: None,
             accepted: LeasesByHolder::new(),
-            held_leases: HeldLeases::default(),
             outages: OutageLog::new(view.clone(), cluster.as_cluster().is_some()),
             redirected: BTreeSet::new(),
             starts: BTreeMap::new(),
@@ -218,7 +216,7 @@ impl ViewUpdater {
                 view.update_status(|status| status.outage = Some(UnservedPeriod::from(period)));
             }
             ClusterEvent::TablesCreated(_) | ClusterEvent::TablesDropped(_) => {
-                view.set_objects(cluster.catalog().objects().clone());
+                view.set_objects(cluster.catalog().objects());
             }
             _ => {}
         }
@@ -544,7 +542,7 @@ impl ViewUpdater {
         if let Some(update) = leases {
             status.revision = update.revision;
             status.leases = update.batch.len() as u64;
-            held = self.held_leases.held_at(&update.batch, status.time);
+            held = held_at(&update.batch, status.time);
         }
         let held = held.as_ref().unwrap_or(&self.accepted);
         status.accepted = held.values().sum();
@@ -676,7 +674,6 @@ fn log_event(event: &ClusterEvent) {
         ClusterEvent::OfferAnswered(..)
         | ClusterEvent::OfferReceived(..)
         | ClusterEvent::Ready(_)
-        | ClusterEvent::TrackerEvents(..)
         | ClusterEvent::LeasesApplied(..) => {}
         event => debug!(?event, "cluster event"),
     }
@@ -757,47 +754,21 @@ fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &Lea
     metrics.granted.inc_by(granted as u64);
 }
 
-/// Counts the accepted leases that have not expired. Expired leases stay in the batch while nothing can be stored.
-///
-/// It remembers when the first lease of a batch expires, and counts only after that.
-#[derive(Debug, Default)]
-struct HeldLeases {
-    /// The rows for which the other fields hold.
-    batch: LeaseBatch,
-    /// Whether an accepted lease has the common expiration.
-    has_common_expiration: bool,
-    /// The first expiration of an accepted lease that has its own, milliseconds.
-    first_own_expiration: Option<u64>,
-}
-
-impl HeldLeases {
-    /// The leases that are held at `time`, milliseconds since the Unix epoch; `None` if no accepted lease has
-    /// expired.
-    fn held_at(&mut self, batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
-        if !self.batch.shares_rows_with(batch) {
-            self.batch = batch.clone();
-            let accepted = || batch.rows().iter().filter(|row| row.is_accepted());
-            let own = accepted().filter_map(Row::own_expiration);
-            self.first_own_expiration = own.map(|expiration| expiration.physical()).min();
-            self.has_common_expiration = accepted().any(|row| row.own_expiration().is_none());
+/// The accepted leases that have not expired at `time`, milliseconds since the Unix epoch; `None` if none has. Expired leases
+/// stay in the batch while nothing can be stored.
+fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
+    batch.expirations().find(|it| it.physical() <= time)?;
+    let mut held = LeasesByHolder::new();
+    if batch.common_expiration().physical() > time {
+        for (holder, counts) in batch.holders_on_common() {
+            *held.entry(holder).or_default() += counts.on_common as u64;
         }
-        let common = batch.common_expiration();
-        let common_time = self.has_common_expiration.then(|| common.physical());
-        let first = (common_time.into_iter())
-            .chain(self.first_own_expiration)
-            .min();
-        if first.is_none_or(|first| time < first) {
-            return None;
-        }
-        let mut held = LeasesByHolder::new();
-        for row in batch.rows() {
-            if row.is_accepted() && row.expiration(common).physical() > time {
-                let (holder, _) = batch.dictionary().node(row.holder());
-                *held.entry(holder).or_default() += 1;
-            }
-        }
-        Some(held)
     }
+    let own = batch.accepted_with_own_expiration().iter();
+    for row in own.filter(|row| row.own_expiration().is_some_and(|it| it.physical() > time)) {
+        *held.entry(batch.holder_id(row)).or_default() += 1;
+    }
+    Some(held)
 }
 
 #[cfg(test)]
@@ -809,18 +780,14 @@ mod tests {
     fn expired_leases_are_not_held() {
         let mut batch = Workload::Steady.with_tables(2);
         let end = batch.common_expiration().physical();
-        let mut held_leases = HeldLeases::default();
-        assert_eq!(held_leases.held_at(&batch, end - 1), None);
-        assert_eq!(
-            held_leases.held_at(&batch, end),
-            Some(LeasesByHolder::new())
-        );
+        assert_eq!(held_at(&batch, end - 1), None);
+        assert_eq!(held_at(&batch, end), Some(LeasesByHolder::new()));
         batch.set_common_expiration(batch.common_expiration().plus_millis(2500));
-        assert_eq!(held_leases.held_at(&batch, end), None);
+        assert_eq!(held_at(&batch, end), None);
         let mut leases: Vec<_> = batch.leases().collect();
         leases[0].expiration = leases[0].start.plus_millis(1);
         let batch = LeaseBatch::from_leases(&leases).unwrap();
-        let held = held_leases.held_at(&batch, end).unwrap();
+        let held = held_at(&batch, end).unwrap();
         assert_eq!(held.values().sum::<u64>(), 49);
     }
 }

@@ -123,14 +123,10 @@ pub struct CompressionResult {
 }
 
 /// Appends a body to `out`, compressed if that makes it smaller.
-///
-/// `split_at` is the offset at which dense data ends and well compressible data begins, or 0. Zstandard
-/// compresses the two parts as separate frames, which gives better ratios. Readers do not need it.
 pub fn compress_body(
     level: CompressionLevel,
     locality: Locality,
     raw: &[u8],
-    split_at: usize,
     out: &mut Vec<u8>,
 ) -> CompressionResult {
     let compression = match level {
@@ -144,7 +140,7 @@ pub fn compress_body(
     let mut compressor_input_bytes = 0;
     if compression != Compression::None {
         compressor_input_bytes = raw.len();
-        if let Some(compressed) = compress(compression, raw, split_at)
+        if let Some(compressed) = compress(compression, raw)
             && BODY_HEADER_SIZE + compressed.len() <= raw.len()
         {
             out.push(compression as u8);
@@ -207,11 +203,11 @@ pub fn decompress_body(body: &[u8]) -> Result<DecompressedBody<'_>, PacketError>
 }
 
 /// Returns `None` if the compressor failed.
-fn compress(compression: Compression, raw: &[u8], split_at: usize) -> Option<Vec<u8>> {
+fn compress(compression: Compression, raw: &[u8]) -> Option<Vec<u8>> {
     match compression {
         Compression::None => None,
         Compression::Lz4 => Some(lz4_flex::block::compress(raw)),
-        Compression::Zstd => zstandard::compress(raw, split_at),
+        Compression::Zstd => zstandard::compress(raw),
     }
 }
 
@@ -236,7 +232,7 @@ mod tests {
         raw: &[u8],
     ) -> (Compression, usize, usize) {
         let mut body = Vec::new();
-        let result = compress_body(level, locality, raw, raw.len() / 2, &mut body);
+        let result = compress_body(level, locality, raw, &mut body);
         let decompressed = decompress_body(&body).unwrap();
         assert_eq!(
             (decompressed.compression, &*decompressed.raw),
@@ -292,7 +288,7 @@ mod tests {
         );
         for level in [CompressionLevel::Fast, CompressionLevel::High] {
             let mut body = Vec::new();
-            compress_body(level, Locality::Remote, &[7; 5000], 0, &mut body);
+            compress_body(level, Locality::Remote, &[7; 5000], &mut body);
             for end in 1..body.len() {
                 assert!(decompress_body(&body[..end]).is_err(), "{level}, {end}");
             }

@@ -105,7 +105,7 @@ impl Connection {
         let mut compression = Compression::None;
         if version > 0 {
             let raw = std::mem::take(&mut body);
-            let result = compress_body(self.compression_level, self.locality, &raw, 0, &mut body);
+            let result = compress_body(self.compression_level, self.locality, &raw, &mut body);
             compression = result.compression;
             stats.compressor_input_bytes = result.compressor_input_bytes as u64;
         }

@@ -5,6 +5,7 @@
 //! single update with everything that it has missed.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::vec;
 
 use crate::exchange::compression::Locality;
@@ -17,11 +18,12 @@ use crate::exchange::message::{
 use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, negotiate};
 use crate::exchange::stats::{Peer, PeerState};
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{LeaseBatch, Row};
-use crate::model::diff::{DictionaryMapping, pair_rows};
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{differing_rows, to_changes};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{Lease, Prepare};
+use crate::model::row::Row;
 
 /// The driver's side of a connection.
 #[derive(Debug)]
@@ -286,23 +288,16 @@ type HeldLeaseChange = (GroupId, Option<Lease>);
 pub(crate) struct PublishedLeases {
     pub stored: StoredLeases,
     previous: Option<LeaseBatch>,
-    /// Changes since `previous` by node, ascending by group.
-    changes: BTreeMap<NodeId, Vec<HeldLeaseChange>>,
+    /// Changes since `previous` by node, ascending by group. Computed when the first node needs them.
+    changes: OnceLock<BTreeMap<NodeId, Vec<HeldLeaseChange>>>,
 }
 
 impl PublishedLeases {
     pub fn new(stored: StoredLeases, previous: Option<LeaseBatch>) -> Self {
-        let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        if let Some(previous) = &previous {
-            for (node, group, row) in changed_rows(previous, &stored.batch) {
-                let lease = row.map(|row| stored.batch.lease(row));
-                changes.entry(node).or_default().push((group, lease));
-            }
-        }
         Self {
             stored,
             previous,
-            changes,
+            changes: OnceLock::new(),
         }
     }
 
@@ -310,10 +305,21 @@ impl PublishedLeases {
     fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<HeldLeaseChange> {
         let nothing = LeaseBatch::default();
         let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
-        if (self.previous.as_ref()).is_some_and(|previous| previous.shares_rows_with(sent)) {
-            return self.changes.get(&node).cloned().unwrap_or_default();
-        }
         let new = &self.stored.batch;
+        if sent.shares_rows_with(new) {
+            return Vec::new();
+        }
+        if (self.previous.as_ref()).is_some_and(|previous| previous.shares_rows_with(sent)) {
+            let by_node = self.changes.get_or_init(|| {
+                let mut by_node = BTreeMap::<_, Vec<_>>::new();
+                for (node, group, row) in changed_rows(sent, new) {
+                    let lease = row.map(|row| new.lease(row));
+                    by_node.entry(node).or_default().push((group, lease));
+                }
+                by_node
+            });
+            return by_node.get(&node).cloned().unwrap_or_default();
+        }
         let changes = changed_rows(sent, new).filter(|(holder, ..)| *holder == node);
         let changes = changes.map(|(_, group, row)| (group, row.map(|row| new.lease(row))));
         changes.collect()
@@ -322,25 +328,19 @@ impl PublishedLeases {
 
 /// Returns the leases that differ between two batches, ascending by group: the holder, the group, and the new row,
 /// or `None` for a node that no longer holds the lease. A lease that has the common expiration in both batches has
-/// not changed. O(1) if the batches share their rows.
+/// not changed.
 fn changed_rows<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
 ) -> impl Iterator<Item = (NodeId, GroupId, Option<&'a Row>)> {
-    let mapping = DictionaryMapping::new(old.dictionary(), new.dictionary());
-    let is_same = move |old: &Row, new: &Row| {
-        (old.own_expiration() == new.own_expiration() || bug_enabled(Bug::ExpirationNotSent))
-            && mapping.is_same_lease(old, new)
+    let is_sent = move |pair: &(Option<&Row>, Option<&Row>)| {
+        !bug_enabled(Bug::ExpirationNotSent)
+            || !to_changes(old, new, [*pair].into_iter()).is_empty()
     };
-    let holder = |batch: &LeaseBatch, row: &Row| batch.dictionary().node(row.holder()).0;
-    let pairs = (!old.shares_rows_with(new)).then(|| pair_rows(old, new));
-    let changed = pairs.into_iter().flatten().filter(move |pair| match pair {
-        (Some(old_row), Some(new_row)) => !is_same(old_row, new_row),
-        _ => true,
-    });
+    let changed = differing_rows(old, new).filter(is_sent);
     changed.flat_map(move |(old_row, new_row)| {
-        let added = new_row.map(|row| (holder(new, row), row.group(), Some(row)));
-        let removed = old_row.map(|row| (holder(old, row), row.group(), None));
+        let added = new_row.map(|row| (new.holder_id(row), row.group(), Some(row)));
+        let removed = old_row.map(|row| (old.holder_id(row), row.group(), None));
         let new_holder = added.map(|(holder, ..)| holder);
         let removed = removed.filter(|(holder, ..)| Some(*holder) != new_holder);
         removed.into_iter().chain(added)

@@ -52,6 +52,7 @@ impl Endpoint {
     }
 
     /// Its settings.
+    #[cfg(feature = "internals")]
     pub fn config(&self) -> &ConnectionConfig {
         &self.config
     }

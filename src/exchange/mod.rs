@@ -15,11 +15,9 @@
 //! * [`message`]: messages and their layouts
 //! * [`packet`]: packet header, checksums and protocol versions; [`compression`]: packet bodies
 //! * [`config`]: settings; [`stats`]: peers and traffic
-//! * [`block`]: columnar blocks of any data
 //!
 //! docs/FORMATS.md specifies all bytes.
 
-pub mod block;
 pub mod compression;
 pub mod config;
 pub mod connection;
@@ -37,7 +35,7 @@ mod zstandard;
 mod zstandard {
     pub(crate) const IS_SUPPORTED: bool = false;
 
-    pub(crate) fn compress(_: &[u8], _: usize) -> Option<Vec<u8>> {
+    pub(crate) fn compress(_: &[u8]) -> Option<Vec<u8>> {
         None
     }
 

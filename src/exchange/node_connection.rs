@@ -239,7 +239,7 @@ impl LeaseReplica {
             None => LeaseBatch::default(),
         };
         batch.set_common_expiration(message.common_expiration);
-        batch.apply(&std::mem::take(&mut self.pending_changes));
+        batch.edit(std::mem::take(&mut self.pending_changes).iter());
         let update = LeaseUpdate {
             revision: message.revision,
             previous_revision: self.revision,

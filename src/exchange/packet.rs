@@ -51,7 +51,7 @@ pub enum PacketKind {
     StopProlongations = 7,
     /// Node → driver: the node is shutting down. It serves until its leases expire.
     Leaving = 8,
-    /// Both directions: a columnar block.
+    /// Reserved: earlier releases of the library could encode columnar blocks.
     Block = 9,
     /// Reserved: earlier releases sent it between processes that no longer exist.
     Messages = 10,
@@ -462,7 +462,7 @@ mod tests {
         assert_eq!(read_header(0, 99), PacketError::UnknownKind(99));
         assert_eq!(read(b"GET / HTTP"), Err(PacketError::Magic(b'G', b'E')));
         let body = vec![0; MAX_BODY + 1];
-        let error = encode_packet(1, PacketKind::Block, &body, &mut Vec::new());
+        let error = encode_packet(1, PacketKind::Leases, &body, &mut Vec::new());
         let (size, limit) = (body.len() as u64, MAX_BODY);
         assert_eq!(error, Err(PacketError::TooLarge { size, limit }));
     }

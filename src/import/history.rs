@@ -7,7 +7,6 @@ use crate::codec::{Decoded, naive_size};
 use crate::metastorage::sled::{HistoryWriter, SledStore};
 use crate::metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
-use crate::model::diff::pair_rows;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::placement::messages::{Cause, RecordKind};
@@ -170,7 +169,7 @@ fn find_cause(
     new_groups: &mut BTreeSet<GroupId>,
 ) -> (Cause, Option<HybridTimestamp>) {
     let (mut cause, mut prolonged_until) = (Cause::default(), None);
-    for pair in pair_rows(old, new) {
+    for pair in old.rows().differences(new.rows(), |_, _| false) {
         match pair {
             (Some(before), Some(after)) if before.start() == after.start() => {
                 let until = after.expiration(new.common_expiration());

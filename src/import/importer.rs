@@ -19,9 +19,10 @@ use crate::import::outages::DumpOutages;
 use crate::import::summary::{DumpCounts, Summary};
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Revision, StoreError};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind};
+use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
 

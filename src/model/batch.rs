@@ -5,20 +5,23 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::model::dictionary::{Dictionary, DictionaryBuilder, UsedEntries};
+use crate::model::dictionary::{Dictionary, DictionaryBuilder, Node, UsedEntries};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
-use crate::model::lease::{Lease, LeaseId, LeaseState};
+use crate::model::ids::{GroupId, GroupKind, NodeId};
+use crate::model::lease::Lease;
+use crate::model::row::Row;
+use crate::model::rows::{HolderCounts, Rows};
 
 /// Leases sorted by group, at most one for each group.
 ///
 /// Rows take 32 bytes and refer to nodes by index into a dictionary. The common expiration is
-/// stored once, so renewing a million leases is one assignment. Cloning a batch shares its rows.
+/// stored once, so renewing a million leases is one assignment. Cloning a batch shares its rows,
+/// and a changed batch shares those that are not near a change.
 #[derive(Clone, Debug)]
 pub struct LeaseBatch {
     common: HybridTimestamp,
     dictionary: Arc<Dictionary>,
-    rows: Arc<Vec<Row>>,
+    rows: Arc<Rows>,
     /// Positions of the rows in the order in which the leases were given. `None` if that is the
     /// order of the rows.
     arrival_order: Option<Arc<[u32]>>,
@@ -53,7 +56,7 @@ impl LeaseBatch {
         let mut arrival_order = None;
         if !rows.is_sorted_by_key(Row::group) {
             let mut by_group: Vec<u32> = (0..rows.len() as u32).collect();
-            by_group.sort_by_key(|arrival| rows[*arrival as usize].group);
+            by_group.sort_by_key(|arrival| rows[*arrival as usize].group());
             let mut order = vec![0; rows.len()];
             for (position, arrival) in by_group.iter().enumerate() {
                 order[*arrival as usize] = position as u32;
@@ -63,13 +66,16 @@ impl LeaseBatch {
                 .collect();
             arrival_order = Some(order.into());
         }
-        if let Some(pair) = rows.windows(2).find(|pair| pair[0].group == pair[1].group) {
-            return Err(BatchError::DuplicateGroup(pair[0].group));
+        if let Some(pair) = rows
+            .windows(2)
+            .find(|pair| pair[0].group() == pair[1].group())
+        {
+            return Err(BatchError::DuplicateGroup(pair[0].group()));
         }
-        let common = most_frequent(rows.iter().filter_map(|row| row.expiration))
+        let common = most_frequent(rows.iter().filter_map(Row::own_expiration))
             .map_or(HybridTimestamp::MIN, |(common, _)| common);
         for row in &mut rows {
-            row.expiration = row.expiration.filter(|own| *own != common);
+            *row = row.with_expiration(row.expiration(common), common);
         }
         Ok(Self {
             arrival_order,
@@ -84,28 +90,32 @@ impl LeaseBatch {
         dictionary: Dictionary,
         rows: Vec<Row>,
     ) -> Self {
-        debug_assert!(rows.iter().all(|row| row.expiration != Some(common)));
-        Self::from_shared(common, Arc::new(dictionary), Arc::new(rows))
-    }
-
-    /// Like [`from_checked`](Self::from_checked), with parts that other batches share.
-    pub(crate) fn from_shared(
-        common: HybridTimestamp,
-        dictionary: Arc<Dictionary>,
-        rows: Arc<Vec<Row>>,
-    ) -> Self {
-        debug_assert!(rows.is_sorted_by(|a, b| a.group < b.group));
+        debug_assert!(rows.iter().all(|row| row.own_expiration() != Some(common)));
+        debug_assert!(rows.is_sorted_by(|a, b| a.group() < b.group()));
         Self {
             common,
-            dictionary,
-            rows,
+            dictionary: Arc::new(dictionary),
+            rows: Arc::new(rows.into()),
             arrival_order: None,
         }
     }
 
-    /// The rows, for sharing with another batch.
-    pub(crate) fn shared_rows(&self) -> &Arc<Vec<Row>> {
-        &self.rows
+    /// The batch after edits of its rows, which must ascend by group. `dictionary` must begin with the entries of this
+    /// batch's.
+    pub(crate) fn edited(
+        &self,
+        dictionary: Arc<Dictionary>,
+        edits: &[(GroupId, Option<Row>)],
+    ) -> Self {
+        Self {
+            common: self.common,
+            dictionary,
+            rows: match edits {
+                [] => Arc::clone(&self.rows),
+                _ => Arc::new(self.rows.edited(edits)),
+            },
+            arrival_order: None,
+        }
     }
 
     /// The dictionary, for sharing with another batch.
@@ -125,7 +135,7 @@ impl LeaseBatch {
 
     /// The rows, ascending by group.
     #[inline]
-    pub fn rows(&self) -> &[Row] {
+    pub fn rows(&self) -> &Rows {
         &self.rows
     }
 
@@ -165,9 +175,67 @@ impl LeaseBatch {
     }
 
     /// The row of a group.
+    #[inline]
     pub fn get(&self, group: GroupId) -> Option<&Row> {
-        let position = self.rows.binary_search_by_key(&group, Row::group).ok()?;
-        self.rows.get(position)
+        self.rows.search(group).ok().map(|(_, row)| row)
+    }
+
+    /// The first lease of a zone. Zones come after all tables.
+    pub(crate) fn first_zone(&self) -> Option<&Row> {
+        (self
+            .rows
+            .iter_from_group(GroupId::first_of(GroupKind::Zone, i32::MIN)))
+        .next()
+    }
+
+    /// Id of the holder of a row of this batch.
+    #[inline]
+    pub fn holder_id(&self, row: &Row) -> NodeId {
+        self.dictionary.node(row.holder()).0
+    }
+
+    /// The nodes that hold leases, accepted or not, each with their number.
+    pub(crate) fn lease_counts(&self) -> impl Iterator<Item = (&Node, usize)> {
+        let counts = self.rows.summary().holders.iter().map(|it| it.leases);
+        (self.dictionary.nodes().iter().zip(counts)).filter(|(_, count)| *count > 0)
+    }
+
+    /// The expirations of the accepted leases. They are in no order and can repeat.
+    pub(crate) fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
+        let common = self.holders_on_common().next().map(|_| self.common);
+        let own = self.accepted_with_own_expiration().iter();
+        common
+            .into_iter()
+            .chain(own.filter_map(Row::own_expiration))
+    }
+
+    /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
+    pub(crate) fn holders_on_common(&self) -> impl Iterator<Item = (NodeId, &HolderCounts)> {
+        let holders = self
+            .dictionary
+            .nodes()
+            .iter()
+            .zip(&self.rows.summary().holders);
+        let holders = holders.filter(|(_, counts)| counts.on_common > 0);
+        holders.map(|(node, counts)| (node.id, counts))
+    }
+
+    /// The accepted leases that have an own expiration, ascending by group.
+    pub(crate) fn accepted_with_own_expiration(&self) -> &[Row] {
+        &self.rows.summary().with_own_expiration
+    }
+
+    /// The accepted leases whose expiration matches, ascending by group. Reads all rows only if the common one matches.
+    pub(crate) fn accepted_expiring(
+        &self,
+        matches: impl Fn(HybridTimestamp) -> bool,
+    ) -> impl Iterator<Item = &Row> {
+        let (all, own) = match matches(self.common) && self.holders_on_common().next().is_some() {
+            true => (Some(self.rows.iter()), &[][..]),
+            false => (None, self.accepted_with_own_expiration()),
+        };
+        let rows = all.into_iter().flatten().chain(own);
+        rows.filter(move |row| row.is_accepted() && matches(row.expiration(self.common)))
     }
 
     /// The rows in the order in which the leases were given to [`from_leases`](Self::from_leases)
@@ -178,10 +246,14 @@ impl LeaseBatch {
 
     fn rows_from(&self, first: usize) -> impl Iterator<Item = &Row> {
         let order = self.arrival_order.as_deref();
-        (first..self.rows.len()).map(move |arrival| {
-            let position = order.map_or(arrival, |order| order[arrival] as usize);
-            &self.rows[position]
-        })
+        let by_group = order.is_none().then(|| self.rows.iter_from(first));
+        let positions = order
+            .and_then(|order| order.get(first..))
+            .unwrap_or_default();
+        let by_arrival = positions
+            .iter()
+            .filter_map(|it| self.rows.get(*it as usize));
+        by_group.into_iter().flatten().chain(by_arrival)
     }
 
     /// The self-contained form of a row of this batch.
@@ -210,28 +282,27 @@ impl LeaseBatch {
     /// Replaces and adds (`Some`) or removes (`None`) leases. Afterwards the dictionary has the
     /// used entries only, in order of first use.
     pub fn apply(&mut self, changes: &BTreeMap<GroupId, Option<Lease>>) {
-        if changes.is_empty() {
+        if !changes.is_empty() {
+            self.edit(changes.iter());
+            self.normalize_dictionary();
+        }
+    }
+
+    /// Like [`apply`](Self::apply) for changes that ascend by group, but the dictionary only grows. So no other row changes.
+    pub(crate) fn edit<'a>(
+        &mut self,
+        changes: impl Iterator<Item = (&'a GroupId, &'a Option<Lease>)>,
+    ) {
+        let mut changes = changes.peekable();
+        if changes.peek().is_none() {
             return;
         }
         let mut dictionary =
             DictionaryBuilder::from_dictionary(Dictionary::clone(&self.dictionary));
-        let mut rows = Vec::with_capacity(self.rows.len() + changes.len());
-        let mut rest = self.rows.as_slice();
-        for (group, lease) in changes {
-            let (unchanged, after) = rest.split_at(rest.partition_point(|row| row.group < *group));
-            rows.extend_from_slice(unchanged);
-            rest = match after {
-                [row, after @ ..] if row.group == *group => after,
-                _ => after,
-            };
-            let lease = lease.as_ref();
-            rows.extend(lease.map(|lease| Row::of(lease, Some(self.common), &mut dictionary)));
-        }
-        rows.extend_from_slice(rest);
-        self.rows = Arc::new(rows);
-        self.dictionary = Arc::new(dictionary.finish());
-        self.arrival_order = None;
-        self.normalize_dictionary();
+        let mut to_row = |lease| Row::of(lease, Some(self.common), &mut dictionary);
+        let edits = changes.map(|(group, lease)| (*group, lease.as_ref().map(&mut to_row)));
+        let edits: Vec<_> = edits.collect();
+        *self = self.edited(Arc::new(dictionary.finish()), &edits);
     }
 
     /// The same leases in the form that a [delta log](crate::codec::delta) requires: in the order of
@@ -239,48 +310,52 @@ impl LeaseBatch {
     /// entries only, in order of first use.
     #[must_use]
     pub(crate) fn normalized(mut self) -> Self {
-        self.arrival_order = None;
         self.normalize_expirations();
         self.normalize_dictionary();
         self
     }
 
     /// Makes the most frequent expiration the common one (the earliest of equally frequent ones),
-    /// and removes own expirations that equal it.
-    fn normalize_expirations(&mut self) {
+    /// and removes own expirations that equal it. Forgets the arrival order.
+    pub(crate) fn normalize_expirations(&mut self) {
+        self.arrival_order = None;
         let old = self.common;
-        let on_common = self.rows.iter().filter(|row| row.expiration(old) == old);
-        let common = if 2 * on_common.count() > self.rows.len() {
+        let (mut on_common, mut is_own_common) = (0, false);
+        self.rows.iter().for_each(|row| {
+            on_common += usize::from(row.expiration(old) == old);
+            is_own_common |= row.own_expiration() == Some(old);
+        });
+        let common = if 2 * on_common > self.rows.len() {
             old
         } else {
             let all = self.rows.iter().map(|row| row.expiration(old));
             most_frequent(all).map_or(HybridTimestamp::MIN, |(common, _)| common)
         };
-        if common == old && self.rows.iter().all(|row| row.expiration != Some(old)) {
-            return;
-        }
-        self.common = common;
-        for row in Arc::make_mut(&mut self.rows) {
-            row.expiration = Some(row.expiration(old)).filter(|own| *own != common);
+        if common != old || is_own_common {
+            self.common = common;
+            self.map_rows(|row| row.with_expiration(row.expiration(old), common));
         }
     }
 
+    fn map_rows(&mut self, map: impl Fn(&Row) -> Row) {
+        self.rows = Arc::new(self.rows.iter().map(map).collect::<Vec<_>>().into());
+    }
+
     /// Removes unused entries from the dictionary and sorts the others by first use.
-    fn normalize_dictionary(&mut self) {
-        let used = self.used_entries();
+    pub(crate) fn normalize_dictionary(&mut self) {
+        let old = self.clone();
+        let used = old.used_entries();
         if used.is_whole_dictionary() {
             return;
         }
-        let dictionary = used.build_dictionary();
-        let rows = self.rows.iter().map(|row| {
+        self.map_rows(|row| {
             let candidate = row.candidate().map(|name| used.name(name));
             row.reindexed(
                 used.node(row.holder()),
                 candidate.unwrap_or(Row::NO_CANDIDATE),
             )
         });
-        self.rows = Arc::new(rows.collect());
-        self.dictionary = Arc::new(dictionary);
+        self.dictionary = Arc::new(used.build_dictionary());
     }
 
     /// The dictionary entries that the rows use.
@@ -297,8 +372,7 @@ impl PartialEq for LeaseBatch {
     /// Whether both hold the same leases. Dictionaries and arrival orders may differ.
     fn eq(&self, other: &Self) -> bool {
         let same = |(a, b): (&Row, &Row)| {
-            a.group == b.group
-                && a.start == b.start
+            a.id() == b.id()
                 && a.expiration(self.common) == b.expiration(other.common)
                 && a.is_accepted() == b.is_accepted()
                 && a.is_prolongable() == b.is_prolongable()
@@ -307,232 +381,6 @@ impl PartialEq for LeaseBatch {
                     == b.candidate().map(|index| other.dictionary.name(index))
         };
         self.len() == other.len() && self.rows.iter().zip(other.rows.iter()).all(same)
-    }
-}
-
-/// One lease of a [`LeaseBatch`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Row {
-    group: GroupId,
-    /// The packed start.
-    start: u64,
-    /// `None` if it is the common one.
-    expiration: Option<HybridTimestamp>,
-    /// Bits 0 to 29: index of the holder. Bit 30: accepted. Bit 31: prolongable. Bits 32 to 63:
-    /// name index of the candidate, or [`NO_CANDIDATE`](Self::NO_CANDIDATE).
-    assignment: u64,
-}
-
-const FLAGS_SHIFT: u32 = 30;
-const ACCEPTED: u64 = 1 << FLAGS_SHIFT;
-const PROLONGABLE: u64 = 2 << FLAGS_SHIFT;
-
-impl Row {
-    /// Group and start of the lease.
-    pub fn id(&self) -> LeaseId {
-        let (group, start) = (self.group(), self.start());
-        LeaseId { group, start }
-    }
-
-    /// Indexes of holders and candidates are below this.
-    pub const INDEX_LIMIT: u32 = 1 << FLAGS_SHIFT;
-
-    /// Stands for the index of a candidate if there is none.
-    pub(crate) const NO_CANDIDATE: u32 = u32::MAX;
-
-    /// `expiration` is `None` if it is the common one of the batch.
-    #[inline]
-    pub(crate) fn new(
-        group: GroupId,
-        start: HybridTimestamp,
-        expiration: Option<HybridTimestamp>,
-        holder: u32,
-        candidate: Option<u32>,
-        accepted: bool,
-        prolongable: bool,
-    ) -> Self {
-        debug_assert!(holder < Self::INDEX_LIMIT);
-        let flags = u8::from(accepted) | u8::from(prolongable) << 1;
-        let candidate = candidate.unwrap_or(Self::NO_CANDIDATE);
-        Self {
-            group,
-            start: start.packed(),
-            expiration,
-            assignment: Self::pack_assignment((holder, candidate, flags)),
-        }
-    }
-
-    /// The row of a lease in a batch with this common expiration. Adds its names and nodes to the
-    /// dictionary.
-    pub(crate) fn of(
-        lease: &Lease,
-        common: Option<HybridTimestamp>,
-        dictionary: &mut DictionaryBuilder,
-    ) -> Self {
-        let holder = dictionary.intern_node(lease.holder_id, &lease.holder_name);
-        let candidate = lease.proposed_candidate.as_ref();
-        Self::new(
-            lease.group,
-            lease.start,
-            Some(lease.expiration).filter(|own| Some(*own) != common),
-            holder,
-            candidate.map(|name| dictionary.intern_name(name)),
-            lease.accepted,
-            lease.prolongable,
-        )
-    }
-
-    /// A row with the common expiration, from the packed start and what
-    /// [`assignment`](Self::assignment) returns.
-    #[inline]
-    pub(crate) fn from_assignment(group: GroupId, start: u64, assignment: u64) -> Self {
-        Self {
-            group,
-            start,
-            expiration: None,
-            assignment,
-        }
-    }
-
-    /// Holder, candidate and flags in one number, for comparing and copying.
-    #[inline]
-    pub(crate) fn assignment(&self) -> u64 {
-        self.assignment
-    }
-
-    /// Packs the [`raw_fields`](Self::raw_fields) of a row into its
-    /// [`assignment`](Self::assignment).
-    #[inline]
-    pub(crate) const fn pack_assignment((holder, candidate, flags): (u32, u32, u8)) -> u64 {
-        (candidate as u64) << 32 | (flags as u64) << FLAGS_SHIFT | holder as u64
-    }
-
-    /// The inverse of [`pack_assignment`](Self::pack_assignment).
-    #[inline]
-    pub(crate) const fn unpack_assignment(assignment: u64) -> (u32, u32, u8) {
-        let holder = assignment as u32 & (Self::INDEX_LIMIT - 1);
-        let flags = assignment as u32 >> FLAGS_SHIFT;
-        (holder, (assignment >> 32) as u32, flags as u8)
-    }
-
-    /// Index of the holder, index of the candidate or [`NO_CANDIDATE`](Self::NO_CANDIDATE), and
-    /// flags: bit 0 accepted, bit 1 prolongable.
-    #[inline]
-    pub(crate) fn raw_fields(&self) -> (u32, u32, u8) {
-        Self::unpack_assignment(self.assignment)
-    }
-
-    /// The same lease with other indexes of its holder and its candidate, or
-    /// [`NO_CANDIDATE`](Self::NO_CANDIDATE).
-    #[inline]
-    pub(crate) fn reindexed(self, holder: u32, candidate: u32) -> Self {
-        debug_assert!(holder < Self::INDEX_LIMIT);
-        let (_, _, flags) = self.raw_fields();
-        Self {
-            assignment: Self::pack_assignment((holder, candidate, flags)),
-            ..self
-        }
-    }
-
-    /// Not 0 if the lease has an own expiration or a start with a logical part.
-    #[inline]
-    pub(crate) fn special_bits(&self) -> u64 {
-        self.expiration.map_or(0, HybridTimestamp::packed) | self.start & 0xFFFF
-    }
-
-    /// Sets the logical part of a start that has none, and the own expiration.
-    pub(crate) fn set_special(&mut self, start_logical: u16, expiration: Option<HybridTimestamp>) {
-        self.start |= u64::from(start_logical);
-        self.expiration = expiration;
-    }
-
-    /// The packed start.
-    #[inline]
-    pub(crate) fn packed_start(&self) -> u64 {
-        self.start
-    }
-
-    /// Physical part of the start.
-    #[inline]
-    pub(crate) fn physical_start(&self) -> u64 {
-        self.start >> 16
-    }
-
-    /// Logical part of the start.
-    #[inline]
-    pub(crate) fn logical_start(&self) -> u16 {
-        self.start as u16
-    }
-
-    /// The self-contained form, given the batch's dictionary and common expiration.
-    pub(crate) fn to_lease(self, dictionary: &Dictionary, common: HybridTimestamp) -> Lease {
-        let (holder_id, holder_name) = dictionary.node(self.holder());
-        Lease {
-            group: self.group,
-            holder_name: holder_name.clone(),
-            holder_id,
-            start: self.start(),
-            expiration: self.expiration(common),
-            accepted: self.is_accepted(),
-            prolongable: self.is_prolongable(),
-            proposed_candidate: self.candidate().map(|index| dictionary.name(index).clone()),
-        }
-    }
-
-    /// The replication group.
-    #[inline]
-    pub fn group(&self) -> GroupId {
-        self.group
-    }
-
-    /// Start of the lease, its fencing token.
-    #[inline]
-    pub fn start(&self) -> HybridTimestamp {
-        HybridTimestamp::from_checked(self.start)
-    }
-
-    /// The own expiration. `None` if it is the common one.
-    #[inline]
-    pub fn own_expiration(&self) -> Option<HybridTimestamp> {
-        self.expiration
-    }
-
-    /// The expiration, given the batch's common one.
-    #[inline]
-    pub fn expiration(&self, common: HybridTimestamp) -> HybridTimestamp {
-        self.expiration.unwrap_or(common)
-    }
-
-    /// The lease's state at a time, milliseconds since the Unix epoch, given the batch's common
-    /// expiration.
-    pub fn state_at(&self, common: HybridTimestamp, time: u64) -> LeaseState {
-        let expiration = self.expiration(common);
-        LeaseState::of(expiration, self.is_accepted(), self.is_prolongable(), time)
-    }
-
-    /// Index of the holder among the nodes of the dictionary.
-    #[inline]
-    pub fn holder(&self) -> u32 {
-        self.raw_fields().0
-    }
-
-    /// Index of the proposed candidate among the names of the dictionary.
-    #[inline]
-    pub fn candidate(&self) -> Option<u32> {
-        let (_, candidate, _) = self.raw_fields();
-        (candidate != Self::NO_CANDIDATE).then_some(candidate)
-    }
-
-    /// Whether the holder has accepted the lease.
-    #[inline]
-    pub fn is_accepted(&self) -> bool {
-        self.assignment & ACCEPTED != 0
-    }
-
-    /// Whether the driver may prolong the lease.
-    #[inline]
-    pub fn is_prolongable(&self) -> bool {
-        self.assignment & PROLONGABLE != 0
     }
 }
 
@@ -557,7 +405,7 @@ pub enum BatchError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::{GroupKind, Incarnation, NodeId};
+    use crate::model::ids::Incarnation;
 
     fn ts(physical: u64) -> HybridTimestamp {
         HybridTimestamp::new(physical, 0).unwrap()
@@ -582,7 +430,7 @@ mod tests {
         let leases = [lease(3, "c", 9), lease(1, "aa", 8), lease(2, "c", 9)];
         let batch = LeaseBatch::from_leases(&leases).unwrap();
         assert_eq!(batch.common_expiration(), ts(9));
-        assert!(batch.rows().is_sorted_by_key(Row::group));
+        assert!(batch.rows().iter().is_sorted_by_key(Row::group));
         assert_eq!(batch.leases().collect::<Vec<_>>(), leases);
         let names: Vec<_> = batch.dictionary().names().iter().map(|n| &**n).collect();
         assert_eq!(names, ["c", "aa"], "the dictionary is in arrival order");
@@ -624,7 +472,7 @@ mod tests {
         assert_eq!(holders, ["ccc", "a", "dddd"]);
         let names: Vec<_> = batch.dictionary().names().iter().map(|n| &**n).collect();
         assert_eq!(names, ["ccc", "candidate", "a", "dddd"]);
-        assert_eq!(batch.lease(&batch.rows()[0]).expiration, ts(77));
+        assert_eq!(batch.leases().next().unwrap().expiration, ts(77));
         assert_eq!(shared.leases().collect::<Vec<_>>(), leases, "copy on write");
     }
 

@@ -59,9 +59,12 @@ pub struct DictionaryBuilder {
     dictionary: Dictionary,
     names: BTreeMap<NodeName, u32>,
     nodes: BTreeMap<Node, u32>,
-    /// The node returned last. Consecutive leases often have the same holder.
-    recent: u32,
+    /// The node returned last for each remainder of an id. It saves comparing names with those of other nodes.
+    recent: Vec<u32>,
 }
+
+/// Length of [`DictionaryBuilder::recent`].
+const RECENT_NODES: usize = 1_021;
 
 impl DictionaryBuilder {
     /// Starts with all entries of a dictionary.
@@ -70,7 +73,7 @@ impl DictionaryBuilder {
             names: dictionary.names.iter().cloned().zip(0..).collect(),
             nodes: dictionary.nodes.iter().copied().zip(0..).collect(),
             dictionary,
-            recent: 0,
+            recent: Vec::new(),
         }
     }
 
@@ -87,19 +90,22 @@ impl DictionaryBuilder {
 
     /// Returns the index of an incarnation, and adds it if it is new.
     pub fn intern_node(&mut self, id: NodeId, name: &NodeName) -> u32 {
-        if let Some(node) = self.dictionary.nodes.get(self.recent as usize)
+        self.recent.resize(RECENT_NODES, 0);
+        let (high, low) = id.halves();
+        let slot = ((high ^ low) % RECENT_NODES as u64) as usize;
+        if let Some(node) = self.dictionary.nodes.get(self.recent[slot] as usize)
             && node.id == id
             && self.dictionary.name(node.name) == name
         {
-            return self.recent;
+            return self.recent[slot];
         }
         let name = self.intern_name(name);
         let nodes = &mut self.dictionary.nodes;
-        self.recent = *self.nodes.entry(Node { id, name }).or_insert_with(|| {
+        self.recent[slot] = *self.nodes.entry(Node { id, name }).or_insert_with(|| {
             nodes.push(Node { id, name });
             nodes.len() as u32 - 1
         });
-        self.recent
+        self.recent[slot]
     }
 
     /// The dictionary.

@@ -1,13 +1,16 @@
 //! Changes from one batch to the next.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::{Dictionary, Node};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
+use crate::model::row::Row;
+use crate::model::rows::RowPair;
 
 /// One stored revision of the leases. It is decoded once and shared by all watchers.
 #[derive(Clone, Debug)]
@@ -21,14 +24,13 @@ pub struct LeaseUpdate {
     /// The batch.
     pub batch: LeaseBatch,
     /// Changes since the previous batch, ascending by group.
-    pub changes: Arc<[LeaseChange]>,
+    pub changes: LeaseChanges,
 }
 
 impl LeaseUpdate {
     /// The groups of `changes`, ascending.
     pub fn changed_groups(&self) -> impl Iterator<Item = GroupId> {
-        let lease = |change: &LeaseChange| Some(change.new.as_ref().or(change.old.as_ref())?.group);
-        self.changes.iter().filter_map(lease)
+        self.changes.iter().filter_map(LeaseChange::group)
     }
 }
 
@@ -41,39 +43,108 @@ pub struct LeaseChange {
     pub new: Option<Lease>,
 }
 
+impl LeaseChange {
+    /// The group.
+    pub fn group(&self) -> Option<GroupId> {
+        Some(self.new.as_ref().or(self.old.as_ref())?.group)
+    }
+}
+
+/// Changes, ascending by group. Clones share them, and each node finds its own without reading the others.
+#[derive(Clone, Debug, Default)]
+pub struct LeaseChanges(Arc<SharedChanges>);
+
+#[derive(Debug, Default)]
+struct SharedChanges {
+    list: Vec<LeaseChange>,
+    /// Positions of the changes in which a node has an accepted lease, before or after.
+    by_holder: OnceLock<BTreeMap<NodeId, Vec<u32>>>,
+    has_offers: OnceLock<bool>,
+}
+
+impl LeaseChanges {
+    /// The changes of a node's accepted leases.
+    pub(crate) fn of_holder(&self, holder: NodeId) -> impl Iterator<Item = &LeaseChange> {
+        let by_holder = self.0.by_holder.get_or_init(|| {
+            let mut by_holder = BTreeMap::<_, Vec<_>>::new();
+            for (position, change) in (0..).zip(self.iter()) {
+                let holder =
+                    |it: &Option<Lease>| Some(it.as_ref().filter(|it| it.accepted)?.holder_id);
+                let (old, new) = (holder(&change.old), holder(&change.new));
+                for holder in old.into_iter().chain(new.filter(|_| new != old)) {
+                    by_holder.entry(holder).or_default().push(position);
+                }
+            }
+            by_holder
+        });
+        let positions = by_holder.get(&holder).into_iter().flatten();
+        positions.filter_map(|position| self.get(*position as usize))
+    }
+
+    /// Whether a new or changed lease is not accepted.
+    pub(crate) fn has_offers(&self) -> bool {
+        let is_offer = |it: &LeaseChange| it.new.as_ref().is_some_and(|lease| !lease.accepted);
+        *self.0.has_offers.get_or_init(|| self.iter().any(is_offer))
+    }
+
+    /// Whether one is a clone of the other.
+    pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl From<Vec<LeaseChange>> for LeaseChanges {
+    fn from(list: Vec<LeaseChange>) -> Self {
+        Self(Arc::new(SharedChanges {
+            list,
+            ..SharedChanges::default()
+        }))
+    }
+}
+
+impl Deref for LeaseChanges {
+    type Target = [LeaseChange];
+
+    fn deref(&self) -> &[LeaseChange] {
+        &self.0.list
+    }
+}
+
 /// Returns the groups whose lease was added, removed, replaced, accepted or denied. A prolonged
-/// lease has not changed. O(1) if both batches share their rows.
+/// lease has not changed. Does not read the rows that both batches share.
 pub fn diff(old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
     if old.shares_rows_with(new) {
         return Vec::new();
     }
-    let mapping = DictionaryMapping::new(old.dictionary(), new.dictionary());
-    let is_changed = |pair: &(Option<&Row>, Option<&Row>)| match pair {
-        (Some(a), Some(b)) => !mapping.is_same_lease(a, b),
-        _ => true,
-    };
-    let changes = pair_rows(old, new).filter(is_changed);
-    let changes = changes.map(|(a, b)| LeaseChange {
-        old: a.map(|row| old.lease(row)),
-        new: b.map(|row| new.lease(row)),
-    });
-    changes.collect()
+    to_changes(old, new, differing_rows(old, new))
 }
 
-/// The rows of two batches, ascending by group. Rows of the same group are a pair.
-pub(crate) fn pair_rows<'a>(
+/// The rows that differ between two batches, ascending by group. A lease that has the common expiration in both does not.
+pub(crate) fn differing_rows<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
-) -> impl Iterator<Item = (Option<&'a Row>, Option<&'a Row>)> {
-    let mut old_rows = old.rows().iter().peekable();
-    let mut new_rows = new.rows().iter().peekable();
-    std::iter::from_fn(move || match (old_rows.peek(), new_rows.peek()) {
-        (None, None) => None,
-        (Some(a), Some(b)) if a.group() == b.group() => Some((old_rows.next(), new_rows.next())),
-        (Some(a), Some(b)) if a.group() > b.group() => Some((None, new_rows.next())),
-        (None, Some(_)) => Some((None, new_rows.next())),
-        (Some(_), _) => Some((old_rows.next(), None)),
-    })
+) -> impl Iterator<Item = RowPair<'a>> {
+    let mapping = DictionaryMapping::new(old.dictionary(), new.dictionary());
+    let is_same = move |a: &Row, b: &Row| {
+        a.own_expiration() == b.own_expiration() && mapping.is_same_lease(a, b)
+    };
+    old.rows().differences(new.rows(), is_same)
+}
+
+/// The changes among [`differing_rows`].
+pub(crate) fn to_changes<'a>(
+    old: &LeaseBatch,
+    new: &LeaseBatch,
+    rows: impl Iterator<Item = RowPair<'a>>,
+) -> Vec<LeaseChange> {
+    let mapping = DictionaryMapping::new(old.dictionary(), new.dictionary());
+    let changed = rows.filter(|(a, b)| a.zip(*b).is_none_or(|(a, b)| !mapping.is_same_lease(a, b)));
+    let mut changes = Vec::with_capacity(old.len().abs_diff(new.len()));
+    changes.extend(changed.map(|(a, b)| LeaseChange {
+        old: a.map(|row| old.lease(row)),
+        new: b.map(|row| new.lease(row)),
+    }));
+    changes
 }
 
 /// The earliest old expiration among the leases that the new batch prolongs. `None` if it prolongs
@@ -82,47 +153,41 @@ pub fn earliest_prolonged_expiration(
     old: &LeaseBatch,
     new: &LeaseBatch,
 ) -> Option<HybridTimestamp> {
-    let (before, after) = (old.common_expiration(), new.common_expiration());
-    if old.shares_rows_with(new) {
-        let on_common = |row: &Row| row.is_accepted() && row.own_expiration().is_none();
-        let any = before < after && old.rows().iter().any(on_common);
-        return any.then_some(before);
-    }
-    prolonged_expirations(old, new).min()
+    let common = old.common_expiration();
+    let may_move = new.expirations().any(|expiration| expiration > common);
+    let mut on_common = old.accepted_expiring(|expiration| may_move && expiration == common);
+    let first = on_common.find(|row| is_prolonged(row, common, new));
+    let own = old.accepted_with_own_expiration().iter();
+    let prolonged = own
+        .filter(|row| is_prolonged(row, common, new))
+        .chain(first);
+    prolonged.map(|row| row.expiration(common)).min()
 }
 
 /// Number of leases that the new batch prolongs although they had expired at `time` (milliseconds).
 pub fn count_prolonged_after_expiry(old: &LeaseBatch, new: &LeaseBatch, time: u64) -> usize {
-    let expirations = prolonged_expirations(old, new);
-    expirations.filter(|old| old.physical() <= time).count()
+    let expired = old.accepted_expiring(|expiration| expiration.physical() <= time);
+    (expired.filter(|row| is_prolonged(row, old.common_expiration(), new))).count()
 }
 
-/// The old expirations of all leases that the new batch prolongs.
-fn prolonged_expirations(
-    old: &LeaseBatch,
-    new: &LeaseBatch,
-) -> impl Iterator<Item = HybridTimestamp> {
-    let (before, after) = (old.common_expiration(), new.common_expiration());
-    let mut old_rows = old.rows().iter().peekable();
-    let accepted = new.rows().iter().filter(|row| row.is_accepted());
-    accepted.filter_map(move |row| {
-        while old_rows.next_if(|old| old.group() < row.group()).is_some() {}
-        let same = |old: &&&Row| old.group() == row.group() && old.start() == row.start();
-        let old = old_rows.peek().filter(same)?;
-        let expiration = old.expiration(before);
-        (old.is_accepted() && expiration < row.expiration(after)).then_some(expiration)
+/// Whether the new batch prolongs an accepted lease of a batch with this common expiration.
+fn is_prolonged(old: &Row, common: HybridTimestamp, new: &LeaseBatch) -> bool {
+    new.get(old.group()).is_some_and(|row| {
+        row.is_accepted()
+            && row.start() == old.start()
+            && row.expiration(new.common_expiration()) > old.expiration(common)
     })
 }
 
 /// Indexes in a new dictionary by indexes in an old one, for comparing rows without comparing
 /// names.
-pub(crate) struct DictionaryMapping {
+struct DictionaryMapping {
     nodes: Vec<Option<u32>>,
     names: Vec<Option<u32>>,
 }
 
 impl DictionaryMapping {
-    pub(crate) fn new(old: &Dictionary, new: &Dictionary) -> Self {
+    fn new(old: &Dictionary, new: &Dictionary) -> Self {
         let new_names: BTreeMap<_, u32> = new.names().iter().zip(0..).collect();
         let names: Vec<_> = (old.names().iter())
             .map(|name| new_names.get(name).copied())
@@ -139,7 +204,8 @@ impl DictionaryMapping {
     }
 
     /// Whether two rows are the same lease. Their expirations may differ.
-    pub(crate) fn is_same_lease(&self, old: &Row, new: &Row) -> bool {
+    #[inline]
+    fn is_same_lease(&self, old: &Row, new: &Row) -> bool {
         let is_mapped = |mapping: &[Option<u32>], old: u32, new: u32| {
             mapping.get(old as usize).copied().flatten() == Some(new)
         };

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::{Dictionary, Node};
 use crate::model::hlc::HybridTimestamp;
+use crate::model::row::Row;
+use crate::model::rows::RowPair;
 
 /// The wrapping sum of a hash for each row and one for the common expiration.
 ///
@@ -30,6 +32,25 @@ impl Digest {
         let rows = batch.rows().iter().map(|row| hashes.hash_row(row));
         let sum = rows.fold(0, u64::wrapping_add);
         Self(sum.wrapping_add(hash_common_expiration(batch.common_expiration())))
+    }
+
+    /// The digest of a new batch, if this is that of an old one and `rows` are those that differ.
+    #[must_use]
+    pub(crate) fn after<'a>(
+        self,
+        old: &LeaseBatch,
+        new: &LeaseBatch,
+        rows: impl Iterator<Item = RowPair<'a>>,
+    ) -> Self {
+        let [old_hashes, new_hashes] = [old, new].map(|it| EntryHashes::of(it.dictionary()));
+        let digest =
+            self.replace_common_expiration(old.common_expiration(), new.common_expiration());
+        rows.fold(digest, |digest, (old, new)| {
+            digest.replace_term(
+                old.map_or(0, |row| old_hashes.hash_row(row)),
+                new.map_or(0, |row| new_hashes.hash_row(row)),
+            )
+        })
     }
 
     /// The inverse of [`bits`](Self::bits).

@@ -25,7 +25,7 @@ impl HybridTimestamp {
     /// The smallest timestamp: physical 0, logical 1.
     pub const MIN: Self = Self(NonZeroU64::MIN);
 
-    /// `physical` is in milliseconds, at most [`MAX_PHYSICAL`]. Fails if both parts are 0.
+    /// `physical` is in milliseconds, at most 2^47 − 1. Fails if both parts are 0.
     pub const fn new(physical: u64, logical: u16) -> Result<Self, TimestampError> {
         if physical > MAX_PHYSICAL {
             return Err(TimestampError::PhysicalOutOfRange(physical));
@@ -87,7 +87,7 @@ impl HybridTimestamp {
         }
     }
 
-    /// Adds to the physical part, at most up to [`MAX_PHYSICAL`], and sets the logical part to 0.
+    /// Adds to the physical part, at most up to 2^47 − 1, and sets the logical part to 0.
     #[must_use]
     pub const fn plus_millis(self, milliseconds: u64) -> Self {
         wall(self.physical().saturating_add(milliseconds))

@@ -11,7 +11,7 @@ use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 /// The right of one node to serve a replication group until the expiration.
 ///
 /// This is the self-contained form for JSON and tests. Batches store leases as
-/// [rows](crate::model::batch::Row). `leasehold decode` prints this form and `leasehold encode`
+/// [rows](crate::Row). `leasehold decode` prints this form and `leasehold encode`
 /// reads it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "program", derive(schemars::JsonSchema))]

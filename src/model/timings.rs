@@ -60,7 +60,7 @@ impl Default for Timings {
 }
 
 impl Timings {
-    /// A fixed time, [`scaled`] to the lease interval.
+    /// A fixed time, scaled to the lease interval.
     pub fn scaled(&self, time: u64) -> u64 {
         scaled(time, self.lease_interval_ms)
     }

@@ -5,14 +5,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::group_map::GroupMap;
+use crate::model::ids::{Incarnation, NodeId, NodeName};
 
 /// The nodes and drivers that are up.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     nodes: BTreeMap<NodeName, (NodeId, ReaderVersion)>,
+    /// The same nodes, for searches. A driver needs several for each lease that it decides about.
+    ids: FxHashMap<NodeName, NodeId>,
+    names: FxHashMap<NodeId, NodeName>,
     drivers: BTreeMap<NodeName, ReaderVersion>,
     /// Nodes that are not up, because they have announced their end.
     leaving: BTreeMap<NodeName, NodeId>,
@@ -31,12 +36,15 @@ impl Topology {
     /// Adds a node. Replaces an earlier incarnation of it.
     pub fn add_node(&mut self, node: Incarnation, version: ReaderVersion) {
         self.leaving.remove(&node.name);
+        self.remove_node(&node.name);
+        self.ids.insert(node.name.clone(), node.id);
+        self.names.insert(node.id, node.name.clone());
         self.nodes.insert(node.name, (node.id, version));
     }
 
     /// Removes a node that has announced its end.
     pub fn set_leaving(&mut self, node: Incarnation) {
-        self.nodes.remove(&node.name);
+        self.remove_node(&node.name);
         self.leaving.insert(node.name, node.id);
     }
 
@@ -48,6 +56,9 @@ impl Topology {
     /// Removes a node.
     pub fn remove_node(&mut self, name: &str) {
         self.nodes.remove(name);
+        if let Some(id) = self.ids.remove(name) {
+            self.names.remove(&id);
+        }
     }
 
     /// Adds a driver.
@@ -61,13 +72,19 @@ impl Topology {
     }
 
     /// Id of a node's current incarnation. `None` if the node is down.
+    #[inline]
     pub fn id_of(&self, name: &str) -> Option<NodeId> {
-        self.nodes.get(name).map(|(id, _)| *id)
+        self.ids.get(name).copied()
+    }
+
+    /// Name of an incarnation that is up.
+    pub fn name_of(&self, id: NodeId) -> Option<&NodeName> {
+        self.names.get(&id)
     }
 
     /// Whether an incarnation is up.
     pub fn is_alive(&self, id: NodeId) -> bool {
-        self.nodes.values().any(|(alive, _)| *alive == id)
+        self.names.contains_key(&id)
     }
 
     /// The newest version that all nodes and drivers can read.
@@ -80,6 +97,10 @@ impl Topology {
     /// Removes the nodes for which `is_retained` is false. Keeps all drivers.
     pub fn retain_nodes(&mut self, is_retained: impl Fn(NodeId, ReaderVersion) -> bool) {
         (self.nodes).retain(|_, (id, version)| is_retained(*id, *version));
+        if self.nodes.len() < self.ids.len() {
+            self.ids.retain(|name, _| self.nodes.contains_key(name));
+            self.names.retain(|_, name| self.nodes.contains_key(name));
+        }
     }
 
     /// The nodes, sorted by name.
@@ -193,4 +214,4 @@ impl Assignment {
 }
 
 /// The assignments of all groups.
-pub type Assignments = BTreeMap<GroupId, Assignment>;
+pub type Assignments = GroupMap<Assignment>;

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::DictionaryBuilder;
 use crate::model::digest::mix;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use crate::model::lease::Lease;
+use crate::model::row::Row;
 
 /// A named batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +31,7 @@ pub enum Workload {
 
 impl Workload {
     /// All workloads.
+    #[cfg(feature = "internals")]
     pub const ALL: [Self; 5] = [
         Self::Reference,
         Self::Steady,
@@ -257,10 +259,10 @@ impl RenewalGenerator {
         let now = (expiration.physical()).saturating_sub(2 * RENEWAL_INTERVAL_MS);
         while granted.len() < self.changes_per_renewal {
             let position = self.random.below(self.batch.len() as u64) as usize;
-            let row = &self.batch.rows()[position];
-            if granted.contains_key(&row.group()) {
+            let row = self.batch.rows().get(position);
+            let Some(row) = row.filter(|row| !granted.contains_key(&row.group())) else {
                 continue;
-            }
+            };
             let (id, name) = dictionary.node(self.random.below(nodes) as u32);
             let name = name.clone();
             let start = now.saturating_sub(self.random.below(MAX_GRANT_AGE_MS));

@@ -24,7 +24,7 @@ use crate::exchange::connection::CloseReason;
 use crate::exchange::message::{Heartbeat, Hello, NodeStatus, Welcome};
 use crate::exchange::node_connection::{NodeConnection, NodeEvent};
 use crate::exchange::packet::{Version, VersionRange};
-use crate::model::diff::{LeaseChange, LeaseUpdate};
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, window_at};
@@ -60,7 +60,7 @@ pub struct NodeConfig {
 #[derive(Debug)]
 pub enum NodeOutput {
     /// It has received newer leases, with these changes.
-    Applied(Arc<LeaseUpdate>, Arc<[LeaseChange]>),
+    Applied(Arc<LeaseUpdate>, LeaseChanges),
     /// It has received an offer.
     Offered(LeaseGranted),
     /// It has answered an offer.

@@ -3,19 +3,20 @@
 //! The methods are in this order: ticks, batches (`renew`), replies of the store (`on_write_reply`
 //! handles a **lost acknowledgement**), leadership, nodes, outages. `renewal.rs` decides about each lease.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::codec::delta::DeltaLog;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
-    GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport, StopProlongation,
-    StopProlongationResponse,
+    GrantDecision, LeaseGrantedResponse, NodeReport, StopProlongation, StopProlongationResponse,
 };
+use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
 use crate::placement::balance::{BalanceConfig, BalancePolicy, Balancer};
@@ -29,15 +30,16 @@ use crate::placement::messages::{
     BatchWrite, Cause, ClockReadings, DriverEvent, Epoch, Input, Output, RecordKind, RequestId,
     StoreContents, StoreReply, StoreRequest,
 };
-use crate::placement::negotiation::{ClusterView, Negotiation, candidates};
+use crate::placement::negotiation::{ClusterView, Negotiation};
 use crate::placement::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
+use crate::placement::record::MAX_READ_ATTEMPTS;
 use crate::placement::record::outages::PRUNE_EVERY;
-use crate::placement::record::{self, MAX_READ_ATTEMPTS};
 use crate::placement::renewal::{RenewalPlan, RenewalPlanner};
 use crate::placement::requests::{PendingRequests, ResendTimer};
 use crate::placement::rules::Rules;
 use crate::placement::shares::{Move, ShareBalancer, WaveInput};
 use crate::placement::storage_policy::{Retention, RetentionConfig, StorageFormat};
+use crate::placement::writer::BatchWriter;
 
 /// Maximum number of unanswered heartbeats and probes. A heartbeat does not wait for earlier replies, so that
 /// a slow store causes no takeover.
@@ -45,8 +47,8 @@ const MAX_PENDING_HEARTBEATS: usize = 8;
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
-/// The owner passes each input to [`step`](Self::step) and carries out the outputs. The program
-/// docs/examples/lease.rs shows how.
+/// The owner passes each input to [`step`](Self::step) and carries out the outputs. tests/placement/harness.rs
+/// shows how.
 #[derive(Debug)]
 pub struct PlacementDriver {
     /// Monotonic clock at the current step. The [module](crate::placement#clocks) explains it.
@@ -64,21 +66,17 @@ pub struct PlacementDriver {
     reported_topology: Topology,
     view: ClusterView,
     leases: LeaseTable,
-    negotiations: BTreeMap<GroupId, Negotiation>,
+    negotiations: GroupMap<Negotiation>,
     grants: GrantWindow,
     lost_leases: LostLeases,
     /// Whether this driver may become active.
     may_take_over: bool,
-    /// Time of the newest batch that this driver has written, or of its takeover.
-    batch_time: HybridTimestamp,
-    /// Whether this driver has certainly written the stored batch, at `batch_time`.
-    is_batch_own: bool,
     /// See [`Renewals::since`].
     renewed_since: HybridTimestamp,
     /// Requests to stop prolongation, for the next batch.
-    stops: BTreeMap<GroupId, StopProlongation>,
+    stops: GroupMap<StopProlongation>,
     /// Leaders of groups that need a new lease. They get the first offer.
-    leaders: BTreeMap<GroupId, NodeId>,
+    leaders: GroupMap<NodeId>,
     handovers: Handovers,
     balancer: Balancer,
     share_balancer: ShareBalancer,
@@ -95,22 +93,10 @@ pub struct PlacementDriver {
     refused_takeover: Option<(RequestId, HybridTimestamp)>,
     /// Number of successive replies with unreadable contents.
     read_failures: u32,
-    /// The plan of the batch that is being written.
-    pending_write: Option<RenewalPlan>,
-    /// Whether another batch is planned as soon as that one is stored.
-    is_write_due: bool,
-    /// Number of successive failed writes.
-    write_failures: u32,
-    /// No batch is written before this time (as `now`).
-    retry_at: u64,
-    /// Time of the first write since the last stored batch (as `now`).
-    unstored_since: Option<u64>,
+    writer: BatchWriter,
     /// Whether the store answers the active driver too late to renew leases in time.
     is_store_slow: bool,
 
-    preferred_format: StorageFormat,
-    /// Whether the next batch must be a snapshot.
-    snapshot_requested: bool,
     /// What this driver's release can read.
     reader_version: ReaderVersion,
     /// What a reader must support to read the stored leases.
@@ -155,15 +141,13 @@ impl PlacementDriver {
             reported_topology: Topology::default(),
             view: ClusterView::default(),
             leases: LeaseTable::default(),
-            negotiations: BTreeMap::new(),
+            negotiations: GroupMap::new(),
             grants: GrantWindow::default(),
             lost_leases: LostLeases::default(),
             may_take_over: true,
-            batch_time: HybridTimestamp::MIN,
-            is_batch_own: false,
             renewed_since: HybridTimestamp::MIN,
-            stops: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            stops: GroupMap::new(),
+            leaders: GroupMap::new(),
             handovers: Handovers::default(),
             balancer: Balancer::default(),
             share_balancer: ShareBalancer::default(),
@@ -173,14 +157,8 @@ impl PlacementDriver {
             requests: PendingRequests::default(),
             refused_takeover: None,
             read_failures: 0,
-            pending_write: None,
-            is_write_due: false,
-            write_failures: 0,
-            retry_at: 0,
-            unstored_since: None,
+            writer: BatchWriter::new(preferred_format),
             is_store_slow: false,
-            preferred_format,
-            snapshot_requested: false,
             reader_version,
             required_version: None,
             retention: Retention::new(retention_config),
@@ -228,7 +206,7 @@ impl PlacementDriver {
         Some((
             epoch,
             self.leases.revision,
-            self.batch_time,
+            self.writer.batch_time,
             self.leases.batch(),
         ))
     }
@@ -268,16 +246,19 @@ impl PlacementDriver {
     /// Whether a draining node certainly holds no lease. Only the active driver can know that.
     pub fn is_drained(&self, node: &NodeName) -> bool {
         let batch = self.leases.batch();
-        let is_held = |row: &Row| batch.dictionary().node(row.holder()).1 == node;
+        let mut holders = batch
+            .lease_counts()
+            .map(|(it, _)| batch.dictionary().name(it.name));
         self.role().is_active()
             && self.view.draining.contains(node)
-            && self.pending_write.is_none()
+            && !self.writer.is_pending()
             && !self.lost_leases.is_waiting()
-            && !batch.rows().iter().any(is_held)
+            && !holders.any(|holder| holder == node)
     }
 
     /// The negotiations about new leases.
-    pub fn negotiations(&self) -> &BTreeMap<GroupId, Negotiation> {
+    #[cfg(feature = "internals")]
+    pub fn negotiations(&self) -> &GroupMap<Negotiation> {
         &self.negotiations
     }
 
@@ -295,7 +276,7 @@ impl PlacementDriver {
             Input::Start => self.send(StoreRequest::Read),
             Input::Tick => self.on_tick(),
             Input::Reply(id, reply) => self.on_reply(id, reply),
-            Input::KeysDeleted => self.snapshot_requested = is_active,
+            Input::KeysDeleted => self.writer.snapshot_requested = is_active,
             Input::Observed {
                 epoch,
                 heartbeat,
@@ -342,8 +323,8 @@ impl PlacementDriver {
             }
             Input::StopProlongation(stop) => self.outputs.push(stop_answer(&stop, None)),
             Input::SetStorageFormat(format) => {
-                self.preferred_format = format;
-                self.snapshot_requested = is_active;
+                self.writer.preferred_format = format;
+                self.writer.snapshot_requested = is_active;
             }
         }
     }
@@ -443,12 +424,13 @@ impl PlacementDriver {
                 let ready_by = now + timings.unreachable_after_ms();
                 self.handovers.begin_move(lease, successor, ready_by);
             } else if let Some(row) = self.leases.batch().get(lease.group) {
-                self.stops.entry(lease.group).or_insert(StopProlongation {
-                    group: lease.group,
-                    start: Some(lease.start),
-                    holder: self.leases.holder(row),
-                    candidate: Some(successor.name),
-                });
+                self.stops
+                    .get_or_insert_with(lease.group, || StopProlongation {
+                        group: lease.group,
+                        start: Some(lease.start),
+                        holder: self.leases.holder(row),
+                        candidate: Some(successor.name),
+                    });
             }
         }
         (self.handovers).send_prepares(now, time, &timings, &mut self.outputs);
@@ -461,7 +443,10 @@ impl PlacementDriver {
     /// The next moves for drains and even shares. None begins while a handover would have to wait, or be slow.
     fn next_wave(&mut self, time: HybridTimestamp) -> Vec<Move> {
         let is_busy = self.handovers.has_moves() || !self.leases.ungranted.is_empty();
-        if is_busy || self.lost_leases.is_waiting() || self.is_store_slow || self.write_failures > 0
+        if is_busy
+            || self.lost_leases.is_waiting()
+            || self.is_store_slow
+            || self.writer.has_failed()
         {
             return Vec::new();
         }
@@ -491,7 +476,7 @@ impl PlacementDriver {
 
     fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
-        if self.is_stuck()
+        if self.writer.is_stuck(now, &self.timings)
             || !self
                 .leadership
                 .heartbeat_due(now, self.heartbeat_interval_ms())
@@ -544,24 +529,9 @@ impl PlacementDriver {
         if reached as usize >= members.nodes.len() {
             return None;
         }
-        let serves = |name: &NodeName| {
-            view.topology
-                .id_of(name)
-                .is_some_and(|id| !view.health.is_stalled(id))
-        };
-        let has_server = |assignment| candidates(assignment, &view.topology).any(serves);
-        let are_all_reached = *self
-            .are_all_groups_reached
-            .get_or_insert_with(|| view.assignments.values().all(has_server));
+        let are_all_reached =
+            *(self.are_all_groups_reached).get_or_insert_with(|| view.has_server_for_each_group());
         (!are_all_reached).then_some(reached)
-    }
-
-    /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
-    /// heartbeats, so that another driver takes over, which may reach the store.
-    fn is_stuck(&self) -> bool {
-        let timeout = 2 * self.timings.lease_interval_ms;
-        (self.unstored_since).is_some_and(|since| self.now >= since + timeout)
-            && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
     fn delete_expired_history(&mut self, epoch: Revision, time: HybridTimestamp) {
@@ -589,7 +559,7 @@ impl PlacementDriver {
         let Some(epoch) = self.leadership.active_epoch() else {
             return false;
         };
-        if self.pending_write.is_some() || self.now < self.retry_at {
+        if !self.writer.may_write(self.now) {
             return false;
         }
         self.wait_if_epoch_is_doubtful();
@@ -598,10 +568,10 @@ impl PlacementDriver {
             self.leases.mark_all_dirty();
         }
         // What all nodes and drivers can read.
-        let common_version = match bug_enabled(Bug::ReaderVersionIgnored) {
-            true => self.reader_version,
-            false => (self.reported_topology.min_reader_version()).min(self.reader_version),
-        };
+        let mut common_version = self.reader_version;
+        if !bug_enabled(Bug::ReaderVersionIgnored) {
+            common_version = common_version.min(self.reported_topology.min_reader_version());
+        }
         // A process that can't read the stored leases has joined: they are written again.
         let is_fallback = (self.required_version).is_some_and(|required| required > common_version);
         let last_tick = self.last_tick.map_or(time, |(_, last)| last);
@@ -616,7 +586,7 @@ impl PlacementDriver {
             lost_leases: &self.lost_leases,
             timings: &self.timings,
             rules: self.rules,
-            is_write_forced: is_fallback || self.snapshot_requested,
+            is_write_forced: is_fallback || self.writer.snapshot_requested,
             max_grants: match self.rules.repeats_offers {
                 true => self.grants.available(),
                 false => usize::MAX,
@@ -626,7 +596,7 @@ impl PlacementDriver {
         }
         .plan();
         plan.cause.fallback = is_fallback;
-        plan.cause.snapshot = self.snapshot_requested;
+        plan.cause.snapshot = self.writer.snapshot_requested;
         if plan.is_held_back {
             let warning = self.lost_leases.take_warning(self.now, time, &self.timings);
             if let Some(warning) = warning {
@@ -640,28 +610,9 @@ impl PlacementDriver {
         if plan.cause == Cause::default() {
             return false;
         }
-        let (batch, naive_bytes) = plan.apply(&self.leases);
-        let changed: Vec<GroupId> = plan.changes.keys().copied().collect();
-        let storage = self.preferred_format.for_reader(common_version);
-        let write = BatchWrite {
-            epoch,
-            previous_revision: self.leases.revision,
-            previous_time: self.is_batch_own.then_some(self.batch_time),
-            delta_log: self.leases.delta_log.clone(),
-            record_kind: self.choose_record_kind(storage, &batch, &changed),
-            format: storage.format,
-            substitute: storage.substitute(common_version),
-            batch,
-            changed,
-            done_until: std::mem::take(&mut plan.done_until),
-            time,
-            cause: plan.cause,
-            naive_bytes,
-        };
-        self.snapshot_requested = false;
-        self.pending_write = Some(plan);
+        let write =
+            (self.writer).begin(plan, &self.leases, (epoch, time), common_version, self.now);
         self.lost_leases.record_batch(time);
-        self.unstored_since.get_or_insert(self.now);
         self.leadership.heartbeat_sent(self.now);
         self.send(StoreRequest::Write(Box::new(write)));
         true
@@ -687,28 +638,6 @@ impl PlacementDriver {
         });
     }
 
-    /// Chooses a snapshot if the deltas get expensive to read: if their number would reach `snapshot_every`, or they
-    /// have changed more leases than there are. Renewals replace each other, so they add to neither.
-    fn choose_record_kind(
-        &self,
-        storage: StorageFormat,
-        batch: &LeaseBatch,
-        changed: &[GroupId],
-    ) -> RecordKind {
-        let leases = &self.leases;
-        if storage.snapshot_every <= 1 {
-            RecordKind::Full
-        } else if self.snapshot_requested
-            || leases.snapshot_format != Some(storage.format)
-            || leases.delta_log.next_index(changed) >= storage.snapshot_every.into()
-            || leases.changed_since_snapshot + changed.len() > batch.len()
-        {
-            RecordKind::Snapshot
-        } else {
-            RecordKind::Delta
-        }
-    }
-
     // Replies of the store
 
     /// Sends a request to the store, and repeats it until the reply arrives.
@@ -718,6 +647,8 @@ impl PlacementDriver {
     }
 
     fn on_reply(&mut self, id: RequestId, reply: StoreReply) {
+        #[cfg(test)]
+        let reply = self.inject_bugs(id, reply);
         if let StoreReply::Expired(Some(revision)) = reply
             && self.role().is_active()
         {
@@ -749,16 +680,10 @@ impl PlacementDriver {
                 }
                 return;
             }
-            StoreReply::Unknown(_) if is_write && bug_enabled(Bug::UnknownOutcomeAsCommitted) => {}
             // The request stays pending and is repeated. See `on_write_reply`.
             StoreReply::Unknown(reason) => {
                 if is_write {
                     self.emit(DriverEvent::WriteUnknown(reason));
-                }
-                if bug_enabled(Bug::LateReplyDropped)
-                    && let Some(request) = self.requests.finish(id)
-                {
-                    self.send(request);
                 }
                 return;
             }
@@ -792,7 +717,7 @@ impl PlacementDriver {
             (StoreRequest::Write(write), reply) => {
                 self.on_write_reply(*write, reply);
                 self.write_denials();
-                if std::mem::take(&mut self.is_write_due) {
+                if std::mem::take(&mut self.writer.is_next_due) {
                     self.renew_between_ticks();
                 }
             }
@@ -821,11 +746,11 @@ impl PlacementDriver {
     /// hold, so the store replies [`StoreReply::Conflict`] with the stored leases. If these are the
     /// leases of the request, the write has succeeded.
     fn on_write_reply(&mut self, write: BatchWrite, reply: StoreReply) {
-        let Some(plan) = self.pending_write.take() else {
+        let Some(plan) = self.writer.take_pending() else {
             return;
         };
         // A conflict with equal leases can also come from another writer's batch.
-        self.is_batch_own = matches!(reply, StoreReply::Written { .. });
+        self.writer.is_batch_own = matches!(reply, StoreReply::Written { .. });
         match reply {
             StoreReply::Written {
                 revision,
@@ -844,11 +769,7 @@ impl PlacementDriver {
                 self.on_batch_stored(write, plan, (stored.revision, stored.delta_log));
                 self.set_required_version(stored.required_version.unwrap_or_default());
             }
-            StoreReply::Conflict(mut stored) => {
-                if bug_enabled(Bug::UpdateDropped) {
-                    let own = self.leases.batch().clone();
-                    stored.delta_log = DeltaLog::new(stored.delta_log.snapshot_revision(), own);
-                }
+            StoreReply::Conflict(stored) => {
                 let is_lost = stored.revision < write.previous_revision;
                 self.on_write_failed(plan);
                 if !is_lost {
@@ -870,15 +791,11 @@ impl PlacementDriver {
                 self.emit(DriverEvent::WriteFailed(reason));
                 self.on_write_failed(plan);
             }
-            // Only with `Bug::UnknownOutcomeAsCommitted`.
-            StoreReply::Unknown(_) => {
-                let delta_log = record::encode(&write).map(|encoded| encoded.delta_log(0));
-                self.on_batch_stored(write, plan, (0, delta_log.unwrap_or_default()));
-            }
             StoreReply::Committed(_)
             | StoreReply::Read(_)
             | StoreReply::TooNew { .. }
             | StoreReply::Expired(_)
+            | StoreReply::Unknown(_)
             | StoreReply::Unreadable(_) => {}
         }
     }
@@ -890,14 +807,13 @@ impl PlacementDriver {
         plan: RenewalPlan,
         (revision, delta_log): (Revision, DeltaLog),
     ) {
-        self.write_failures = 0;
-        self.unstored_since = None;
+        self.writer.on_stored(write.time);
         self.on_epoch_confirmed();
         if self.renewals().is_none() {
             self.renewed_since = self.clock.peek(self.physical);
         }
-        (self.leases.revision, self.batch_time) = (revision, write.time);
-        for (group, change) in &plan.changes {
+        self.leases.revision = revision;
+        for (group, change) in plan.changes.iter() {
             // The negotiation continues if only the expiration of its lease has changed.
             let negotiated = change.as_ref().zip(self.negotiations.get(group));
             let is_open = negotiated.is_some_and(|(lease, negotiation)| {
@@ -951,17 +867,13 @@ impl PlacementDriver {
         (self.grants).offer(groups, time, timer, &self.negotiations, &mut self.outputs);
     }
 
-    /// Refuses the requests to stop prolongation that the batch was to fulfil. Delays the next
-    /// write by half a tick, doubled with each failure, at most an eighth of the lease interval.
+    /// Refuses the requests to stop prolongation that the batch was to fulfil.
     fn on_write_failed(&mut self, plan: RenewalPlan) {
-        self.snapshot_requested |= plan.cause.snapshot;
+        self.writer.on_failed(&plan, self.now, &self.timings);
         for (stop, _) in plan.stopped {
             self.stops.remove(&stop.group);
             self.outputs.push(stop_answer(&stop, None));
         }
-        self.write_failures += 1;
-        let pause = (self.timings.tick_ms / 2) << (self.write_failures - 1).min(4);
-        self.retry_at = self.now + pause.min(self.timings.lease_interval_ms / 8);
     }
 
     /// Replaces the driver's leases by the stored ones, and offers those that are not accepted yet.
@@ -972,14 +884,10 @@ impl PlacementDriver {
         self.required_version = stored.required_version;
         self.view.topology = self.eligible_nodes();
         self.are_all_groups_reached = None;
-        (self.leases.revision, self.is_batch_own) = (stored.revision, false);
+        (self.leases.revision, self.writer.is_batch_own) = (stored.revision, false);
         self.leases.snapshot_format = stored.snapshot_format;
         self.leases.load_stored(stored.delta_log, &self.view);
         (self.outages).load(self.leases.batch(), self.time_ms());
-        let is_skipped_by_bug = match stored.revision {
-            0 => bug_enabled(Bug::NoWaitAfterDeletion),
-            _ => bug_enabled(Bug::NoWaitAfterRestore),
-        };
         let batch = self.leases.batch();
         if let Some(start) = batch.rows().iter().map(Row::start).max() {
             self.clock.restore(start);
@@ -990,29 +898,17 @@ impl PlacementDriver {
         });
         let mut offered = Vec::new();
         for row in batch.rows().iter().filter(|row| !row.is_accepted()) {
-            let new_negotiation = || Negotiation {
-                holder: batch.lease(row).holder(),
-                offer: LeaseGranted {
-                    group: row.group(),
-                    start: row.start(),
-                    expiration: row.expiration(batch.common_expiration()),
-                    // The exact time is unknown, but it was before this start.
-                    predecessor_expiration: Some(row.start()),
-                    force: false,
-                    sent: row.start(),
-                },
-                declined_by: Vec::new(),
-                is_first_lease: false,
-                answer: None,
-            };
-            let negotiation = self.negotiations.entry(row.group());
-            if (negotiation.or_insert_with(new_negotiation).answer).is_none() {
+            let new_negotiation = || Negotiation::of_stored(&batch.lease(row));
+            let negotiation = self
+                .negotiations
+                .get_or_insert_with(row.group(), new_negotiation);
+            if negotiation.answer.is_none() {
                 offered.push(row.group());
             }
         }
         self.grants.clear();
         self.send_offers(&offered);
-        if !is_skipped_by_bug {
+        if !bug_enabled(Bug::no_wait_after(self.leases.revision)) {
             self.wait_for_lost_leases();
         }
     }
@@ -1113,7 +1009,7 @@ impl PlacementDriver {
     /// Reads the leases that other drivers have stored, before this driver becomes active.
     fn on_epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) {
         if self.leadership.epoch_acquired(epoch, time) {
-            self.batch_time = time;
+            self.writer.batch_time = time;
             self.send(StoreRequest::Read);
         }
     }
@@ -1128,12 +1024,14 @@ impl PlacementDriver {
             }
             self.leadership.activate(epoch);
             self.lost_leases.epoch_confirmed_at = self.now;
-            self.write_failures = 0;
-            self.retry_at = 0;
             self.emit(DriverEvent::Active { epoch });
             let interrupted = stored.outages.open.iter().flat_map(|it| it.groups.iter());
             let leases = stored.delta_log.batch();
-            (self.leases.removed).extend(interrupted.filter(|group| leases.get(**group).is_none()));
+            (self.leases.removed).extend(
+                interrupted
+                    .copied()
+                    .filter(|group| leases.get(*group).is_none()),
+            );
             (self.outages).activate(std::mem::take(&mut stored.outages), self.time_ms());
             self.load_stored(stored);
         } else {
@@ -1163,10 +1061,9 @@ impl PlacementDriver {
 
     /// Forgets everything that only an active driver needs.
     fn step_down(&mut self) {
-        self.pending_write = None;
-        (self.unstored_since, self.is_store_slow) = (None, false);
+        self.writer.cancel();
+        self.is_store_slow = false;
         self.requests.clear();
-        self.snapshot_requested = false;
         self.without_candidate = 0;
         self.negotiations.clear();
         self.leaders.clear();
@@ -1178,8 +1075,8 @@ impl PlacementDriver {
         self.balancer.reset();
         self.share_balancer = ShareBalancer::default();
         self.outages.deactivate();
-        for (_, stop) in std::mem::take(&mut self.stops) {
-            self.outputs.push(stop_answer(&stop, None));
+        for stop in std::mem::take(&mut self.stops).values() {
+            self.outputs.push(stop_answer(stop, None));
         }
         self.leases = LeaseTable::default();
         self.emit(DriverEvent::SteppedDown);
@@ -1256,7 +1153,7 @@ impl PlacementDriver {
 
     /// The same, after the pending write if there is one.
     fn renew_soon(&mut self) {
-        self.is_write_due = self.pending_write.is_some();
+        self.writer.is_next_due = self.writer.is_pending();
         self.renew_between_ticks();
     }
 
@@ -1293,8 +1190,7 @@ impl PlacementDriver {
 
     /// The name of a node that is up.
     fn reported_node(&self, id: NodeId) -> Option<NodeName> {
-        let mut nodes = self.reported_topology.nodes();
-        nodes.find(|node| node.id == id).map(|node| node.name)
+        self.reported_topology.name_of(id).cloned()
     }
 
     fn on_wrong_clock(&mut self, id: NodeId, ahead_ms: i64) {
@@ -1415,7 +1311,10 @@ impl PlacementDriver {
             return self.outages.record_state(DriverState::Working, time);
         }
         let is_active = self.role().is_active();
-        let waits_since = (self.unstored_since).or(self.requests.oldest_sent_at(is_about_role));
+        let waits_since = self
+            .writer
+            .unstored_since()
+            .or(self.requests.oldest_sent_at(is_about_role));
         let state = match waits_since {
             Some(_) if self.is_refused => DriverState::RefusedByStore,
             Some(_) => DriverState::WaitsForStore,
@@ -1479,4 +1378,37 @@ fn stop_answer(stop: &StopProlongation, expiration: Option<HybridTimestamp>) -> 
         expiration,
     };
     Output::StopAnswer(stop.holder, answer)
+}
+
+#[cfg(test)]
+impl PlacementDriver {
+    /// The injected bugs that mishandle a reply of the store. Returns the reply as the driver then sees it.
+    fn inject_bugs(&mut self, id: RequestId, reply: StoreReply) -> StoreReply {
+        match (self.requests.get(id), reply) {
+            (Some(StoreRequest::Write(write)), StoreReply::Unknown(_))
+                if bug_enabled(Bug::UnknownOutcomeAsCommitted) =>
+            {
+                let encoded = crate::placement::record::encode(write);
+                StoreReply::Written {
+                    revision: 0,
+                    delta_log: encoded.map(|it| it.delta_log(0)).unwrap_or_default(),
+                    required_version: self.required_version.unwrap_or_default(),
+                }
+            }
+            (Some(StoreRequest::Write(write)), StoreReply::Conflict(mut stored))
+                if bug_enabled(Bug::UpdateDropped) && *stored.delta_log.batch() != write.batch =>
+            {
+                let own = self.leases.batch().clone();
+                stored.delta_log = DeltaLog::new(stored.delta_log.snapshot_revision(), own);
+                StoreReply::Conflict(stored)
+            }
+            (Some(_), reply @ StoreReply::Unknown(_)) if bug_enabled(Bug::LateReplyDropped) => {
+                if let Some(request) = self.requests.finish(id) {
+                    self.send(request);
+                }
+                reply
+            }
+            (_, reply) => reply,
+        }
+    }
 }

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::timings::Timings;
@@ -64,7 +65,7 @@ impl GrantWindow {
         &mut self,
         delay_ms: u64,
         timings: &Timings,
-        negotiations: &BTreeMap<GroupId, Negotiation>,
+        negotiations: &GroupMap<Negotiation>,
     ) -> BTreeSet<NodeId> {
         let tick_ms = timings.tick_ms;
         let had_offers = !self.batches.is_empty();
@@ -104,7 +105,7 @@ impl GrantWindow {
         groups: &[GroupId],
         time: HybridTimestamp,
         timer: ResendTimer,
-        negotiations: &BTreeMap<GroupId, Negotiation>,
+        negotiations: &GroupMap<Negotiation>,
         out: &mut Vec<Output>,
     ) {
         let with_start = |group: &GroupId| Some((*group, negotiations.get(group)?.offer.start));
@@ -134,7 +135,7 @@ impl GrantWindow {
         now: u64,
         time: HybridTimestamp,
         timings: &Timings,
-        negotiations: &BTreeMap<GroupId, Negotiation>,
+        negotiations: &GroupMap<Negotiation>,
         out: &mut Vec<Output>,
     ) {
         if bug_enabled(Bug::OfferSentOnce) {
@@ -164,7 +165,7 @@ impl GrantWindow {
 fn send_offers(
     offers: &[(GroupId, HybridTimestamp)],
     time: HybridTimestamp,
-    negotiations: &BTreeMap<GroupId, Negotiation>,
+    negotiations: &GroupMap<Negotiation>,
     out: &mut Vec<Output>,
 ) {
     let mut lists = BTreeMap::<_, Vec<_>>::new();

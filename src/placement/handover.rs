@@ -25,10 +25,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::Row;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{LeaseId, Prepare, Ready};
+use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::placement::leases::LeaseTable;
 use crate::placement::messages::Output;
@@ -41,7 +42,7 @@ use crate::placement::rules::Rules;
 /// The handovers that have begun, and the Done of each node.
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
-    by_group: BTreeMap<GroupId, Handover>,
+    by_group: GroupMap<Handover>,
     done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// When the unanswered Prepares are sent again. `None` if some were not sent yet.
     timer: Option<ResendTimer>,
@@ -126,20 +127,20 @@ impl Handovers {
         &mut self,
         leases: &LeaseTable,
         view: &ClusterView,
-        leaders: &BTreeMap<GroupId, NodeId>,
+        leaders: &GroupMap<NodeId>,
         has_even_shares: bool,
         rules: Rules,
     ) {
         let mut shares = None;
-        for group in &leases.dirty {
-            let (Some(row), Some(assignment)) =
-                (leases.batch().get(*group), view.assignments.get(group))
-            else {
+        for group in leases.dirty.iter() {
+            let row = leases.batch().get(*group);
+            let row = row.filter(|row| row.is_accepted() && self.of(row).is_none());
+            let Some(row) = row.filter(|row| leases.is_ending(row, view)) else {
                 continue;
             };
-            if !row.is_accepted() || self.of(row).is_some() || !leases.is_ending(row, view) {
+            let Some(assignment) = view.assignments.get(group) else {
                 continue;
-            }
+            };
             if has_even_shares && shares.is_none() {
                 shares = Some(self.count_shares(leases, view));
             }
@@ -218,8 +219,10 @@ impl Handovers {
 
     /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
     pub fn forget_done(&mut self, leases: &LeaseTable) {
-        let holders = leases.batch().dictionary().nodes();
-        (self.done_until).retain(|node, _| holders.iter().any(|holder| holder.id == *node));
+        if !self.done_until.is_empty() {
+            let holders: BTreeSet<_> = leases.batch().lease_counts().map(|(it, _)| it.id).collect();
+            self.done_until.retain(|node, _| holders.contains(node));
+        }
     }
 
     /// The node that is ready for the lease after this one, and can still take it.
@@ -258,12 +261,6 @@ impl Handovers {
     /// Counts the leases of all nodes.
     pub fn count_shares(&self, leases: &LeaseTable, view: &ClusterView) -> Shares {
         let batch = leases.batch();
-        let mut by_index = vec![0; batch.dictionary().nodes().len()];
-        for row in batch.rows() {
-            if let Some(count) = by_index.get_mut(row.holder() as usize) {
-                *count += 1;
-            }
-        }
         let is_preferred = |node: &Incarnation| {
             !view.draining.contains(&node.name) && view.health.absences(&node.name, true) == 0
         };
@@ -272,7 +269,7 @@ impl Handovers {
             counts: BTreeMap::new(),
             even: view.assignments.len().div_ceil(nodes.max(1)),
         };
-        for (node, count) in batch.dictionary().nodes().iter().zip(by_index) {
+        for (node, count) in batch.lease_counts() {
             *shares.counts.entry(node.id).or_default() += count;
         }
         let moving = (self.by_group.keys()).filter(|group| !leases.dirty.contains(group));

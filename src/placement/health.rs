@@ -366,12 +366,12 @@ impl NodeHealth {
                 continue;
             }
             offers.is_unreachable = true;
-            if let Some(node) = topology.nodes().find(|node| node.id == *id) {
-                let absences = self.absences.entry(node.name.clone()).or_default();
+            if let Some(name) = topology.name_of(*id) {
+                let absences = self.absences.entry(name.clone()).or_default();
                 absences.count = absences.count.saturating_add(1);
                 absences.was_unreachable = true;
                 absences.forget_at = now + absences.remembered_ms();
-                unreachable.push(node.name);
+                unreachable.push(name.clone());
             }
         }
         unreachable

@@ -5,15 +5,15 @@
 //! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
 //! cost of a tick depends on the number of dirty leases only.
 
-use std::collections::BTreeSet;
-
 use crate::codec::delta::DeltaLog;
 use crate::codec::{Format, naive_size};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupSet;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::row::Row;
 use crate::model::topology::Assignment;
 use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
 
@@ -31,13 +31,13 @@ pub(crate) struct LeaseTable {
     /// Size of the leases in the naive format, bytes. Updated with each change.
     pub naive_bytes: u64,
     /// Groups with a lease that is not steady.
-    pub dirty: BTreeSet<GroupId>,
+    pub dirty: GroupSet,
     /// Assigned groups without a lease that have a candidate.
-    pub ungranted: BTreeSet<GroupId>,
+    pub ungranted: GroupSet,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
-    pub without_candidate: BTreeSet<GroupId>,
+    pub without_candidate: GroupSet,
     /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
-    pub removed: BTreeSet<GroupId>,
+    pub removed: GroupSet,
 }
 
 impl LeaseTable {
@@ -72,10 +72,9 @@ impl LeaseTable {
         self.delta_log = delta_log;
         self.naive_bytes = naive_bytes;
         for group in changed {
-            match self.batch().get(*group).is_none() && view.assignments.contains_key(group) {
-                true => self.removed.insert(*group),
-                false => self.removed.remove(group),
-            };
+            let is_removed =
+                self.batch().get(*group).is_none() && view.assignments.contains_key(group);
+            self.removed.set(*group, is_removed);
         }
         if self.batch().common_expiration() == common {
             self.recheck(changed, view);
@@ -91,11 +90,14 @@ impl LeaseTable {
         let dirty = dirty.map(Row::group).collect();
         let assigned = view.assignments.iter();
         let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
-        let (ungranted, without_candidate): (Vec<_>, Vec<_>) =
-            without_lease.partition(|(_, assignment)| has_candidate(assignment, view));
-        let groups = |entries: Vec<(&GroupId, _)>| entries.into_iter().map(|(it, _)| *it).collect();
-        self.ungranted = groups(ungranted);
-        self.without_candidate = groups(without_candidate);
+        let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
+        for (group, assignment) in without_lease {
+            match has_candidate(assignment, view) {
+                true => ungranted.insert(*group),
+                false => without_candidate.insert(*group),
+            }
+        }
+        (self.ungranted, self.without_candidate) = (ungranted, without_candidate);
         self.dirty = dirty;
     }
 
@@ -106,19 +108,13 @@ impl LeaseTable {
             let is_dirty = row.is_some_and(|row| !self.is_steady(row, view));
             let assignment = view.assignments.get(group).filter(|_| row.is_none());
             if assignment.is_none() {
-                self.removed.remove(group);
+                self.removed.set(*group, false);
             }
             let has_candidate = assignment.map(|assignment| has_candidate(assignment, view));
-            for (set, is_member) in [
-                (&mut self.dirty, is_dirty),
-                (&mut self.ungranted, has_candidate == Some(true)),
-                (&mut self.without_candidate, has_candidate == Some(false)),
-            ] {
-                match is_member {
-                    true => set.insert(*group),
-                    false => set.remove(group),
-                };
-            }
+            self.dirty.set(*group, is_dirty);
+            self.ungranted.set(*group, has_candidate == Some(true));
+            self.without_candidate
+                .set(*group, has_candidate == Some(false));
         }
     }
 
@@ -135,35 +131,29 @@ impl LeaseTable {
     /// Whether each assigned group has a steady lease.
     pub fn are_all_steady(&self) -> bool {
         let others = [&self.dirty, &self.ungranted, &self.without_candidate];
-        others.into_iter().all(BTreeSet::is_empty)
+        others.into_iter().all(GroupSet::is_empty)
     }
 
     fn is_steady(&self, row: &Row, view: &ClusterView) -> bool {
         row.is_accepted()
             && row.is_prolongable()
             && row.own_expiration().is_none()
-            && self.is_holder_candidate(row, view.assignments.get(&row.group()), view)
+            && self.is_holder_candidate(row, view)
     }
 
     /// Whether a lease is not prolonged any more, however early the next batch is written.
     pub fn is_ending(&self, row: &Row, view: &ClusterView) -> bool {
-        !row.is_prolongable()
-            || !self.is_holder_candidate(row, view.assignments.get(&row.group()), view)
+        !row.is_prolongable() || !self.is_holder_candidate(row, view)
     }
 
     /// Id of a lease's holder.
     pub fn holder(&self, row: &Row) -> NodeId {
-        self.batch().dictionary().node(row.holder()).0
+        self.batch().holder_id(row)
     }
 
     /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
     /// other candidate could serve.
-    pub fn is_holder_candidate(
-        &self,
-        row: &Row,
-        assignment: Option<&Assignment>,
-        view: &ClusterView,
-    ) -> bool {
+    pub fn is_holder_candidate(&self, row: &Row, view: &ClusterView) -> bool {
         let (topology, health) = (&view.topology, &view.health);
         let (id, name) = self.batch().dictionary().node(row.holder());
         let current_id = topology.id_of(name);
@@ -174,9 +164,12 @@ impl LeaseTable {
         let is_replaceable =
             |assignment| health.is_stalled(id) && candidates(assignment, topology).any(can_serve);
         is_up
-            && assignment.is_some_and(|assignment| {
-                is_candidate(name, assignment, topology) && !is_replaceable(assignment)
-            })
+            && view
+                .assignments
+                .get(&row.group())
+                .is_some_and(|assignment| {
+                    is_candidate(name, assignment, topology) && !is_replaceable(assignment)
+                })
     }
 }
 

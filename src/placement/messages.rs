@@ -79,6 +79,10 @@ pub enum Output {
     /// Prepare the node with this id for the leases that it gets next.
     Prepare(NodeId, Prepare),
     /// Answer a holder's [`Input::StopProlongation`].
+    #[allow(
+        dead_code,
+        reason = "no node needs the answer, but tests check its receiver"
+    )]
     StopAnswer(NodeId, StopProlongationResponse),
     /// Record an event in logs and metrics.
     Event(DriverEvent),

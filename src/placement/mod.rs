@@ -70,3 +70,4 @@ pub mod rules;
 mod shares;
 pub mod storage_policy;
 pub mod tracker;
+mod writer;

@@ -35,6 +35,25 @@ pub struct Negotiation {
 }
 
 impl Negotiation {
+    /// The negotiation about a stored lease that another driver has granted.
+    pub(crate) fn of_stored(lease: &Lease) -> Self {
+        Self {
+            holder: lease.holder(),
+            offer: LeaseGranted {
+                group: lease.group,
+                start: lease.start,
+                expiration: lease.expiration,
+                // The exact time is unknown, but it was before this start.
+                predecessor_expiration: Some(lease.start),
+                force: false,
+                sent: lease.start,
+            },
+            declined_by: Vec::new(),
+            is_first_lease: false,
+            answer: None,
+        }
+    }
+
     /// Returns the offer to send at this time.
     pub(crate) fn offer_at(&self, time: HybridTimestamp) -> LeaseGranted {
         LeaseGranted {
@@ -74,6 +93,16 @@ pub(crate) struct ClusterView {
     pub draining: BTreeSet<NodeName>,
 }
 
+impl ClusterView {
+    /// Whether each group has a candidate that is not stalled.
+    pub fn has_server_for_each_group(&self) -> bool {
+        let serves = |name: &NodeName| {
+            (self.topology.id_of(name)).is_some_and(|id| !self.health.is_stalled(id))
+        };
+        (self.assignments.values()).all(|it| candidates(it, &self.topology).any(serves))
+    }
+}
+
 /// The number of leases of each node. Those that are moving count for their next holder.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
@@ -104,20 +133,34 @@ pub fn candidates<'a>(
     assignment: &'a Assignment,
     topology: &'a Topology,
 ) -> impl Iterator<Item = &'a NodeName> {
-    let is_candidate =
-        |replica: &Replica| replica.is_voter && topology.id_of(&replica.name).is_some();
-    let replicas = if assignment.stable.iter().any(is_candidate) {
-        &assignment.stable
-    } else {
-        &assignment.pending
-    };
-    let candidates = replicas.iter().filter(move |replica| is_candidate(replica));
-    candidates.map(|replica| &replica.name)
+    let replicas = candidate_replicas(assignment, topology);
+    replicas
+        .filter(|it| is_voter_up(it, topology))
+        .map(|it| &it.name)
+}
+
+fn candidate_replicas<'a>(
+    assignment: &'a Assignment,
+    topology: &Topology,
+) -> std::slice::Iter<'a, Replica> {
+    let Assignment { stable, pending } = assignment;
+    match pending.is_empty() || stable.iter().any(|it| is_voter_up(it, topology)) {
+        true => stable.iter(),
+        false => pending.iter(),
+    }
+}
+
+fn is_voter_up(replica: &Replica, topology: &Topology) -> bool {
+    replica.is_voter && topology.id_of(&replica.name).is_some()
 }
 
 /// Whether a node is one of the [`candidates`].
 pub fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
-    candidates(assignment, topology).any(|candidate| **candidate == *name)
+    let is_named = |replica: &Replica| replica.is_voter && *replica.name == *name;
+    match assignment.stable.iter().any(is_named) {
+        true => topology.id_of(name).is_some(),
+        false => candidates(assignment, topology).any(|candidate| **candidate == *name),
+    }
 }
 
 /// A node proposed for a new lease.
@@ -155,7 +198,17 @@ pub(crate) struct Preference<'a> {
     pub shares: Option<&'a Shares>,
 }
 
-/// Chooses the holder of a new lease among the [`candidates`] without a wrong clock.
+/// The [`candidates`] without a wrong clock.
+pub(crate) fn eligible_holders<'a>(
+    assignment: &'a Assignment,
+    view: &'a ClusterView,
+) -> impl Iterator<Item = (&'a NodeName, NodeId)> {
+    let voters = candidate_replicas(assignment, &view.topology).filter(|it| it.is_voter);
+    let up = voters.filter_map(|it| Some((&it.name, view.topology.id_of(&it.name)?)));
+    up.filter(|(_, id)| !view.health.has_wrong_clock(*id))
+}
+
+/// Chooses the holder of a new lease among the [`eligible_holders`].
 ///
 /// The order of preference is:
 /// 1. nodes that are reachable and not stalled;
@@ -174,12 +227,8 @@ pub(crate) fn choose_holder(
     preference: Preference<'_>,
     rules: Rules,
 ) -> Option<Incarnation> {
-    let (topology, health) = (&view.topology, &view.health);
-    let candidates = candidates(assignment, topology).filter_map(|name| {
-        let id = topology.id_of(name)?;
-        (!health.has_wrong_clock(id)).then_some((name, id))
-    });
-    let (name, id) = candidates.min_by_key(|(name, id)| {
+    let health = &view.health;
+    let (name, id) = eligible_holders(assignment, view).min_by_key(|(name, id)| {
         let proposal = preference.proposal.filter(|it| it.name == **name);
         let share = preference.shares.map_or(0, |shares| shares.of(*id));
         let has_room = preference.shares.is_none_or(|shares| share < shares.even);

@@ -9,18 +9,19 @@ use std::collections::BTreeMap;
 
 use crate::codec::naive_row_size;
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, StopProlongation};
+use crate::model::row::Row;
 use crate::model::timings::Timings;
-use crate::model::topology::Assignment;
 use crate::placement::handover::Handovers;
 use crate::placement::leases::LeaseTable;
 use crate::placement::lost_leases::LostLeases;
 use crate::placement::messages::Cause;
 use crate::placement::negotiation::{
-    ClusterView, Negotiation, Preference, Proposal, Shares, choose_holder,
+    ClusterView, Negotiation, Preference, Proposal, Shares, choose_holder, eligible_holders,
 };
 use crate::placement::rules::Rules;
 
@@ -29,11 +30,11 @@ use crate::placement::rules::Rules;
 pub(crate) struct RenewalPlanner<'a> {
     pub leases: &'a LeaseTable,
     pub view: &'a ClusterView,
-    pub negotiations: &'a BTreeMap<GroupId, Negotiation>,
+    pub negotiations: &'a GroupMap<Negotiation>,
     /// Requests of holders to stop the prolongation of their leases.
-    pub stops: &'a BTreeMap<GroupId, StopProlongation>,
+    pub stops: &'a GroupMap<StopProlongation>,
     /// Leaders of groups that need a new lease, if known.
-    pub leaders: &'a BTreeMap<GroupId, NodeId>,
+    pub leaders: &'a GroupMap<NodeId>,
     pub handovers: &'a Handovers,
     /// Whether new leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
@@ -54,7 +55,7 @@ pub(crate) struct RenewalPlanner<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct RenewalPlan {
     /// New or changed leases. `None` removes a lease.
-    pub changes: BTreeMap<GroupId, Option<Lease>>,
+    pub changes: GroupMap<Option<Lease>>,
     /// The new common expiration, if it changes.
     pub common_expiration: Option<HybridTimestamp>,
     /// Negotiations to begin once the batch is stored.
@@ -88,27 +89,25 @@ impl RenewalPlanner<'_> {
             return plan;
         }
         let mut prolongable = Vec::new();
-        for group in &self.leases.dirty {
-            let assignment = self.view.assignments.get(group);
+        for group in self.leases.dirty.iter() {
             match self.leases.batch().get(*group) {
-                Some(row) if self.may_be_prolonged(row, assignment) => prolongable.push(row),
-                Some(row) if row.is_accepted() => self.plan_ended(&mut plan, assignment, row),
-                Some(row) => self.plan_unaccepted(&mut plan, assignment, row),
+                Some(row) if self.may_be_prolonged(row) => prolongable.push(row),
+                Some(row) if row.is_accepted() => self.plan_ended(&mut plan, row),
+                Some(row) => self.plan_unaccepted(&mut plan, row),
                 None => {}
             }
         }
         // Only at ticks, to limit the number of batches.
         if is_tick {
-            for group in &self.leases.ungranted {
+            for group in self.leases.ungranted.iter() {
                 if plan.is_full {
                     break;
                 }
-                let assignment = self.view.assignments.get(group);
                 let predecessor = Predecessor {
                     is_first_lease: !self.leases.removed.contains(group),
                     ..Predecessor::default()
                 };
-                self.plan_grant(&mut plan, *group, assignment, predecessor);
+                self.plan_grant(&mut plan, *group, predecessor);
             }
         }
         self.plan_stops(&mut plan);
@@ -146,11 +145,11 @@ impl RenewalPlanner<'_> {
         self.last_tick.plus_millis(self.timings.lease_interval_ms)
     }
 
-    fn may_be_prolonged(&self, row: &Row, assignment: Option<&Assignment>) -> bool {
+    fn may_be_prolonged(&self, row: &Row) -> bool {
         (row.is_accepted() || bug_enabled(Bug::ProlongUnaccepted))
             && (row.is_prolongable() || bug_enabled(Bug::ProlongDenied))
             && (!self.is_too_late_to_prolong(row) || bug_enabled(Bug::ProlongExpired))
-            && (self.leases).is_holder_candidate(row, assignment, self.view)
+            && (self.leases).is_holder_candidate(row, self.view)
     }
 
     /// Sets the common expiration, and the expiration of each dirty lease.
@@ -174,38 +173,38 @@ impl RenewalPlanner<'_> {
             for row in prolongable {
                 let mut lease = batch.lease(row);
                 lease.expiration = lease.expiration.max(new_common);
-                plan.changes.entry(row.group()).or_insert(Some(lease));
+                plan.changes.get_or_insert_with(row.group(), || Some(lease));
             }
         }
         // Leases that are not prolonged keep their expiration.
-        for group in &self.leases.dirty {
+        for group in self.leases.dirty.iter() {
             if let Some(row) = batch.get(*group)
                 && row.own_expiration().is_none_or(|own| own == new_common)
             {
                 let unchanged = || Some(batch.lease(row));
-                plan.changes.entry(*group).or_insert_with(unchanged);
+                plan.changes.get_or_insert_with(*group, unchanged);
             }
         }
     }
 
     /// Grants the next lease of a group whose accepted lease is not prolonged, once that lease has
     /// expired on every clock. A prepared successor gets it as soon as the holder is done.
-    fn plan_ended(&self, plan: &mut RenewalPlan, assignment: Option<&Assignment>, row: &Row) {
+    fn plan_ended(&self, plan: &mut RenewalPlan, row: &Row) {
         let expiration = row.expiration(self.leases.batch().common_expiration());
-        let next_start = match bug_enabled(Bug::NoSkewWait) {
-            true => expiration,
-            false => expiration.plus_millis(self.timings.max_skew_ms + 1),
-        };
+        let mut next_start = expiration.plus_millis(self.timings.max_skew_ms + 1);
+        if bug_enabled(Bug::NoSkewWait) {
+            next_start = expiration;
+        }
         // Ticks often fall on expiration + maximum skew, 1 ms before the next lease may start.
         // That lease is granted now and starts 1 ms later.
         let has_expired = next_start <= self.time.plus_millis(1);
-        let successor = (self.handovers.ready_successor(row, self.view))
-            .filter(|_| !self.lost_leases.is_waiting());
         let start = match has_expired {
             true => Some(self.time.max(next_start)),
-            false => successor.and_then(|_| self.start_after_done(row, expiration)),
+            false => self.start_after_done(row, expiration),
         };
-        let start = start.filter(|start| !self.lost_leases.is_too_early(*start));
+        let start = start
+            .filter(|it| !self.lost_leases.is_waiting() && !self.lost_leases.is_too_early(*it));
+        let successor = start.and_then(|_| self.handovers.ready_successor(row, self.view));
         if let (Some(successor), Some(start)) = (successor, start) {
             let holder = self.leases.holder(row);
             if let Some(until) = self.handovers.done_until(holder).filter(|_| !has_expired) {
@@ -216,7 +215,7 @@ impl RenewalPlanner<'_> {
             plan.changes.insert(row.group(), Some(lease));
             return;
         }
-        if !has_expired {
+        if !has_expired || self.must_wait_for_grant(plan, row.group()) {
             return;
         }
         let lease = self.leases.batch().lease(row);
@@ -227,7 +226,7 @@ impl RenewalPlanner<'_> {
             declined_by: Vec::new(),
             is_first_lease: false,
         };
-        self.plan_grant(plan, lease.group, assignment, predecessor);
+        self.plan_grant(plan, lease.group, predecessor);
     }
 
     /// Start of the next lease, if the holder is done with this one. It can be ahead of the driver's clock, by at most the
@@ -241,32 +240,30 @@ impl RenewalPlanner<'_> {
         let is_done = done_until >= Some(expiration)
             || (bug_enabled(Bug::DoneNotCompared) && done_until.is_some())
             || (bug_enabled(Bug::DownAsDone) && !self.view.topology.is_alive(holder));
-        let start = match bug_enabled(Bug::StartBeforeDone) {
-            true => self.time,
-            false => self.time.max(expiration.tick()),
-        };
+        let mut start = self.time.max(expiration.tick());
+        if bug_enabled(Bug::StartBeforeDone) {
+            start = self.time;
+        }
         (is_done && !expiration.after(self.time, self.timings.max_skew_ms)).then_some(start)
     }
 
     /// Publishes an accepted lease. Replaces one that was declined or is no longer valid.
-    fn plan_unaccepted(&self, plan: &mut RenewalPlan, assignment: Option<&Assignment>, row: &Row) {
-        let lease = self.leases.batch().lease(row);
-        let group = lease.group;
+    fn plan_unaccepted(&self, plan: &mut RenewalPlan, row: &Row) {
+        let (group, holder) = (row.group(), self.leases.holder(row));
         let negotiation = self.negotiations.get(&group);
-        let negotiation = negotiation.filter(|negotiation| negotiation.offer.start == lease.start);
+        let negotiation = negotiation.filter(|negotiation| negotiation.offer.start == row.start());
         let answer = negotiation.and_then(|negotiation| negotiation.answer.as_ref());
         let is_first_lease = negotiation.is_some_and(|negotiation| negotiation.is_first_lease);
         let health = &self.view.health;
-        let has_reachable_successor = health.is_unreachable(lease.holder_id)
-            && (self.choose_holder(group, assignment, None, None))
-                .is_some_and(|best| best.id != lease.holder_id);
+        let has_reachable_successor = health.is_unreachable(holder)
+            && (self.choose_holder(group, None, None)).is_some_and(|best| best.id != holder);
         // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
-        let is_valid = lease.prolongable
+        let is_valid = row.is_prolongable()
             && !self.is_too_late_to_prolong(row)
-            && !health.has_wrong_clock(lease.holder_id)
+            && !health.has_wrong_clock(holder)
             && !has_reachable_successor
-            && !self.lost_leases.is_too_early(lease.start)
-            && (self.leases).is_holder_candidate(row, assignment, self.view);
+            && !self.lost_leases.is_too_early(row.start())
+            && (self.leases).is_holder_candidate(row, self.view);
         let leader = match answer {
             Some(GrantDecision::Accepted) if is_valid && self.lost_leases.is_waiting() => {
                 plan.is_held_back = true;
@@ -278,7 +275,7 @@ impl RenewalPlanner<'_> {
                 let published = Lease {
                     accepted: true,
                     expiration: self.renewed_expiration(),
-                    ..lease
+                    ..self.leases.batch().lease(row)
                 };
                 plan.changes.insert(group, Some(published));
                 return;
@@ -287,6 +284,7 @@ impl RenewalPlanner<'_> {
             _ if is_valid => return,
             _ => None,
         };
+        let lease = self.leases.batch().lease(row);
         // The group's previous accepted lease had expired when this one was granted.
         let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
             // Most first offers are redirected then. That must not add a wait for a lease that never existed.
@@ -305,17 +303,18 @@ impl RenewalPlanner<'_> {
             declined_by: negotiation.map_or(Vec::new(), |it| it.declined_by.clone()),
             is_first_lease,
         };
-        self.plan_grant(plan, group, assignment, predecessor);
+        self.plan_grant(plan, group, predecessor);
+    }
+
+    /// Whether a group has a candidate, but the batch has no room for another grant.
+    fn must_wait_for_grant(&self, plan: &RenewalPlan, group: GroupId) -> bool {
+        let has_candidate = |assignment| eligible_holders(assignment, self.view).next().is_some();
+        plan.is_full && self.view.assignments.get(&group).is_some_and(has_candidate)
     }
 
     /// Grants a new lease to the best candidate. Without a candidate, removes the previous lease.
-    fn plan_grant(
-        &self,
-        plan: &mut RenewalPlan,
-        group: GroupId,
-        assignment: Option<&Assignment>,
-        predecessor: Predecessor,
-    ) {
+    fn plan_grant(&self, plan: &mut RenewalPlan, group: GroupId, predecessor: Predecessor) {
+        let assignment = self.view.assignments.get(&group);
         let previous = self.leases.batch().get(group);
         let proposal = predecessor.proposal.as_ref();
         if self.has_even_shares && assignment.is_some() && !plan.is_full {
@@ -326,8 +325,7 @@ impl RenewalPlanner<'_> {
                 .get_or_insert_with(count)
                 .transfer(counted, None);
         }
-        let Some(holder) = self.choose_holder(group, assignment, proposal, plan.shares.as_ref())
-        else {
+        let Some(holder) = self.choose_holder(group, proposal, plan.shares.as_ref()) else {
             plan.without_candidate += usize::from(assignment.is_some());
             if previous.is_some() {
                 plan.cause.removed += 1;
@@ -340,10 +338,10 @@ impl RenewalPlanner<'_> {
             plan.is_full = true;
             return;
         }
-        let start = match previous {
-            Some(previous) if bug_enabled(Bug::StartReused) => previous.start(),
-            _ => self.time.max(predecessor.next_start.unwrap_or(self.time)),
-        };
+        let mut start = self.time.max(predecessor.next_start.unwrap_or(self.time));
+        if bug_enabled(Bug::StartReused) {
+            start = previous.map_or(start, Row::start);
+        }
         let expiration = start.plus_millis(self.timings.acceptance_limit_ms);
         let is_named_successor = proposal
             .is_some_and(|proposal| proposal.is_named_successor && proposal.name == holder.name);
@@ -382,7 +380,6 @@ impl RenewalPlanner<'_> {
     fn choose_holder(
         &self,
         group: GroupId,
-        assignment: Option<&Assignment>,
         proposal: Option<&Proposal>,
         shares: Option<&Shares>,
     ) -> Option<Incarnation> {
@@ -392,7 +389,8 @@ impl RenewalPlanner<'_> {
             resigned: None,
             shares,
         };
-        choose_holder(group, assignment?, self.view, preference, self.rules)
+        let assignment = self.view.assignments.get(&group)?;
+        choose_holder(group, assignment, self.view, preference, self.rules)
     }
 
     /// Denies the leases that move and whose successors are ready.
@@ -406,7 +404,7 @@ impl RenewalPlanner<'_> {
     }
 
     fn plan_stops(&self, plan: &mut RenewalPlan) {
-        for (group, stop) in self.stops {
+        for (group, stop) in self.stops.iter() {
             if let Some(row) = self.leases.batch().get(*group) {
                 self.plan_stop(plan, row, stop);
             }
@@ -478,22 +476,27 @@ impl RenewalPlan {
     pub fn apply(&self, leases: &LeaseTable) -> (LeaseBatch, u64) {
         let mut batch = leases.batch().clone();
         let mut naive_bytes = leases.naive_bytes;
-        for (group, change) in &self.changes {
+        for (group, change) in self.changes.iter() {
             if let Some(row) = batch.get(*group) {
-                naive_bytes -= naive_lease_size(&batch.lease(row));
+                let (names, holder) = (batch.dictionary(), row.holder());
+                naive_bytes -= naive_size(
+                    names.node(holder).1,
+                    row.candidate().map(|it| names.name(it)),
+                );
             }
-            naive_bytes += change.as_ref().map_or(0, naive_lease_size);
+            if let Some(lease) = change {
+                naive_bytes += naive_size(&lease.holder_name, lease.proposed_candidate.as_ref());
+            }
         }
         if let Some(common) = self.common_expiration {
             batch.set_common_expiration(common);
         }
-        batch.apply(&self.changes);
+        batch.edit(self.changes.iter());
         (batch, naive_bytes)
     }
 }
 
 /// Size of a lease in the naive format, bytes.
-fn naive_lease_size(lease: &Lease) -> u64 {
-    let candidate = lease.proposed_candidate.as_ref().map(|name| name.len());
-    naive_row_size(lease.holder_name.len(), candidate) as u64
+fn naive_size(holder: &NodeName, candidate: Option<&NodeName>) -> u64 {
+    naive_row_size(holder.len(), candidate.map(|name| name.len())) as u64
 }

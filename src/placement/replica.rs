@@ -10,14 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{LeaseBatch, Row};
-use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{LeaseChange, LeaseChanges, LeaseUpdate, diff};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
     AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, NodeReport,
     Prepare, Ready, StopProlongation,
 };
+use crate::model::row::Row;
+use crate::model::rows::near_partition_point;
 use crate::model::timings::MICROS_PER_MILLI;
 
 /// Input of a replica.
@@ -112,6 +115,8 @@ pub struct Replica {
     clock: HybridClock,
     revision: u64,
     batch: LeaseBatch,
+    /// Number of updates that were applied, and the changes of the last one.
+    applied: (u64, LeaseChanges),
     /// Time of that batch.
     batch_time: Option<HybridTimestamp>,
     /// Whether an update was ignored since that batch.
@@ -124,7 +129,7 @@ pub struct Replica {
     last_offer_time: Option<HybridTimestamp>,
     /// The latest offer of each group, until its lease is published or replaced. Declined offers are
     /// kept too, to recognise earlier ones that arrive late.
-    offers: BTreeMap<GroupId, PendingOffer>,
+    offers: GroupMap<PendingOffer>,
     /// Whether some accepted lease of this node has the common expiration, and the expirations of the others.
     expirations: (bool, BTreeSet<HybridTimestamp>),
     /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
@@ -132,7 +137,7 @@ pub struct Replica {
     /// See [`NodeReport::done_until`].
     done_until: Option<HybridTimestamp>,
     /// Number of running requests of each group.
-    requests: BTreeMap<GroupId, usize>,
+    requests: GroupMap<usize>,
     /// Whether the node has ever accepted a lease or been ready for one.
     has_agreed: bool,
     /// Once the node has announced its end: it does not end before this time.
@@ -163,16 +168,17 @@ impl Replica {
             clock: HybridClock::new(max_skew),
             revision: 0,
             batch: LeaseBatch::default(),
+            applied: Default::default(),
             batch_time: None,
             has_ignored_update: false,
             held_until: None,
             last_driver_time: None,
             last_offer_time: None,
-            offers: BTreeMap::new(),
+            offers: GroupMap::new(),
             expirations: (false, BTreeSet::new()),
             expired_until: None,
             done_until: None,
-            requests: BTreeMap::new(),
+            requests: GroupMap::new(),
             has_agreed: false,
             leaves_at: None,
         }
@@ -196,6 +202,11 @@ impl Replica {
     /// The leases of that revision.
     pub fn batch(&self) -> &LeaseBatch {
         &self.batch
+    }
+
+    /// Number of updates that the node has applied, and what the last one has changed.
+    pub(crate) fn applied(&self) -> (u64, &LeaseChanges) {
+        (self.applied.0, &self.applied.1)
     }
 
     /// Time that the node's hybrid clock shows. `physical` as for [`step`](Self::step).
@@ -252,7 +263,7 @@ impl Replica {
     /// [`end_request`](Self::end_request).
     pub fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
         let row = (self.batch.get(group)).filter(|_| self.serves(group, physical))?;
-        *self.requests.entry(group).or_default() += 1;
+        *self.requests.get_or_insert_with(group, || 0) += 1;
         Some(self.batch.lease(row))
     }
 
@@ -472,70 +483,80 @@ impl Replica {
 
     /// Takes over newer leases. Returns the changes since those that the node has applied last: none if the update is
     /// not newer.
-    pub fn apply(&mut self, update: &LeaseUpdate) -> Arc<[LeaseChange]> {
+    pub fn apply(&mut self, update: &LeaseUpdate) -> LeaseChanges {
         if !self.is_newer(update) {
             self.has_ignored_update = true;
-            return Arc::default();
+            return LeaseChanges::default();
         }
         let is_next = (update.previous_revision == self.revision && !self.has_ignored_update)
             || bug_enabled(Bug::MissedRevisionsNotCompared);
         let changes = match is_next {
-            true => Arc::clone(&update.changes),
+            true => update.changes.clone(),
             false => diff(&self.batch, &update.batch).into(),
         };
+        let id = self.incarnation.id;
         let held_until =
             match is_next && update.batch.common_expiration() >= self.batch.common_expiration() {
                 true => self.latest_lost(
-                    changes.iter().filter_map(|change| change.old.clone()),
+                    changes.of_holder(id).filter_map(|it| it.old.clone()),
                     update,
                 ),
-                false => self.latest_lost(self.batch.leases(), update),
+                false => {
+                    let own = self
+                        .batch
+                        .rows()
+                        .iter()
+                        .filter(|row| self.batch.holder_id(row) == id);
+                    self.latest_lost(own.map(|row| self.batch.lease(row)), update)
+                }
             };
         self.held_until = self.held_until.max(held_until);
-        for change in changes.iter() {
-            let Some(lease) = change.new.as_ref().or(change.old.as_ref()) else {
-                continue;
-            };
-            // The offer is over if its lease was published, replaced or removed.
-            let is_over = |offer: &LeaseGranted| {
-                change.new.is_none()
-                    || lease.start > offer.start
-                    || (lease.start == offer.start && lease.accepted)
-            };
-            let pending = self.offers.get(&lease.group);
-            if pending.is_some_and(|pending| is_over(&pending.offer)) {
-                self.offers.remove(&lease.group);
-            }
-        }
+        self.forget_ended_offers(&changes);
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
         self.revision = update.revision;
         let has_new_rows = !self.batch.shares_rows_with(&update.batch);
         self.batch = update.batch.clone();
         if has_new_rows {
-            self.read_own_leases();
+            self.read_own_leases(&changes);
         }
+        self.applied = (self.applied.0 + 1, changes.clone());
         (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
         changes
     }
 
-    /// Collects the expirations of the node's leases, and moves the clock to their latest start: an earlier time belongs to
-    /// the previous holder.
-    fn read_own_leases(&mut self) {
-        let mut nodes = self.batch.dictionary().nodes().iter();
-        let own = nodes.position(|node| node.id == self.incarnation.id);
-        let is_held = |row: &&Row| Some(row.holder() as usize) == own && row.is_accepted();
-        let (mut latest_start, mut previous) = (None, None);
-        self.expirations = (false, BTreeSet::new());
-        for row in self.batch.rows().iter().filter(is_held) {
-            latest_start = latest_start.max(Some(row.start()));
-            match row.own_expiration() {
-                None => self.expirations.0 = true,
-                Some(expiration) if previous.replace(expiration) == Some(expiration) => {}
-                Some(expiration) => {
-                    self.expirations.1.insert(expiration);
-                }
-            }
+    /// Forgets the offers whose lease was published, replaced or removed.
+    fn forget_ended_offers(&mut self, mut changes: &[LeaseChange]) {
+        if changes.is_empty() {
+            return;
         }
+        self.offers.retain(|group, PendingOffer { offer, .. }| {
+            // The next change is often near, because both ascend.
+            let before = near_partition_point(changes, |change| change.group() < Some(*group));
+            changes = changes.split_at(before).1;
+            let change = changes.first().filter(|it| it.group() == Some(*group));
+            change.is_none_or(|change| {
+                let new = change.new.as_ref();
+                new.is_some_and(|new| (new.start, new.accepted) <= (offer.start, false))
+            })
+        });
+    }
+
+    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a new one: an earlier time
+    /// belongs to the previous holder.
+    fn read_own_leases(&mut self, changes: &LeaseChanges) {
+        let (batch, id) = (&self.batch, self.incarnation.id);
+        let own = batch.accepted_with_own_expiration().iter();
+        let own = own.filter(|row| batch.holder_id(row) == id);
+        self.expirations = (
+            batch.holders_on_common().any(|(holder, _)| holder == id),
+            BTreeSet::new(),
+        );
+        self.expirations
+            .1
+            .extend(own.filter_map(Row::own_expiration));
+        let new = changes.of_holder(id).filter_map(|it| it.new.as_ref());
+        let held = new.filter(|lease| lease.accepted && lease.holder_id == id);
+        let latest_start = held.map(|lease| lease.start).max();
         if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
             self.clock.restore(start);
         }

@@ -8,10 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::LeaseId;
+use crate::model::row::Row;
 use crate::placement::handover::Handovers;
 use crate::placement::leases::LeaseTable;
 use crate::placement::negotiation::{ClusterView, Preference, Shares, candidates, choose_holder};
@@ -149,21 +151,21 @@ fn even_out(input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
     if max <= min + tolerance {
         return Vec::new();
     }
-    let mut moves = BTreeMap::new();
+    let (rows, mut moves) = (input.leases.batch().rows().contiguous(), GroupMap::new());
     let mut pass = |only_old: bool, may_move: &dyn Fn(usize, usize) -> bool| {
-        for row in scattered(input.leases.batch().rows()) {
+        for row in scattered(&rows) {
             let holder = input.leases.holder(row);
             let from = shares.of(holder);
             if may_move(from, min)
                 && (!only_old || row.start() <= input.old_until)
                 && moves.len() < MAX_WAVE
-                && !moves.contains_key(&row.id())
+                && !moves.contains_key(&row.group())
                 && input.is_movable(row)
                 && let Some(to) = input.emptiest(row.group(), shares)
                 && may_move(from, shares.of(to.id))
             {
                 shares.transfer(Some(holder), Some(to.id));
-                moves.insert(row.id(), to);
+                moves.insert(row.group(), (row.id(), to));
             }
         }
         moves.len()
@@ -175,7 +177,7 @@ fn even_out(input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
         // The fullest and the emptiest nodes have no group in common, so leases move through the others.
         pass(false, &|from, to| from > to + tolerance.div_ceil(4));
     }
-    moves.into_iter().collect()
+    moves.values().cloned().collect()
 }
 
 /// All items, in an order whose first part is spread evenly over the slice. In the order of the rows, a node that returns

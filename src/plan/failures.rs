@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::{Action, Operation};
+use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupKind, NodeName};
 use crate::model::topology::Assignment;
 use crate::placement::rules::StoreMajority;
@@ -108,8 +109,8 @@ impl Failure {
         let has_replica = |it: &Assignment| it.stable.iter().any(|replica| is_up(&replica.name));
         Ok(FailureCost {
             failure: self.clone(),
-            best: self.impact(trial, best)?,
-            worst: self.impact(trial, worst)?,
+            best: self.whole_impact(trial, best)?,
+            worst: self.whole_impact(trial, worst)?,
             without_majority: assignments()
                 .filter(|it| it.has_only_minority(is_up))
                 .count(),
@@ -120,7 +121,18 @@ impl Failure {
 
     /// Only the worst case of [`cost`](Self::cost).
     pub(super) fn worst_impact(&self, trial: &Trial) -> Result<Impact, SimulationError> {
-        self.impact(trial, self.find_moments(trial)?.1)
+        self.whole_impact(trial, self.find_moments(trial)?.1)
+    }
+
+    /// The impact on the whole cluster. If the failure of a driver costs a reduced cluster no lease, it costs none at all.
+    fn whole_impact(&self, trial: &Trial, moment: Micros) -> Result<Impact, SimulationError> {
+        if self.nodes().is_empty() {
+            let impact = self.impact(&trial.reduced(), moment)?;
+            if impact.affected == 0 {
+                return Ok(impact);
+            }
+        }
+        self.impact(trial, moment)
     }
 
     /// The best and the worst time after a renewal, to the millisecond.
@@ -230,9 +242,7 @@ impl Failure {
         )?;
         // The driver grants very many leases in several batches.
         let mut recovered = None;
-        while simulation.cluster().serving().unserved_count() > 0
-            && recovered != Some(outages.groups.len())
-        {
+        while simulation.cluster().unserved_count() > 0 && recovered != Some(outages.groups.len()) {
             recovered = Some(outages.groups.len());
             simulation.run_for(recovery, &mut outages)?;
         }
@@ -245,7 +255,7 @@ impl Failure {
         let lost = unserved
             .filter(|(_, it)| it.was_served)
             .map(|(group, _)| (group, None));
-        let groups: BTreeMap<_, _> = back.chain(lost).collect();
+        let groups: GroupMap<_> = back.chain(lost).collect();
         let largest = largest_object(&trial);
         let mut of_largest = groups
             .iter()
@@ -267,10 +277,10 @@ impl Failure {
 /// The node with the most leases, as a list for a [`Failure`].
 pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
     let (leases, mut counts) = (&trial.state.leases, BTreeMap::new());
-    for row in leases.rows() {
+    for (node, count) in leases.lease_counts() {
         *counts
-            .entry(leases.dictionary().node(row.holder()).1)
-            .or_insert(0_usize) += 1;
+            .entry(leases.dictionary().name(node.name))
+            .or_insert(0) += count;
     }
     let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
     busiest.map(|(name, _)| name.clone()).into_iter().collect()

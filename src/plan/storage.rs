@@ -10,7 +10,8 @@ use crate::codec::{self, Format, record};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::lease::Lease;
+use crate::model::lease::LeaseId;
+use crate::model::row::Row;
 use crate::model::workload::SplitMix64;
 use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
 use crate::placement::storage_policy::StorageFormat;
@@ -277,8 +278,12 @@ impl RecordSizes {
             renewed
         };
         let age_ms = (days * DAY_MS) as u64;
-        let snapshot = (codec::encode(storage.format, &after(age_ms)).ok()?.len()
-            + record::header_size(storage.format)) as f64;
+        // Encoding a million leases in the naive format would take 177 MB. It can't store zones.
+        let payload = match storage.format {
+            Format::Naive if leases.first_zone().is_none() => codec::naive_size(&leases),
+            format => codec::encode(format, &after(age_ms)).ok()?.len(),
+        };
+        let snapshot = (payload + record::header_size(storage.format)) as f64;
         let mean = match storage.snapshot_every {
             1 => snapshot,
             _ => renewal_delta_bytes(&leases)? as f64,
@@ -298,16 +303,16 @@ pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
 /// The leases after copies of the tables and zones were created, on average `spacing_ms` apart. Also returns
 /// their number.
 fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
-    let mut leases: Vec<Lease> = batch.leases().collect();
-    let objects: Vec<_> = batch
-        .rows()
+    let all = batch.rows().contiguous();
+    let objects: Vec<_> = all
         .chunk_by(|a, b| a.group().same_object(b.group()))
         .collect();
-    let last_id = leases
+    let last_id = all
         .iter()
-        .map(|lease| lease.group.object())
+        .map(|row| row.group().object())
         .max()
         .unwrap_or(0);
+    let mut grown = all.to_vec();
     // Each is copied equally often, as they can differ in size.
     let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
     let (now, mut random) = (batch.common_expiration(), SplitMix64::new(1));
@@ -319,28 +324,25 @@ fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
             .map(|row| row.start().physical())
             .min()
             .unwrap_or(0);
-        leases.extend(rows.iter().map(|row| {
+        grown.extend(rows.iter().map(|row| {
             let (group, start) = (row.group(), row.start());
             let physical = created.physical() + (start.physical() - first_start);
-            Lease {
-                group: GroupId::first_of(group.kind(), last_id.wrapping_add(number))
-                    .with_partition(group.partition()),
+            let first = GroupId::first_of(group.kind(), last_id.wrapping_add(number));
+            row.with_id(LeaseId {
+                group: first.with_partition(group.partition()),
                 start: HybridTimestamp::new(physical, start.logical()).unwrap_or(start),
-                ..batch.lease(row)
-            }
+            })
         }));
     }
-    let expiration = leases
+    let expiration = grown
         .iter()
-        .map(|lease| lease.start)
+        .map(Row::start)
         .max()
         .unwrap_or(now)
         .plus_millis(1);
-    leases
-        .iter_mut()
-        .for_each(|lease| lease.expiration = expiration);
-    (
-        LeaseBatch::from_leases(&leases).unwrap_or_default(),
-        added as u64,
-    )
+    for row in &mut grown {
+        *row = row.with_expiration(expiration, HybridTimestamp::MIN);
+    }
+    let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown);
+    (grown.unwrap_or_default(), added as u64)
 }

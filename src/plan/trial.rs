@@ -13,14 +13,14 @@ use crate::cluster::scenario::{
 };
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
-use crate::model::diff::LeaseUpdate;
+use crate::model::diff::{LeaseChange, LeaseUpdate};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
 use crate::model::workload::SplitMix64;
 use crate::placement::balance::{BalanceConfig, BalancePolicy};
 use crate::placement::messages::DriverEvent;
-use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
 
@@ -182,7 +182,7 @@ impl Trial {
         while outages.groups.is_empty() && simulation.cluster().now() < end {
             simulation.step(&mut [&mut outages])?;
         }
-        Ok(!outages.groups.is_empty() || simulation.cluster().serving().unserved_count() > 0)
+        Ok(!outages.groups.is_empty() || simulation.cluster().unserved_count() > 0)
     }
 }
 
@@ -204,24 +204,28 @@ pub(super) fn step_clocks(target: &str, at: Micros, step_ms: u64) -> Operation {
 #[derive(Debug, Default)]
 pub(super) struct EndedOutages {
     /// When each of them was last served again, microseconds since the start.
-    pub groups: BTreeMap<GroupId, Micros>,
+    pub groups: GroupMap<Micros>,
     /// The longest time without a server of one of them, microseconds.
     pub longest: Micros,
     /// The group of that time, and when the time began, microseconds since the start.
     pub longest_from: Option<(GroupId, Micros)>,
     /// Expirations of the accepted leases that were replaced, microseconds since the start.
-    pub expirations: BTreeMap<GroupId, Micros>,
+    pub expirations: GroupMap<Micros>,
     /// When a driver last became active, microseconds since the start.
     pub driver_active_at: Micros,
 }
 
 impl Observer for EndedOutages {
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
-        for event in tracker_events(update.revision, &update.changes) {
-            if let TrackerEvent::Expired { lease, .. } = event {
-                let expiration = lease.expiration.physical() * MICROS_PER_MILLI;
-                self.expirations
-                    .insert(lease.group, expiration.saturating_sub(cluster.started_at()));
+        for LeaseChange { old, new } in update.changes.iter() {
+            let new = new.as_ref().filter(|it| it.accepted).map(|it| it.start);
+            if let Some(old) = old
+                .as_ref()
+                .filter(|it| it.accepted && Some(it.start) != new)
+            {
+                let expiration = old.expiration.physical() * MICROS_PER_MILLI;
+                (self.expirations)
+                    .insert(old.group, expiration.saturating_sub(cluster.started_at()));
             }
         }
     }

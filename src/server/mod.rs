@@ -27,7 +27,6 @@ use crate::server::app::{App, MAX_NODE_CONNECTIONS, ShutdownSignal};
 use crate::server::connections::serve_connections;
 
 pub use crate::server::app::Service;
-pub use crate::server::connections::PeerAddress;
 
 /// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds for other
 /// requests. The event loop should have ended, because it closes the connections to nodes.

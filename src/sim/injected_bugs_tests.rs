@@ -1,5 +1,6 @@
 //! Tests of the checker: it finds each injected bug within 200 seeds, and the schedule can be
-//! shortened to at most 10 operations. `cargo test --lib injected_bug -- --nocapture` prints a
+//! shortened to at most 10 operations. It also finds the bug with 30 nodes, where it does not ask each node at each event.
+//! `cargo test --lib injected_bug -- --nocapture` prints a
 //! table.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,6 +21,8 @@ const MAX_OPERATIONS: usize = 10;
 
 /// Maximum number of runs to shorten a schedule.
 const MAX_RUNS: u32 = 600;
+
+const MANY_NODES: u32 = 30;
 
 /// What `leasehold check` runs by default.
 const DEFAULT_SWARM: &str = include_str!("../../sims/swarm.toml");
@@ -357,6 +360,46 @@ fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
     (scenario, result.expect("a store"))
 }
 
+/// The same faults in a cluster of [`MANY_NODES`], with about as many groups for each node.
+fn with_many_nodes(scenario: &Scenario) -> Scenario {
+    let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
+    large.cluster.nodes = MANY_NODES;
+    large.cluster.tables *= MANY_NODES / nodes;
+    if scenario.exchange.nodes >= nodes {
+        large.exchange.nodes = MANY_NODES;
+    }
+    large
+}
+
+/// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
+fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
+    if bug == Bug::TooManyIdsPacked {
+        // It has no effect with more than 8 nodes.
+        return Some(0);
+    }
+    let swarm = parse(expected_detection(bug).0);
+    let schedules = (0..MAX_SEEDS).map(|seed| swarm.for_seed(seed));
+    let timings = (0..MAX_SEEDS / 10).map(|seed| Scenario {
+        seed,
+        ..short.clone()
+    });
+    let stop = AtomicBool::new(false);
+    let is_violated = |scenario: &Scenario, bug| {
+        enable_bug(bug);
+        let result = run(scenario, MemoryStore::new_crashable, &stop, &mut ());
+        enable_bug(None);
+        result.expect("a store").violation.is_some()
+    };
+    let mut scenarios = timings
+        .chain(schedules)
+        .map(|it| with_many_nodes(&it))
+        .zip(1..);
+    let (scenario, runs) =
+        scenarios.find(|(it, _)| it.validate().is_ok() && is_violated(it, Some(bug)))?;
+    assert!(!is_violated(&scenario, None), "a violation without {bug:?}");
+    Some(runs)
+}
+
 /// Returns the number of seeds until a bug violates an expected invariant, and the shortened schedule.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let (text, invariants) = expected_detection(bug);
@@ -381,7 +424,10 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
     let work = || {
         let mut results = Vec::new();
         while let Some(bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
-            results.push((*bug, find_and_shrink(*bug)));
+            let found = find_and_shrink(*bug);
+            let runs =
+                (found.as_ref()).and_then(|(_, it)| find_with_many_nodes(*bug, &it.scenario));
+            results.push((*bug, found, runs));
         }
         results
     };
@@ -391,21 +437,28 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
             .map(|worker| worker.join().expect("no panic"))
             .concat()
     });
-    results.sort_by_key(|(bug, _)| Bug::ALL.iter().position(|other| other == bug));
+    results.sort_by_key(|(bug, ..)| Bug::ALL.iter().position(|other| other == bug));
     let mut failures = Vec::new();
-    println!("seeds  operations  invariant             bug");
-    for (bug, result) in &results {
+    println!("seeds  operations  30 nodes  invariant             bug");
+    for (bug, result, runs) in &results {
         let description = bug.description();
         let Some((seeds, shrunk)) = result else {
-            println!("    -           -  {:<20}  {description}", "not found");
+            println!(
+                "    -           -         -  {:<20}  {description}",
+                "not found"
+            );
             failures.push(format!("{bug:?} is not found with {MAX_SEEDS} seeds"));
             continue;
         };
         let operations = shrunk.scenario.operations.len();
         let violation = shrunk.outcome.violation.as_ref().expect("a violation");
         let invariant = violation.invariant;
+        if runs.is_none() {
+            failures.push(format!("{bug:?} is not found with {MANY_NODES} nodes"));
+        }
         println!(
-            "{seeds:>5}  {operations:>10}  {:<20}  {description}",
+            "{seeds:>5}  {operations:>10}  {:>8}  {:<20}  {description}",
+            runs.unwrap_or(0),
             invariant.name()
         );
         if operations > MAX_OPERATIONS {

@@ -14,6 +14,7 @@ use crate::cluster::scenario::Action;
 use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate, earliest_prolonged_expiration};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
@@ -26,7 +27,7 @@ use crate::sketch::statistics::KeySnapshot;
 
 /// The measured values of one run or of many.
 ///
-/// [`ServingState`](crate::cluster::serving::ServingState) says when a group is served.
+/// A group is served while a running node has received its accepted lease, and that has not expired on the node's clock.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunMetrics {
     /// Duration of each time in which no node served a group, microseconds: from the moment at which its last
@@ -161,11 +162,11 @@ pub struct MetricsCollector {
     /// Number of times that each operation was executed.
     pub operations: BTreeMap<Action, u64>,
     /// Total time without a server of each group that was not served all the time, microseconds.
-    unserved_per_group: BTreeMap<GroupId, Micros>,
+    unserved_per_group: GroupMap<Micros>,
     lease_gaps: LeaseGaps,
     outages: OutageLog,
     /// The last holder of each group that is between two accepted leases.
-    previous_holders: BTreeMap<GroupId, NodeName>,
+    previous_holders: GroupMap<NodeName>,
     /// The last common expiration that has passed without a renewal.
     missed_expiration: Option<HybridTimestamp>,
     load_window: LoadWindow,
@@ -231,7 +232,7 @@ impl MetricsCollector {
             .entry((group.kind(), group.object()))
             .or_default();
         outage.longest = outage.longest.max(duration);
-        *self.unserved_per_group.entry(group).or_insert_with(|| {
+        *self.unserved_per_group.get_or_insert_with(group, || {
             outage.affected += 1;
             0
         }) += duration;
@@ -247,7 +248,7 @@ impl MetricsCollector {
             return;
         }
         let is_missed = batch.rows().iter().any(|row| {
-            let (holder, _) = batch.dictionary().node(row.holder());
+            let holder = batch.dictionary().node(row.holder());
             row.is_accepted()
                 && row.is_prolongable()
                 && row.expiration(common) == common
@@ -291,7 +292,7 @@ impl MetricsCollector {
                 continue;
             };
             let is_kept = (change.new.as_ref()).is_some_and(|new| new.start == old.start);
-            if !is_kept && expects_renewal(cluster, old.holder_id, old.group) {
+            if !is_kept && expects_renewal(cluster, (old.holder_id, &old.holder_name), old.group) {
                 self.metrics.false_expiries += 1;
             }
         }
@@ -299,8 +300,8 @@ impl MetricsCollector {
 }
 
 /// Whether the holder of a group's lease is up, and the lease does not end as planned.
-fn expects_renewal(cluster: &Cluster, holder: NodeId, group: GroupId) -> bool {
-    let node = cluster.nodes().iter().find(|it| it.id() == Some(holder));
+fn expects_renewal(cluster: &Cluster, (id, name): (NodeId, &NodeName), group: GroupId) -> bool {
+    let node = cluster.node(name).filter(|it| it.id() == Some(id));
     node.is_some_and(|node| node.expects_renewal(group, cluster.catalog()))
 }
 
@@ -391,9 +392,7 @@ impl Observer for MetricsCollector {
 #[derive(Debug, Default)]
 struct LeaseGaps {
     /// Groups whose accepted lease has ended, and when.
-    ended_at: BTreeMap<GroupId, Micros>,
-    /// The earliest own expiration in the last batch.
-    first_own_expiration: Option<Micros>,
+    ended_at: GroupMap<Micros>,
 }
 
 impl LeaseGaps {
@@ -406,16 +405,11 @@ impl LeaseGaps {
         gaps: &mut Distribution,
     ) {
         self.expire_leases(previous, now);
-        if !previous.shares_rows_with(&update.batch) {
-            let rows = update.batch.rows().iter();
-            let own_expirations = rows.filter_map(|row| row.own_expiration());
-            self.first_own_expiration = own_expirations.map(to_micros).min();
-        }
         for LeaseChange { old, new } in update.changes.iter() {
             if let Some(old) = old.as_ref().filter(|old| old.accepted)
                 && new.as_ref().is_none_or(|new| new.start != old.start)
             {
-                self.ended_at.entry(old.group).or_insert(now);
+                self.ended_at.get_or_insert_with(old.group, || now);
             }
         }
         // A driver with a slow clock may prolong leases that have expired in true time.
@@ -433,16 +427,9 @@ impl LeaseGaps {
 
     /// Records the groups whose lease has expired, and when.
     fn expire_leases(&mut self, batch: &LeaseBatch, now: Micros) {
-        let common = to_micros(batch.common_expiration());
-        let first = self.first_own_expiration.unwrap_or(common).min(common);
-        if now < first {
-            return;
-        }
-        for row in batch.rows().iter().filter(|row| row.is_accepted()) {
+        for row in batch.accepted_expiring(|expiration| to_micros(expiration) <= now) {
             let expiration = to_micros(row.expiration(batch.common_expiration()));
-            if expiration <= now {
-                self.ended_at.entry(row.group()).or_insert(expiration);
-            }
+            self.ended_at.get_or_insert_with(row.group(), || expiration);
         }
     }
 }

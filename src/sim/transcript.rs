@@ -17,7 +17,7 @@ use crate::placement::messages::{
 };
 use crate::placement::record::RecordError;
 use crate::placement::replica;
-use crate::placement::tracker::TrackerEvent;
+use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sim::observer::Observer;
 use crate::sim::simulation::START_TIME_US;
 
@@ -97,13 +97,13 @@ impl<W: FnMut(&str)> Observer for Transcript<W> {
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
-        if let ClusterEvent::TrackerEvents(index, _, events) = event {
-            for event in events {
-                let entry = tracker_entry(*index, event);
-                self.write(cluster, cluster.now(), &entry);
-            }
-        } else if let Some(entry) = cluster_event_entry(cluster, event) {
+        if let Some(entry) = cluster_event_entry(cluster, event) {
             self.write(cluster, cluster.now(), &entry);
+        }
+        if let ClusterEvent::LeasesApplied(index, _, update, changes) = event {
+            for event in tracker_events(update.revision, changes) {
+                self.write(cluster, cluster.now(), &tracker_entry(*index, &event));
+            }
         }
     }
 }
@@ -558,7 +558,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             Process::Driver(*index),
             format!("adds {added_ms} ms to its machine's clock"),
         ),
-        ClusterEvent::LeasesApplied(index, _, update)
+        ClusterEvent::LeasesApplied(index, _, update, _)
             if cluster.nodes().get(*index)?.uses_push() =>
         {
             Entry::routine(
@@ -577,8 +577,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::OperationExecuted(_)
         | ClusterEvent::AllServed(_)
         | ClusterEvent::Topology(..)
-        | ClusterEvent::LeasesApplied(..)
-        | ClusterEvent::TrackerEvents(..) => return None,
+        | ClusterEvent::LeasesApplied(..) => return None,
     })
 }
 

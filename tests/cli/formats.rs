@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use crate::support::vectors::{malformed, vectors};
-use leasehold::codec::samples::Sample;
-use leasehold::codec::{self, Format};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::samples::Sample;
+use leasehold::internals::codec::{self, Format};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::Workload;
 use serde_json::Value;
 
 fn leasehold(arguments: &[&str]) -> Command {

@@ -5,16 +5,16 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold::codec::{Format, encode, record::decode_record};
-use leasehold::daemon::imported::{ImportedCluster, PackedAssignments};
-use leasehold::daemon::metadata::ClusterMetadata;
-use leasehold::metastorage::store::Metastorage;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{Incarnation, NodeId};
-use leasehold::model::lease::Lease;
-use leasehold::model::topology::{Assignment, Replica};
-use leasehold::placement::record::BATCH_KEY;
+use leasehold::internals::codec::{Format, encode, record::decode_record};
+use leasehold::internals::daemon::imported::{ImportedCluster, PackedAssignments};
+use leasehold::internals::daemon::metadata::ClusterMetadata;
+use leasehold::internals::metastorage::store::Metastorage;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{Incarnation, NodeId};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::topology::{Assignment, Replica};
+use leasehold::internals::placement::record::BATCH_KEY;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
@@ -311,7 +311,9 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         pending: [].into(),
     };
     let expected = ImportedCluster {
-        assignments: PackedAssignments::new(&[(leases[2].group, zone.clone())].into()),
+        assignments: PackedAssignments::new(
+            &[(leases[2].group, zone.clone())].into_iter().collect(),
+        ),
         lease_interval_ms: None,
     };
     assert_eq!(ImportedCluster::read(&store).unwrap(), Some(expected));

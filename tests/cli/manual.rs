@@ -6,17 +6,25 @@ use std::process::{Command, Output, Stdio};
 
 fn leasehold(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    command.env_remove("COLUMNS");
     command.args(arguments).output().unwrap()
+}
+
+fn stdout_of(arguments: &[&str]) -> String {
+    String::from_utf8(leasehold(arguments).stdout).unwrap()
 }
 
 /// The commands that `--help` lists.
 fn commands() -> Vec<String> {
-    let help = String::from_utf8(leasehold(&["--help"]).stdout).unwrap();
-    let list = help.split("Commands:\n").nth(1).unwrap();
-    let list = list.split("\n\n").next().unwrap();
-    let names = list.lines().filter(|line| !line.starts_with("   "));
-    let names = names.map(|line| line.split_whitespace().next().unwrap().to_owned());
-    names.filter(|name| name != "help").collect()
+    let help = stdout_of(&["--help"]);
+    let lines = help.lines().filter_map(|line| line.strip_prefix("  "));
+    let names = lines.map(|line| line.split_whitespace().next().unwrap().to_owned());
+    names.filter(|name| !name.starts_with('-')).collect()
+}
+
+fn assert_fits_80_columns(help: &str) {
+    let is_wide = |line: &&str| line.chars().count() > 80;
+    assert_eq!(help.lines().find(is_wide), None);
 }
 
 /// Checks a text with another program. Returns its warnings.
@@ -30,6 +38,37 @@ fn check_with(program: &str, arguments: &[&str], text: &[u8]) -> String {
     let warnings = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{program}: {warnings}");
     warnings
+}
+
+#[test]
+fn help_lists_every_command_in_one_group() {
+    let help = stdout_of(&["--help"]);
+    assert_eq!(help, stdout_of(&["-h"]));
+    assert_fits_80_columns(&help);
+    let mut listed = commands();
+    assert_eq!(listed[..3], ["run", "sizes", "compare"]);
+    // The manual page has clap's own list.
+    let page = stdout_of(&["man"]).replace("\\-", "-");
+    let names = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("leasehold-")?.strip_suffix("(1)"));
+    let mut all: Vec<_> = names.collect();
+    all.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, all, "see GROUPS in src/cli/help.rs");
+}
+
+#[test]
+fn short_help_fits_a_screen_and_long_help_has_the_rest() {
+    for command in ["run", "driver", "node"] {
+        let (short, long) = (stdout_of(&[command, "-h"]), stdout_of(&[command, "--help"]));
+        assert!(short.lines().count() <= 50, "{short}");
+        assert_fits_80_columns(&short);
+        assert!(short.contains(&format!("`leasehold {command} --help` has more")));
+        for text in ["--cert-file", "Environment:", "Port 0 selects"] {
+            assert!(long.contains(text) && !short.contains(text), "{text}");
+        }
+    }
 }
 
 #[test]
@@ -91,6 +130,10 @@ fn every_command_has_a_manual_page() {
         let text = String::from_utf8(page).unwrap();
         assert!(text.contains(".SH OPTIONS"), "{command}: {text}");
         assert!(!text.contains(".SH EXTRA"), "{command}: {text}");
+        if command == "run" {
+            // The text of a flag that `-h` hides.
+            assert!(text.contains("Private key of that certificate"), "{text}");
+        }
     }
 }
 

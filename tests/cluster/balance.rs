@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::model::diff::LeaseUpdate;
-use leasehold::model::ids::GroupId;
-use leasehold::placement::balance::BalancePolicy;
-use leasehold::placement::tracker::{TrackerEvent, tracker_events};
-use leasehold::sim::Observer;
-use leasehold::sim::campaign::RunResult;
-use leasehold::sketch::statistics::KeySnapshot;
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::model::ids::GroupId;
+use leasehold::internals::placement::balance::BalancePolicy;
+use leasehold::internals::placement::tracker::{TrackerEvent, tracker_events};
+use leasehold::internals::sim::Observer;
+use leasehold::internals::sim::campaign::RunResult;
+use leasehold::internals::sketch::statistics::KeySnapshot;
 
 use crate::recorded_run::run_with;
 

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::cluster::scenario::{Action, Scenario};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::sim::campaign::{Campaign, Summary};
+use leasehold::internals::cluster::scenario::{Action, Scenario};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::sim::campaign::{Campaign, Summary};
 
 fn swarm() -> Scenario {
     Scenario::parse(include_str!("../../sims/swarm.toml")).unwrap()

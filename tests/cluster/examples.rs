@@ -4,12 +4,9 @@
 mod decode;
 #[path = "../../docs/examples/failure.rs"]
 mod failure;
-#[path = "../../docs/examples/lease.rs"]
-mod lease;
 
 #[test]
 fn examples_run() {
     decode::main().unwrap();
     failure::main().unwrap();
-    lease::main().unwrap();
 }

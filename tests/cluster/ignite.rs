@@ -3,14 +3,14 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::cluster::scenario::{Operation, Scenario};
-use leasehold::placement::rules::Model;
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::cluster::scenario::{Operation, Scenario};
+use leasehold::internals::placement::rules::Model;
+use leasehold::internals::sim::Observer;
+use leasehold::internals::sim::check::Invariant;
 use leasehold::plan::storage::{Capacity, StorageForecast};
 use leasehold::plan::trial::Trial;
-use leasehold::sim::Observer;
-use leasehold::sim::check::Invariant;
 use serde_json::Value;
 
 use crate::recorded_run::run_with;

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::placement::outages::OutageCause::{self, *};
-use leasehold::sim::campaign::Campaign;
-use leasehold::sim::outages::OutageScore;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::placement::outages::OutageCause::{self, *};
+use leasehold::internals::sim::campaign::Campaign;
+use leasehold::internals::sim::outages::OutageScore;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_both_node_kinds};
 

@@ -3,20 +3,20 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::context::Micros;
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Metastorage, Revision};
-use leasehold::model::diff::LeaseUpdate;
-use leasehold::model::lease::{Lease, LoadReport};
-use leasehold::placement::messages::DriverEvent;
-use leasehold::placement::record::RecordError;
-use leasehold::placement::tracker::{TrackerEvent, tracker_events};
-use leasehold::sim::Observer;
-use leasehold::sim::campaign::{self, RunResult};
-use leasehold::sketch::statistics::KeySnapshot;
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::context::Micros;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Metastorage, Revision};
+use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::model::lease::{Lease, LoadReport};
+use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::placement::record::RecordError;
+use leasehold::internals::placement::tracker::{TrackerEvent, tracker_events};
+use leasehold::internals::sim::Observer;
+use leasehold::internals::sim::campaign::{self, RunResult};
+use leasehold::internals::sketch::statistics::KeySnapshot;
 
 /// 20 groups on three nodes, two drivers, one minute, no faults.
 pub const CLUSTER: &str = "duration = '1m'\nbalance = 'off'\n\

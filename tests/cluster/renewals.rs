@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::placement::record::sizes::{self, SizeSummary};
-use leasehold::placement::record::{SizeRow, size_range};
-use leasehold::sim::Simulation;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::placement::record::sizes::{self, SizeSummary};
+use leasehold::internals::placement::record::{SizeRow, size_range};
+use leasehold::internals::sim::Simulation;
 
 use crate::recorded_run::EventLog;
 

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::model::topology::ReaderVersion;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::model::topology::ReaderVersion;
+use leasehold::internals::placement::record::verify::verify;
 
 use crate::recorded_run::{RecordedRun, run_scenario};
 
@@ -165,4 +166,23 @@ fn upgrade_scenario_runs_all_releases() {
     let operations = scenario.operations.iter();
     let versions: Vec<_> = operations.filter_map(|it| it.reader_version).collect();
     assert!(ReaderVersion::ALL.iter().all(|it| versions.contains(it)));
+}
+
+/// A compaction keeps the deltas since the snapshot, but only the last Done.
+#[test]
+fn verify_finds_nothing_after_handovers_that_are_older_than_the_history() {
+    let text =
+        "tables = 4\nretain = '1m'\noperation = [{ at = '20s', every = '20s', do = 'resign' }]";
+    let store = std::sync::Arc::new(leasehold::MemoryStore::new());
+    let mut simulation = leasehold::Simulation::new(Scenario::parse(text).unwrap(), store).unwrap();
+    let mut compacted = 0;
+    for minute in 1..=15 {
+        simulation
+            .run_for(std::time::Duration::from_secs(60), &mut ())
+            .unwrap();
+        let report = verify(simulation.store(), 500).unwrap();
+        assert_eq!(report.damage, [], "minute {minute}");
+        compacted = report.compacted;
+    }
+    assert!(compacted > 0);
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::event::Event;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::Metastorage;
-use leasehold::model::ids::GroupId;
-use leasehold::placement::rules::Model;
-use leasehold::sim::{Observer, campaign};
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::event::Event;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Metastorage;
+use leasehold::internals::model::ids::GroupId;
+use leasehold::internals::placement::rules::Model;
+use leasehold::internals::sim::{Observer, campaign};
 
 use crate::recorded_run::{run_with, seconds};
 use crate::scenarios::run_file;

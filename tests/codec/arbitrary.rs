@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
-use leasehold::model::ids::{GroupId, GroupKind, NodeId, NodeName};
-use leasehold::model::lease::Lease;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold::internals::model::ids::{GroupId, GroupKind, NodeId, NodeName};
+use leasehold::internals::model::lease::Lease;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -70,7 +70,7 @@ fn groups() -> impl Strategy<Value = Vec<GroupId>> {
         let mut groups = Vec::new();
         for (kind, object, partitions, missing, seed, extremes) in objects {
             let first = GroupId::first_of(kind, object);
-            let mut random = leasehold::model::workload::SplitMix64::new(seed);
+            let mut random = leasehold::internals::model::workload::SplitMix64::new(seed);
             let kept = (0..partitions).filter(|_| random.below(100) >= u64::from(missing));
             groups.extend(kept.map(|partition| first.with_partition(partition)));
             groups.extend(

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::codec::{self, Format, naive_size};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::diff::diff;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
-use leasehold::model::lease::Lease;
+use leasehold::internals::codec::{self, Format, naive_size};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::diff::diff;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use leasehold::internals::model::lease::Lease;
 use proptest::prelude::*;
 
 /// Number and restarts of the holder, expiration, accepted.

@@ -2,7 +2,7 @@
 //! Harmless redundancy is accepted.
 
 use crate::support::vectors::malformed;
-use leasehold::codec;
+use leasehold::internals::codec;
 
 #[test]
 fn malformed_cases_have_the_recorded_result() {

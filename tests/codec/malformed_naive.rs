@@ -1,7 +1,7 @@
 //! Malformed batches in the naive format are rejected with the offset and the field of the error.
 
 use crate::support::vectors::vectors;
-use leasehold::codec::{self, Format, naive_row_size};
+use leasehold::internals::codec::{self, Format, naive_row_size};
 
 /// Offsets in a record of a holder with an 11-character name and no candidate.
 const COUNT: usize = 4;
@@ -129,7 +129,7 @@ fn invalid_group_id_is_rejected() {
     // Any table id is valid.
     for table in [-1, i32::MIN, i32::MAX] {
         let decoded = codec::decode(&patched(GROUP + 4 + 98, &table.to_be_bytes())).unwrap();
-        assert_eq!(decoded.batch.rows()[0].group().object(), table);
+        assert_eq!(decoded.batch.rows().get(0).unwrap().group().object(), table);
     }
 }
 

@@ -1,9 +1,9 @@
 //! The compact formats write a byte for each partition without a lease, up to a size limit.
 
 use crate::support::vectors::vectors;
-use leasehold::codec::{self, EncodeError, Format};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::ids::GroupId;
+use leasehold::internals::codec::{self, EncodeError, Format};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::ids::GroupId;
 
 fn only_partition(partition: u32) -> LeaseBatch {
     let mut lease = vectors()[1].leases[0].clone();

@@ -1,7 +1,7 @@
 //! Size of stored renewals: one snapshot, then deltas.
 
-use leasehold::codec::{self, DeltaLog, Format};
-use leasehold::model::workload::{RenewalGenerator, Workload};
+use leasehold::internals::codec::{self, DeltaLog, Format};
+use leasehold::internals::model::workload::{RenewalGenerator, Workload};
 
 /// Sizes of the snapshot and of each delta, in bytes.
 fn stored_sizes(workload: Workload, changed: usize, renewals: usize) -> (usize, Vec<usize>) {

@@ -1,9 +1,11 @@
 //! Random batches round-trip in every format that supports them.
 
-use leasehold::codec::{self, EncodeError, Format, breakdown, naive_row_size, naive_size};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::ids::GroupKind;
-use leasehold::model::lease::Lease;
+use leasehold::internals::codec::{
+    self, EncodeError, Format, breakdown, naive_row_size, naive_size,
+};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::ids::GroupKind;
+use leasehold::internals::model::lease::Lease;
 use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;

@@ -1,8 +1,8 @@
 //! Batches are encoded and decoded as in the vectors, which a reference implementation has written.
 
 use crate::support::vectors::{LOSSY, sorted, vectors};
-use leasehold::codec::{self, EncodeError, Format, breakdown};
-use leasehold::model::batch::LeaseBatch;
+use leasehold::internals::codec::{self, EncodeError, Format, breakdown};
+use leasehold::internals::model::batch::LeaseBatch;
 
 #[test]
 fn encoded_batches_equal_the_vectors() {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::codec::samples::Sample;
-use leasehold::codec::{self, EncodeError, Format};
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::samples::Sample;
+use leasehold::internals::codec::{self, EncodeError, Format};
+use leasehold::internals::model::workload::Workload;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 

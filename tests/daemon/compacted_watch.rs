@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use leasehold::daemon::clock::Speed;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{
     Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
 };
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::daemon::view::{Status, View};
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::event_loop::EventLoop;
+use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::daemon::view::{Status, View};
+use leasehold::internals::metastorage::store::Metastorage;
 
 pub fn open_store(store: Arc<dyn Metastorage>) -> OpenStore {
     OpenStore {

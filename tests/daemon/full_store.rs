@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::metadata::ClusterMetadata;
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::daemon::view::Status;
-use leasehold::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::metadata::ClusterMetadata;
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::daemon::view::Status;
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
 
 use crate::event_loop;
 

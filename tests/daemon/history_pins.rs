@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::commands::Command;
-use leasehold::daemon::view::HistoryPins;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::commands::Command;
+use leasehold::internals::daemon::view::HistoryPins;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Metastorage;
 
 use crate::event_loop::{event_loop, open_store};
 use crate::support::wait_until;

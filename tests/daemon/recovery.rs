@@ -1,15 +1,17 @@
 //! A cluster in a store that is started again, with the same or other settings.
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::operations::AdminCommand;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::cluster::settings::{Origin, Settings, SettingsFile};
-use leasehold::daemon::DaemonError;
-use leasehold::daemon::metadata::ClusterMetadata;
-use leasehold::daemon::recovery::{Overrides, Recovered, check_settings, recover_cluster};
-use leasehold::daemon::stored_settings::{UNKNOWN_RETENTION, continue_with};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::operations::AdminCommand;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::cluster::settings::{Origin, Settings, SettingsFile};
+use leasehold::internals::daemon::DaemonError;
+use leasehold::internals::daemon::metadata::ClusterMetadata;
+use leasehold::internals::daemon::recovery::{
+    Overrides, Recovered, check_settings, recover_cluster,
+};
+use leasehold::internals::daemon::stored_settings::{UNKNOWN_RETENTION, continue_with};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Metastorage;
 
 /// Starts with the settings of a scenario file.
 fn start(

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use leasehold::daemon::DaemonError;
-use leasehold::daemon::commands::{self, Command};
-use leasehold::daemon::registration::Registration;
-use leasehold::daemon::tls::Tls;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::daemon::DaemonError;
+use leasehold::internals::daemon::commands::{self, Command};
+use leasehold::internals::daemon::registration::Registration;
+use leasehold::internals::daemon::tls::Tls;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Metastorage;
 
 #[test]
 fn only_the_last_registered_process_owns_the_nodes() {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::recovery::{StoreKind, open};
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::metastorage::faulty::FaultyStore;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::recovery::{StoreKind, open};
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::metastorage::faulty::FaultyStore;
 
 use crate::support::live::Live;
 use crate::support::wait_until;

@@ -13,7 +13,7 @@ mod table;
 #[allow(dead_code, reason = "only a part is used")]
 mod vectors;
 
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::model::workload::SplitMix64;
 use peak_alloc::PeakAlloc;
 
 use crate::table::{Decoder, decoders};

@@ -2,24 +2,24 @@
 
 use std::sync::{Arc, LazyLock};
 
-use leasehold::codec::delta::update_checksum;
-use leasehold::codec::{
+use leasehold::internals::codec::delta::update_checksum;
+use leasehold::internals::codec::{
     self, DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView,
     record,
 };
-use leasehold::exchange::block::{self, Block, Column, Texts, Values};
-use leasehold::exchange::packet::{PacketReader, encode_packet};
-use leasehold::metastorage::store::Entry;
-use leasehold::model::batch::{LeaseBatch, Row};
-use leasehold::model::digest::Digest;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::GroupId;
-use leasehold::model::workload::Workload;
-use leasehold::placement::messages::{Cause, RecordKind};
-use leasehold::placement::record::sizes::{SizeSummary, SizeSums};
-use leasehold::placement::record::{SizeRow, size_key};
-use leasehold::sketch::encoding::Encoding;
-use leasehold::sketch::statistics::{KeyStatistics, StatisticsMode};
+use leasehold::internals::exchange::packet::{PacketReader, encode_packet};
+use leasehold::internals::metastorage::store::Entry;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::digest::Digest;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::GroupId;
+use leasehold::internals::model::row::Row;
+use leasehold::internals::model::workload::Workload;
+use leasehold::internals::placement::messages::{Cause, RecordKind};
+use leasehold::internals::placement::record::sizes::{SizeSummary, SizeSums};
+use leasehold::internals::placement::record::{SizeRow, size_key};
+use leasehold::internals::sketch::encoding::Encoding;
+use leasehold::internals::sketch::statistics::{KeyStatistics, StatisticsMode};
 
 use crate::sketch_samples;
 use crate::vectors::vectors;
@@ -122,13 +122,6 @@ pub fn decoders() -> Vec<Decoder> {
             correct_checksum: Some(correct_packet),
             min_accepted: 100,
         },
-        Decoder {
-            name: "exchange block",
-            samples: blocks(),
-            reencode: |bytes| Some(encode_block(&block::decode(bytes, 1000).ok()?)),
-            correct_checksum: None,
-            min_accepted: 100,
-        },
     ]
 }
 
@@ -184,7 +177,7 @@ fn reencode_batch(format: Format, bytes: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     let (rows, common) = (decoded.batch.rows(), decoded.batch.common_expiration());
-    assert!(rows.is_sorted_by(|a, b| a.group() < b.group()));
+    assert!(rows.iter().is_sorted_by(|a, b| a.group() < b.group()));
     assert!(rows.iter().all(|row| row.own_expiration() != Some(common)));
     match codec::encode(format, &decoded.batch) {
         // Ignite writes such batches, but they are ambiguous.
@@ -202,6 +195,7 @@ fn reencode_columnar(bytes: &[u8]) -> Option<Vec<u8>> {
     );
     for rows in batch
         .rows()
+        .contiguous()
         .chunk_by(|a, b| a.group().same_object(b.group()))
     {
         let group = rows[0].group();
@@ -252,7 +246,7 @@ fn reencode_delta(bytes: &[u8]) -> Option<Vec<u8>> {
     let (next, _) = SNAPSHOT.apply(bytes).ok()?;
     assert!(readable);
     let rows = next.batch().rows();
-    assert!(rows.is_sorted_by(|a, b| a.group() < b.group()));
+    assert!(rows.iter().is_sorted_by(|a, b| a.group() < b.group()));
     assert_eq!(Digest::of(next.batch()), next.digest());
     Some(encode_delta(next.batch()))
 }
@@ -333,27 +327,6 @@ fn correct_packet(bytes: &mut [u8]) {
     header[8..12].copy_from_slice(&crc32fast::hash(body).to_le_bytes());
     let checksum = crc32fast::hash(&header[..12]);
     header[12..].copy_from_slice(&checksum.to_le_bytes());
-}
-
-fn blocks() -> Vec<Vec<u8>> {
-    let mut texts = Texts::default();
-    for text in ["", "new", "late", "new"] {
-        texts.push(text);
-    }
-    let mut note = Column::new("note", Values::Text(texts));
-    note.present = Some(vec![false, true, true, true]);
-    let numbers = Column::new("number", Values::I64(vec![4001, 4001, 4002, i64::MIN]));
-    let golden = String::from_utf8(read_data("exchange/block-v1.hex")).unwrap();
-    vec![
-        encode_block(&Block::new(vec![note, numbers]).unwrap()),
-        hex::decode(golden.trim()).unwrap(),
-    ]
-}
-
-fn encode_block(block: &Block) -> Vec<u8> {
-    let mut out = Vec::new();
-    block::encode(block, &mut out).unwrap();
-    out
 }
 
 fn size_rows() -> [SizeRow; 3] {

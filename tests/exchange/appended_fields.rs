@@ -1,11 +1,11 @@
 //! The fields at the end of `welcome` and `beat` packets, which older releases do not send.
 
-use leasehold::exchange::config::ConnectionConfig;
-use leasehold::exchange::connection::CloseReason;
-use leasehold::exchange::message::{NodeMessage, NodeStatus};
-use leasehold::exchange::node_connection::NodeEvent;
-use leasehold::exchange::packet::{PacketKind, encode_packet};
-use leasehold::model::lease::{AppliedLeases, Pause};
+use leasehold::internals::exchange::config::ConnectionConfig;
+use leasehold::internals::exchange::connection::CloseReason;
+use leasehold::internals::exchange::message::{NodeMessage, NodeStatus};
+use leasehold::internals::exchange::node_connection::NodeEvent;
+use leasehold::internals::exchange::packet::{PacketKind, encode_packet};
+use leasehold::internals::model::lease::{AppliedLeases, Pause};
 
 use crate::golden_files::golden_file;
 use crate::harness::{CONNECTION, Harness, at};

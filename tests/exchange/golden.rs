@@ -3,12 +3,12 @@
 
 use std::fmt::Write;
 
-use leasehold::exchange::message::{NodeMessage, NodeStatus};
-use leasehold::exchange::node_connection::NodeEvent;
-use leasehold::exchange::packet::PacketKind;
-use leasehold::exchange::stats::Direction;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::lease::{LeaseId, Prepare, StopProlongation};
+use leasehold::internals::exchange::message::{NodeMessage, NodeStatus};
+use leasehold::internals::exchange::node_connection::NodeEvent;
+use leasehold::internals::exchange::packet::PacketKind;
+use leasehold::internals::exchange::stats::Direction;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::lease::{LeaseId, Prepare, StopProlongation};
 
 use crate::golden_files::golden_file;
 use crate::harness::{Harness, at, incarnation, leases, offer, offer_answer, stop_prolongation};

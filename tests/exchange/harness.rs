@@ -1,19 +1,19 @@
 //! A driver endpoint and a node connection in one process, connected without a network.
 
 use bytes::Bytes;
-use leasehold::exchange::compression::CompressionLevel;
-use leasehold::exchange::config::{BatchingConfig, ConnectionConfig};
-use leasehold::exchange::driver_connection::StoredLeases;
-use leasehold::exchange::endpoint::Endpoint;
-use leasehold::exchange::message::{Hello, NodeMessage, Offer};
-use leasehold::exchange::node_connection::{NodeConnection, NodeEvent};
-use leasehold::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
-use leasehold::exchange::stats::Direction;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::diff::LeaseUpdate;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
-use leasehold::model::lease::{
+use leasehold::internals::exchange::compression::CompressionLevel;
+use leasehold::internals::exchange::config::{BatchingConfig, ConnectionConfig};
+use leasehold::internals::exchange::driver_connection::StoredLeases;
+use leasehold::internals::exchange::endpoint::Endpoint;
+use leasehold::internals::exchange::message::{Hello, NodeMessage, Offer};
+use leasehold::internals::exchange::node_connection::{NodeConnection, NodeEvent};
+use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold::internals::exchange::stats::Direction;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use leasehold::internals::model::lease::{
     GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, StopProlongation,
 };
 

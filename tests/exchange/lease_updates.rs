@@ -1,8 +1,8 @@
 //! A node receives exactly its own stored leases, as snapshots or as changes.
 
-use leasehold::exchange::stats::Direction;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::lease::Lease;
+use leasehold::internals::exchange::stats::Direction;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::lease::Lease;
 use proptest::prelude::*;
 
 use crate::harness::{CONNECTION, Harness, at, incarnation, leases, offer, stored};

@@ -1,11 +1,11 @@
 //! Connections: handshake, messages, replacement, time-outs and closing.
 
-use leasehold::exchange::connection::CloseReason;
-use leasehold::exchange::message::NodeMessage;
-use leasehold::exchange::node_connection::NodeEvent;
-use leasehold::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::ids::Incarnation;
+use leasehold::internals::exchange::connection::CloseReason;
+use leasehold::internals::exchange::message::NodeMessage;
+use leasehold::internals::exchange::node_connection::NodeEvent;
+use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::ids::Incarnation;
 
 use crate::harness::{
     CONNECTION, Harness, incarnation, leases, offer, offer_answer, stop_prolongation,

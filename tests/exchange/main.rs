@@ -1,4 +1,4 @@
-//! The exchange protocol between a driver and its nodes, and columnar blocks.
+//! The exchange protocol between a driver and its nodes.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 #![allow(
@@ -7,8 +7,8 @@
 )]
 
 mod appended_fields;
-mod blocks;
 mod golden;
+#[allow(dead_code, reason = "the tests of other formats use the rest")]
 #[path = "../support/golden.rs"]
 mod golden_files;
 mod harness;

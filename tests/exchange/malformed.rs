@@ -1,10 +1,10 @@
 //! Malformed packets close the connection with a protocol error, and have no other effect.
 
-use leasehold::exchange::connection::CloseReason;
-use leasehold::exchange::message::NodeMessage;
-use leasehold::exchange::node_connection::NodeEvent;
-use leasehold::exchange::packet::{PacketKind, encode_packet};
-use leasehold::model::batch::LeaseBatch;
+use leasehold::internals::exchange::connection::CloseReason;
+use leasehold::internals::exchange::message::NodeMessage;
+use leasehold::internals::exchange::node_connection::NodeEvent;
+use leasehold::internals::exchange::packet::{PacketKind, encode_packet};
+use leasehold::internals::model::batch::LeaseBatch;
 use proptest::prelude::*;
 
 use crate::harness::{

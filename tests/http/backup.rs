@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use leasehold::metastorage::backup::{ReadError, Reader};
-use leasehold::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use leasehold::internals::metastorage::backup::{ReadError, Reader};
+use leasehold::internals::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 
 use crate::client::open;
 use crate::support::server::{TestServer, serve_simulation};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::metadata::ClusterMetadata;
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::mvcc::Limits;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::metadata::ClusterMetadata;
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::mvcc::Limits;
 use serde_json::{Value, json};
 
 use crate::client::{call, get};

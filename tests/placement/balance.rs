@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::model::lease::{Lease, LoadReport, window_at};
-use leasehold::model::topology::Topology;
-use leasehold::placement::messages::{DriverEvent, Input};
+use leasehold::internals::model::lease::{Lease, LoadReport, window_at};
+use leasehold::internals::model::topology::Topology;
+use leasehold::internals::placement::messages::{DriverEvent, Input};
 
 use crate::harness::{Harness, MAX_MOVES, START, node};
 

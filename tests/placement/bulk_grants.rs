@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::model::ids::{GroupId, NodeId};
-use leasehold::model::lease::GrantDecision;
-use leasehold::placement::messages::Input;
+use leasehold::internals::model::ids::{GroupId, NodeId};
+use leasehold::internals::model::lease::GrantDecision;
+use leasehold::internals::placement::messages::Input;
 
 use crate::harness::{Harness, START, group, node, on_all_nodes};
 
@@ -55,7 +55,7 @@ fn new_leases_do_not_delay_renewals() {
         let ends = old.map(|row| row.expiration(batch.common_expiration()).physical());
         let left = ends.min().unwrap().saturating_sub(START + harness.time);
         assert!(left > 1_000, "{left} ms are left after {offers:?} offers");
-        assert_eq!(batch.rows()[0].group(), first);
+        assert_eq!(batch.rows().get(0).unwrap().group(), first);
         assert!(offers.len() < 100, "{offers:?}");
     }
     let in_time = offers.iter().filter(|offers| **offers * 100 <= 500_000);

@@ -1,8 +1,8 @@
 //! The driver's side of a handover: Prepare, Ready and Done.
 
-use leasehold::model::lease::{Lease, StopProlongation};
-use leasehold::model::topology::Topology;
-use leasehold::placement::messages::Input;
+use leasehold::internals::model::lease::{Lease, StopProlongation};
+use leasehold::internals::model::topology::Topology;
+use leasehold::internals::placement::messages::Input;
 
 use crate::harness::{Harness, START, at, group, node};
 

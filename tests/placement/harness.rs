@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use leasehold::codec::Format;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, Incarnation, NodeId};
-use leasehold::model::lease::{
+use leasehold::internals::codec::Format;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId};
+use leasehold::internals::model::lease::{
     GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
 };
-use leasehold::model::timings::Timings;
-use leasehold::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
-use leasehold::placement::balance::{BalanceConfig, BalancePolicy};
-use leasehold::placement::driver::PlacementDriver;
-use leasehold::placement::messages::{
+use leasehold::internals::model::timings::Timings;
+use leasehold::internals::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
+use leasehold::internals::placement::balance::{BalanceConfig, BalancePolicy};
+use leasehold::internals::placement::driver::PlacementDriver;
+use leasehold::internals::placement::messages::{
     BatchWrite, ClockReadings, DriverEvent, Epoch, Input, Output, RequestId, StoreContents,
     StoreReply, StoreRequest,
 };
-use leasehold::placement::record::encode;
-use leasehold::placement::storage_policy::{RetentionConfig, StorageFormat};
+use leasehold::internals::placement::record::encode;
+use leasehold::internals::placement::storage_policy::{RetentionConfig, StorageFormat};
 
 /// Small enough that tests write snapshots and deltas.
 pub const SNAPSHOT_EVERY: u32 = 3;

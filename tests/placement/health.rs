@@ -1,10 +1,10 @@
 //! Nodes with wrong clocks, flapping nodes and unreachable nodes get no new leases.
 
-use leasehold::model::lease::{
+use leasehold::internals::model::lease::{
     AppliedLeases, GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport,
 };
-use leasehold::model::topology::{Assignment, Topology};
-use leasehold::placement::messages::{DriverEvent, Input};
+use leasehold::internals::model::topology::{Assignment, Topology};
+use leasehold::internals::placement::messages::{DriverEvent, Input};
 
 use crate::harness::{Harness, at, group, node};
 

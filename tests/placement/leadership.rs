@@ -1,8 +1,8 @@
 //! Exactly one driver is active: takeovers, conflicts and heartbeats.
 
-use leasehold::model::topology::Topology;
-use leasehold::placement::leadership::Role;
-use leasehold::placement::messages::{DriverEvent, Input, StoreReply, StoreRequest};
+use leasehold::internals::model::topology::Topology;
+use leasehold::internals::placement::leadership::Role;
+use leasehold::internals::placement::messages::{DriverEvent, Input, StoreReply, StoreRequest};
 
 use crate::harness::{Harness, at};
 
@@ -64,7 +64,7 @@ fn new_driver_repeats_the_offers_of_unaccepted_leases() {
     first.advance(500);
     let mut second = first.standby();
     second.advance(1500);
-    let starts = |offers: &[(_, leasehold::model::lease::LeaseGranted)]| {
+    let starts = |offers: &[(_, leasehold::internals::model::lease::LeaseGranted)]| {
         offers
             .iter()
             .map(|(_, offer)| offer.start)

@@ -1,8 +1,8 @@
 //! The life of a lease: granted, accepted, published, prolonged, denied, expired, removed.
 
-use leasehold::model::lease::{GrantDecision, StopProlongation};
-use leasehold::model::topology::Topology;
-use leasehold::placement::messages::Input;
+use leasehold::internals::model::lease::{GrantDecision, StopProlongation};
+use leasehold::internals::model::topology::Topology;
+use leasehold::internals::placement::messages::Input;
 
 use crate::harness::{Harness, at, group, node, restarted};
 
@@ -220,7 +220,7 @@ fn naive_size_is_updated_with_each_write() {
     harness.input(Input::Assignments(vec![(group(3), None)]));
     harness.advance(10_000);
     for write in &harness.store.writes {
-        let size = leasehold::codec::naive_size(&write.batch) as u64;
+        let size = leasehold::internals::codec::naive_size(&write.batch) as u64;
         assert_eq!(write.naive_bytes, size);
     }
 }

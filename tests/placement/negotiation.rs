@@ -1,8 +1,8 @@
 //! Negotiations between the driver and the candidates of a group.
 
-use leasehold::model::lease::{GrantDecision, LeaderReport};
-use leasehold::model::topology::Topology;
-use leasehold::placement::messages::Input;
+use leasehold::internals::model::lease::{GrantDecision, LeaderReport};
+use leasehold::internals::model::topology::Topology;
+use leasehold::internals::placement::messages::Input;
 
 use crate::harness::{Harness, group, node, restarted};
 

@@ -1,11 +1,11 @@
 //! The replica of a group on a node: which offers it accepts, and when it serves.
 
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::diff::{LeaseUpdate, diff};
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, Incarnation, NodeId, NodeName};
-use leasehold::model::lease::{GrantDecision, Lease, LeaseGranted};
-use leasehold::placement::replica::{Input, Output, Replica};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::diff::{LeaseUpdate, diff};
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use leasehold::internals::model::lease::{GrantDecision, Lease, LeaseGranted};
+use leasehold::internals::placement::replica::{Input, Output, Replica};
 
 const SKEW: u64 = 500;
 
@@ -195,7 +195,7 @@ fn offer_older_than_a_declined_one_is_ignored() {
 fn changes_since_a_missed_revision_are_found_by_comparison() {
     let mut replica = Replica::new(incarnation(), SKEW);
     let first = stored(1, incarnation().id, 1000, true);
-    assert_eq!(replica.apply(&first), first.changes);
+    assert_eq!(*replica.apply(&first), *first.changes);
     let third = stored(3, incarnation().id, 2000, true);
     let changes = replica.apply(&third);
     assert_eq!(*changes, *diff(&first.batch, &third.batch));

@@ -2,17 +2,17 @@
 
 use std::sync::Barrier;
 
-use leasehold::codec::Format;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::topology::ReaderVersion;
-use leasehold::placement::messages::{Cause, RecordKind, StoreReply, StoreRequest};
-use leasehold::placement::record::sizes::{
+use leasehold::internals::codec::Format;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::topology::ReaderVersion;
+use leasehold::internals::placement::messages::{Cause, RecordKind, StoreReply, StoreRequest};
+use leasehold::internals::placement::record::sizes::{
     self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
 };
-use leasehold::placement::record::verify::verify;
-use leasehold::placement::record::{
+use leasehold::internals::placement::record::verify::verify;
+use leasehold::internals::placement::record::{
     SIZE_BUCKET_PREFIX, SizeRow, execute_request, size_key, size_range,
 };
 use proptest::prelude::*;

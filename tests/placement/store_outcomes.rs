@@ -1,10 +1,12 @@
 //! How the driver handles each outcome of a store request: success, conflict, unknown, unavailable,
 //! unreadable.
 
-use leasehold::codec::Format;
-use leasehold::model::lease::{GrantDecision, StopProlongation};
-use leasehold::placement::messages::{DriverEvent, Input, RecordKind, StoreReply, StoreRequest};
-use leasehold::placement::storage_policy::StorageFormat;
+use leasehold::internals::codec::Format;
+use leasehold::internals::model::lease::{GrantDecision, StopProlongation};
+use leasehold::internals::placement::messages::{
+    DriverEvent, Input, RecordKind, StoreReply, StoreRequest,
+};
+use leasehold::internals::placement::storage_policy::StorageFormat;
 
 use crate::harness::{Harness, at, group};
 
@@ -198,7 +200,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     // Another writer has removed all leases under the same epoch.
     harness.store.revision += 1;
     harness.store.stored.revision = harness.store.revision;
-    harness.store.stored.delta_log = leasehold::codec::delta::DeltaLog::default();
+    harness.store.stored.delta_log = leasehold::internals::codec::delta::DeltaLog::default();
     let conflict = StoreReply::Conflict(harness.store.stored.clone());
     harness.input(Input::Reply(id, conflict));
     assert!(harness.driver.negotiations().is_empty());

@@ -1,4 +1,4 @@
-//! The block of commands in docs/OPERATIONS.md starts a cluster.
+//! The block of commands in README.md starts a cluster and drains a node. That in docs/OPERATIONS.md kills a driver.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,12 +12,16 @@ const PORTS: [(&str, &str); 4] = [
     (":712", "2"),
 ];
 
+fn shell_block(document: &str) -> &str {
+    let begin = document.split("```shell\n").nth(1).unwrap();
+    begin.split("```").next().unwrap()
+}
+
 #[test]
-#[ignore = "needs etcd, etcdctl and curl"]
+#[ignore = "needs etcd and curl"]
 fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
-    let document = include_str!("../../docs/OPERATIONS.md");
-    let block = document.split("```shell\n").nth(1).unwrap();
-    let mut script = block.split("```").next().unwrap().to_owned();
+    let mut script = shell_block(include_str!("../../README.md")).to_owned();
+    script += shell_block(include_str!("../../docs/OPERATIONS.md"));
     // Below the range from which the system assigns ports.
     let is_free = |hundreds: &u16| {
         (0..24).all(|port| TcpListener::bind(("127.0.0.1", hundreds * 100 + port)).is_ok())
@@ -36,10 +40,12 @@ fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
         .current_dir(&folder);
     let output = shell
         .envs([("PATH", &*path), ("no_proxy", "*")])
+        .env("TMPDIR", folder.path())
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("node2 is drained"), "{text}");
     let lines = text.lines();
     let served = lines.filter_map(|line| line.strip_prefix("leasehold_node_groups_served "));
     let served: Vec<u32> = served.map(|count| count.parse().unwrap()).collect();

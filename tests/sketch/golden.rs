@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use leasehold::model::ids::ObjectId;
-use leasehold::sketch::encoding::{Encoding, chunks};
-use leasehold::sketch::key::Key;
-use leasehold::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode, TableStatistics};
+use leasehold::internals::model::ids::ObjectId;
+use leasehold::internals::sketch::encoding::{Encoding, chunks};
+use leasehold::internals::sketch::key::Key;
+use leasehold::internals::sketch::statistics::{
+    KeySnapshot, KeyStatistics, StatisticsMode, TableStatistics,
+};
 
 use crate::golden_files::{documented_bytes, golden_file};
 use crate::samples::{decode, encode, snapshot};

@@ -1,8 +1,8 @@
 //! Malformed snapshots are rejected with an error that names the place.
 
-use leasehold::codec::DecodeError;
-use leasehold::sketch::encoding::{Decoder, Encoding, SketchError};
-use leasehold::sketch::statistics::StatisticsMode;
+use leasehold::internals::codec::DecodeError;
+use leasehold::internals::sketch::encoding::{Decoder, Encoding, SketchError};
+use leasehold::internals::sketch::statistics::StatisticsMode;
 
 use crate::samples::{decode, encode, snapshot, statistics};
 

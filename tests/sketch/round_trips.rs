@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use leasehold::model::ids::ObjectId;
-use leasehold::sketch::encoding::{Encoding, chunks};
-use leasehold::sketch::statistics::{KeyStatistics, StatisticsMode};
+use leasehold::internals::model::ids::ObjectId;
+use leasehold::internals::sketch::encoding::{Encoding, chunks};
+use leasehold::internals::sketch::statistics::{KeyStatistics, StatisticsMode};
 
 use crate::samples::{decode, encode, snapshot, statistics};
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use leasehold::model::ids::{GroupId, GroupKind, Incarnation, NodeId, ObjectId};
-use leasehold::model::lease::LoadReport;
-use leasehold::sketch::encoding::{Decoder, Encoding, SketchError, chunks};
-use leasehold::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
+use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId, ObjectId};
+use leasehold::internals::model::lease::LoadReport;
+use leasehold::internals::sketch::encoding::{Decoder, Encoding, SketchError, chunks};
+use leasehold::internals::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 
 /// A snapshot of node 1 with these statistics and the costs of three groups.
 pub fn snapshot(keys: KeyStatistics) -> Arc<KeySnapshot> {

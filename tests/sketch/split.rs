@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::model::workload::SplitMix64;
-use leasehold::sketch::split::{SplitProposal, WeightDistribution, hot_keys, split};
-use leasehold::sketch::statistics::{StatisticsMode, TableStatistics};
+use leasehold::internals::model::workload::SplitMix64;
+use leasehold::internals::sketch::split::{SplitProposal, WeightDistribution, hot_keys, split};
+use leasehold::internals::sketch::statistics::{StatisticsMode, TableStatistics};
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;

@@ -1,9 +1,9 @@
 //! Key statistics stay within their memory limit, and keep the exact weight and the least key.
 
-use leasehold::model::ids::ObjectId;
-use leasehold::sketch::encoding::Encoding;
-use leasehold::sketch::key::{Key, MAX_KEY_LEN};
-use leasehold::sketch::statistics::{
+use leasehold::internals::model::ids::ObjectId;
+use leasehold::internals::sketch::encoding::Encoding;
+use leasehold::internals::sketch::key::{Key, MAX_KEY_LEN};
+use leasehold::internals::sketch::statistics::{
     KeyStatistics, MAX_TABLE_BYTES, StatisticsMode, TableStatistics,
 };
 use proptest::prelude::*;

@@ -2,9 +2,9 @@
 
 use std::io::{self, Read};
 
-use leasehold::metastorage::backup::{ReadError, Reader, Writer};
-use leasehold::metastorage::sled::{RestoreError, SledOptions, SledStore};
-use leasehold::metastorage::store::{Entry, Metastorage, Range};
+use leasehold::internals::metastorage::backup::{ReadError, Reader, Writer};
+use leasehold::internals::metastorage::sled::{RestoreError, SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Entry, Metastorage, Range};
 
 use crate::contract::{put, run};
 

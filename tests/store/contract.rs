@@ -11,7 +11,7 @@ mod relative_revisions;
 mod transactions;
 mod watches;
 
-use leasehold::metastorage::store::{
+use leasehold::internals::metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Outcome, Revision, Transaction,
 };
 
@@ -20,7 +20,7 @@ macro_rules! suite {
     ($($module:ident::$case:ident),* $(,)?) => {
         mod memory {
             $(#[test] fn $case() {
-                super::$module::$case(&leasehold::metastorage::memory::MemoryStore::new());
+                super::$module::$case(&leasehold::internals::metastorage::memory::MemoryStore::new());
             })*
         }
         mod sled {

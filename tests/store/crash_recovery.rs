@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use leasehold::metastorage::sled::SledStore;
-use leasehold::metastorage::store::{Bytes, Metastorage, Op, Range, Revision};
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::metastorage::sled::SledStore;
+use leasehold::internals::metastorage::store::{Bytes, Metastorage, Op, Range, Revision};
+use leasehold::internals::model::workload::SplitMix64;
 
 use crate::contract::run;
 use crate::sled::{open, open_deferred, open_logged};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::{Metastorage, Op, Range, StoreError};
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Metastorage, Op, Range, StoreError};
+use leasehold::internals::model::workload::SplitMix64;
 
 use crate::contract::run;
 use crate::sled::open_logged;

@@ -8,7 +8,7 @@ mod outages;
 mod restore;
 mod shared_server;
 
-use leasehold::metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};
+use leasehold::internals::metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};
 
 /// Sets a key, without a condition.
 fn put(store: &dyn Metastorage, key: &str, value: &[u8]) -> Result<Outcome, StoreError> {

@@ -9,9 +9,9 @@ mod rows;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::{Bytes, Metastorage, Op, Revision};
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Bytes, Metastorage, Op, Revision};
+use leasehold::internals::model::workload::SplitMix64;
 
 use crate::contract::{bytes, run};
 use crate::support::cluster::open_database;

@@ -10,8 +10,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::Op;
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::Op;
 
 use crate::contract::{bytes, run};
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::daemon::recovery::store_path;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::{Metastorage, Op, Transaction};
-use leasehold::sim::{Observer, Simulation};
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::daemon::recovery::store_path;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
+use leasehold::internals::sim::{Observer, Simulation};
 
 use super::eventually;
 

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use leasehold::metastorage::etcd::EtcdStore;
-use leasehold::metastorage::etcd_options::EtcdOptions;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::metastorage::etcd::EtcdStore;
+use leasehold::internals::metastorage::etcd_options::EtcdOptions;
+use leasehold::internals::metastorage::store::Metastorage;
 use tempfile::TempDir;
 
 use super::{TIMEOUT, eventually};

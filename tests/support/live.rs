@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::commands::{self, CommandQueue};
-use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::daemon::view::{Status, View};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::server::auth::Access;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::commands::{self, CommandQueue};
+use leasehold::internals::daemon::event_loop::EventLoop;
+use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::daemon::view::{Status, View};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::server::auth::Access;
 
 use super::eventually;
 use super::server::TestServer;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold::daemon::view::NodeLoad;
-use leasehold::daemon::view::{NodeStatus, View};
-use leasehold::model::ids::{Incarnation, NodeId};
-use leasehold::model::lease::window_at;
-use leasehold::placement::load_meter::LoadMeter;
+use leasehold::internals::daemon::view::NodeLoad;
+use leasehold::internals::daemon::view::{NodeStatus, View};
+use leasehold::internals::model::ids::{Incarnation, NodeId};
+use leasehold::internals::model::lease::window_at;
+use leasehold::internals::placement::load_meter::LoadMeter;
 
 /// Total cost of the first two nodes in the last window.
 pub const COST: u64 = 900;

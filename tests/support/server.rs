@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::daemon::commands::CommandQueue;
-use leasehold::daemon::view::{Status, View};
-use leasehold::model::diff::LeaseUpdate;
-use leasehold::server::auth::Access;
-use leasehold::server::{Service, serve};
-use leasehold::sim::Observer;
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::daemon::commands::CommandQueue;
+use leasehold::internals::daemon::view::{Status, View};
+use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::server::auth::Access;
+use leasehold::internals::server::{Service, serve};
+use leasehold::internals::sim::Observer;
 use tokio::sync::oneshot;
 
 use super::cluster;

@@ -1,8 +1,8 @@
 //! Test vectors of the byte formats that Apache Ignite 3 has, and malformed input.
 
-use leasehold::codec::Format;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::lease::Lease;
+use leasehold::internals::codec::Format;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::lease::Lease;
 use serde::Deserialize;
 
 /// A batch with its bytes in each format, as Ignite writes them. `None`: the format does not support the batch.

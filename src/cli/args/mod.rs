@@ -207,15 +207,15 @@ pub(crate) fn read_token(file: &Path) -> Result<String, CommandError> {
 #[derive(Debug, Args)]
 pub(crate) struct ProtocolArgs {
     /// Use exactly this version of the exchange protocol between driver and nodes
-    #[arg(long, value_name = "N", value_parser = parse_version, conflicts_with = "max_exchange_version")]
+    #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version, conflicts_with = "max_exchange_version")]
     exchange_version: Option<Version>,
     /// Use no newer version of the exchange protocol. For upgrades, until all processes are
     /// upgraded, and for rollbacks
-    #[arg(long, value_name = "N", value_parser = parse_version)]
+    #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version)]
     max_exchange_version: Option<Version>,
     /// Host name of this process. Packets between processes with the same host name are not
     /// compressed [default: this machine's name]
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, hide_short_help = true, value_name = "NAME", value_parser = parse_name)]
     host: Option<String>,
 }
 

@@ -15,8 +15,7 @@ const WITH_STORE: &[&str] = &["run", "driver", "check", "plan"];
 const SIMULATIONS: &[&str] = &["check", "plan"];
 const RUN: &[&str] = &["run"];
 
-const HEADING: &str =
-    "Settings (a default applies if neither a file nor the stored cluster has a value)";
+const HEADING: &str = "Settings (a default applies if no file or stored cluster has a value)";
 
 /// Name of the setting, name of its value, commands, and help.
 #[rustfmt::skip]
@@ -32,19 +31,19 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
     ("zone-partitions", "N", COMMANDS, "Partitions per zone [default: 25]"),
     ("nodes", "N", SIMULATED, "Number of nodes [default: 3]"),
     ("nodes", "N", &["driver"],
-     "Number of nodes that the cluster has at least. More can join. While fewer are connected, a driver that becomes \
+     "Minimum number of nodes. More can join. While fewer are connected, a driver that becomes \
       active waits 6 s before it publishes new leases [default: 3]"),
-    ("replicas", "N", COMMANDS, "Replicas per partition, at most the number of nodes [default: 3]"),
+    ("replicas", "N", COMMANDS, "Replicas per partition. At most the number of nodes [default: 3]"),
     ("drivers", "N", SIMULATED, "Number of placement drivers. One is active, the others are on standby [default: 1]"),
     ("lease-interval", "DURATION", COMMANDS,
         "Duration of a lease. Leases are renewed when half of it has passed [default: 5s]"),
-    ("max-skew", "DURATION", COMMANDS, "Maximum difference between two clocks of the cluster [default: 500ms]"),
+    ("max-skew", "DURATION", COMMANDS, "Maximum clock skew. No two clocks of the cluster may differ by more [default: 500ms]"),
     ("detection", "DURATION", WITH_STORE,
         "Time until a node that is down leaves the topology [default: 1s; with ignite-3 23s or more, by --nodes]"),
     ("format", "FORMAT", WITH_STORE,
-        "Format of new batches: naive, compact-v1-tables-only, compact-v1, compact-v2 or columnar [default: columnar]"),
+        "Format of new batches. One of naive, compact-v1-tables-only, compact-v1, compact-v2 or columnar [default: columnar]"),
     ("layout", "LAYOUT", WITH_STORE,
-        "Layout of the store: full (each batch is a snapshot) or delta (snapshots and deltas) [default: delta]"),
+        "Layout: full or delta. With full each batch is stored as a snapshot, with delta most are deltas [default: delta]"),
     ("snapshot-every", "K", COMMANDS, "In the layout delta: write a snapshot in place of the Kth delta. Successive renewals without changes count as one [default: 64]"),
     ("retain", "DURATION", WITH_STORE, "Keep the history of the leases for this cluster time [default: 10m]"),
     ("store-latency", "LATENCY", SIMULATIONS,
@@ -59,6 +58,17 @@ const FLAGS: &[(&str, &str, &[&str], &str)] = &[
     ("balance", "BY", &["run", "driver", "check"], "What leases move for: count (even shares), load or off [default: count]"),
 ];
 
+/// Whether `-h` shows the flag of a setting.
+fn is_main_flag(command: &str, name: &str) -> bool {
+    match name {
+        "tables" | "partitions" | "nodes" | "replicas" | "lease-interval" => true,
+        "format" | "layout" => command == "run",
+        "max-skew" => command == "driver",
+        "model" | "store-latency" => command == "plan",
+        _ => false,
+    }
+}
+
 /// Adds `--config` and the flags for settings to a command that takes them.
 pub(crate) fn add_flags(command: Command) -> Command {
     let command_name = command.get_name().to_owned();
@@ -72,7 +82,7 @@ pub(crate) fn add_flags(command: Command) -> Command {
             .help(help)
             .help_heading(HEADING)
     };
-    let help = "TOML file with settings: the flag --x V is the key x = V. It overrides the scenario, and flags \
+    let help = "TOML file with settings. The flag --x V is the key x = V. It overrides the scenario, and flags \
                 override it";
     let config = flag("config", "FILE", help).value_parser(value_parser!(PathBuf));
     let flags = FLAGS
@@ -83,6 +93,7 @@ pub(crate) fn add_flags(command: Command) -> Command {
         .args(flags.map(|&(name, value, _, help)| {
             let is_list = command_name == "plan" && name == "model";
             flag(name, value, help)
+                .hide_short_help(!is_main_flag(&command_name, name))
                 .value_delimiter(is_list.then_some(','))
                 .value_parser(move |text: &str| parse_value(name, text))
         }))

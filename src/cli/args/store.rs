@@ -71,20 +71,20 @@ const HEADING: &str = "With etcd";
 struct EtcdArgs {
     /// CA certificates to verify the etcd members with. Selects TLS, as etcds://… does [env:
     /// ETCDCTL_CACERT]
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     cacert: Option<PathBuf>,
     /// Client certificate [env: ETCDCTL_CERT]
-    #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "key")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
     /// Private key of the client certificate [env: ETCDCTL_KEY]
-    #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "cert")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
     /// etcd user. Other users of this machine can read a password on the command line [env:
     /// ETCDCTL_USER]
-    #[arg(long, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
     user: Option<UserArg>,
     /// File with the password on its first line [env, the password itself: ETCDCTL_PASSWORD]
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 

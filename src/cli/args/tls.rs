@@ -16,13 +16,13 @@ const HEADING: &str = "TLS";
 #[derive(Debug, Args)]
 pub(crate) struct TlsFileArgs {
     /// Certificate of this process (PEM), as a server and as a client
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key of that certificate
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// CA certificates to verify other processes with. Required for TLS
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct TlsArgs {
     #[command(flatten)]
     pub files: TlsFileArgs,
     /// Require a certificate from each client, signed by a CA of --trusted-ca-file
-    #[arg(long, help_heading = HEADING)]
+    #[arg(long, hide_short_help = true, help_heading = HEADING)]
     client_cert_auth: bool,
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use crate::cli::output::{Table, count, counted, precise_duration, wrapped_list};
+use crate::cli::output::{Table, count, counted, more_in_json, precise_duration, wrapped_list};
 use crate::model::ids::GroupKind;
 use crate::sim::measure::{Distribution, RunMetrics};
 
@@ -274,14 +274,7 @@ pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
         })
         .only_if(measures.unserved_at_end > 0);
     let _ = write!(text, "\n{}", table.text());
-    if !others.is_empty() {
-        let _ = writeln!(
-            text,
-            "and {} more: --json has all",
-            count(others.len() as u64)
-        );
-    }
-    text
+    text + &more_in_json(others.len())
 }
 
 /// Histograms with a bucket per power of two.

@@ -36,9 +36,9 @@ use crate::sim::expectations::evaluate;
 use crate::sim::shrink::shrink;
 use crate::sim::transcript::Filter;
 
-/// Simulate many clusters with faults and check that no lease is lost or held twice
+/// Check under simulated faults that no lease is lost or held twice
 ///
-/// Each seed is one cluster with its own random faults, simulated as fast as possible. After each
+/// Simulates many clusters. Each seed is one cluster with its own random faults, simulated as fast as possible. After each
 /// event the checker verifies all invariants. The first violation ends the command with exit code
 /// 1, after it has printed the violation, shortened the schedule of faults that leads to it, and
 /// saved that schedule as a scenario file, which can be replayed.
@@ -90,7 +90,7 @@ pub(crate) struct Check {
         value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     /// Store of the simulated clusters
-    #[arg(long, value_enum, default_value_t = SimulatedStore::Memory)]
+    #[arg(long, hide_short_help = true, value_enum, default_value_t = SimulatedStore::Memory)]
     store: SimulatedStore,
     /// Run only this seed. Each replay has exactly the same events
     #[arg(long, value_name = "SEED")]
@@ -99,34 +99,34 @@ pub(crate) struct Check {
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
     /// Limit the transcript to this group, for example table/7/3 or zone/1/0
-    #[arg(long, value_name = "GROUP", requires = "trace")]
+    #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "trace")]
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
-    #[arg(long, value_name = "NODE", requires = "trace")]
+    #[arg(long, hide_short_help = true, value_name = "NODE", requires = "trace")]
     node: Option<String>,
     /// Start the transcript at this cluster time, for example 90s
-    #[arg(long, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
     from: Option<Duration>,
     /// End the transcript before this cluster time
-    #[arg(long, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
     until: Option<Duration>,
     /// Include routine events in the transcript: ticks, heartbeats, idle progress
-    #[arg(long, requires = "trace")]
+    #[arg(long, hide_short_help = true, requires = "trace")]
     all: bool,
     /// Save the schedule of the replayed seed as a scenario file
     #[arg(long, value_name = "FILE", requires = "replay")]
     save: Option<PathBuf>,
     /// Let --save replace an existing file
-    #[arg(long, requires = "save")]
+    #[arg(long, hide_short_help = true, requires = "save")]
     force: bool,
     /// Maximum number of runs to shorten the schedule of a violation. 0 disables shortening
-    #[arg(long, value_name = "N", default_value_t = 2000)]
+    #[arg(long, hide_short_help = true, value_name = "N", default_value_t = 2000)]
     shrink: u32,
     /// Also print histograms of the measured values
-    #[arg(long, conflicts_with_all = ["json", "trace"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["json", "trace"])]
     histograms: bool,
     /// Also print how often each invariant was checked on an event that could violate it
-    #[arg(long, conflicts_with_all = ["json", "trace"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["json", "trace"])]
     invariants: bool,
     /// Print JSON
     #[arg(long)]

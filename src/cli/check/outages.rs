@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde_json::{Value, json};
 
 use crate::cli::outage_table::outage_table;
-use crate::cli::output::{Table, count, counted, decimal, wrapped_text};
+use crate::cli::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
 use crate::cluster::context::MICROS_PER_MILLI;
 use crate::sim::START_TIME_US;
 use crate::sim::campaign::Summary;
@@ -31,15 +31,8 @@ pub(crate) fn to_text(summary: &Summary) -> String {
     let (shown, others) = outages.split_at(outages.len().min(MAX_ROWS));
     let end = start + summary.elapsed_us / MICROS_PER_MILLI;
     let table = outage_table(shown, ("began", &since_start), end);
-    let mut text = format!("\noutages, as the driver has recorded them:\n{table}");
-    if !others.is_empty() {
-        let _ = writeln!(
-            text,
-            "and {} more: --json has all",
-            count(others.len() as u64)
-        );
-    }
-    text
+    let text = format!("\noutages, as the driver has recorded them:\n{table}");
+    text + &more_in_json(others.len())
 }
 
 fn describe(score: &OutageScore) -> String {

@@ -55,8 +55,8 @@ pub(crate) struct Compare {
     #[arg(long, value_name = "DIR",
           conflicts_with_all = ["file", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
     data: Option<PathBuf>,
-    /// Named workload. Synthetic: reference, steady, churn, failover, large. From a simulated
-    /// cluster: pauses, forty-nodes, table-churn, restart-storm, creations, zones
+    /// Named workload: reference, steady, churn, failover, large, or from a simulated cluster
+    /// pauses, forty-nodes, table-churn, restart-storm, creations, zones
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
     /// Generated batch: maximum age of the tables [default: 10d]
@@ -290,7 +290,7 @@ impl Comparison {
         let serialized: Vec<_> = FormatVariant::all()
             .map(|variant| (variant, variant.serialize(batch)))
             .collect();
-        let mut tasks = vec![task(|| black_box(batch.rows()).to_vec())];
+        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
         let mut size = 0;
         for (variant, bytes) in &serialized {
             let Ok(bytes) = bytes else { continue };

@@ -16,10 +16,10 @@ use crate::cli::query::records::read_last_record;
 use crate::codec::breakdown::SizeBreakdown;
 use crate::codec::delta::{DeltaFrame, DeltaLease, DeltaLog, OwnExpiration};
 use crate::codec::{Format, columnar, is_delta};
-use crate::model::batch::Row;
 use crate::model::ids::{GroupId, GroupKind};
+use crate::model::row::Row;
 
-/// Show the contents of a stored batch or delta, and the size of each part
+/// Show the parts of a stored batch or delta, and their sizes
 ///
 /// Reads a payload in any format, with or without a stored record around it, or a delta frame. The
 /// source is a file, or a data directory, also while an instance runs on it. With a data directory,
@@ -106,7 +106,7 @@ impl Inspect {
 /// Label, JSON key and value of each count of a batch.
 fn counts(breakdown: &SizeBreakdown) -> [(&'static str, &'static str, usize); 9] {
     let batch = &breakdown.decoded.batch;
-    let rows = batch.rows();
+    let rows = batch.rows().contiguous();
     let objects = |kind: GroupKind| {
         let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
         let firsts = objects.filter_map(<[Row]>::first);

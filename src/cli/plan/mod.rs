@@ -35,13 +35,16 @@ use crate::sim::SimulationError;
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
 
-/// Maximum number of partitions in all simulations that run at the same time. Each takes about 1 kB of memory.
+/// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
+
+/// Simulations run at the same time only while they have at most this many leases together, which take about 1 GB.
+const MAX_CONCURRENT_LEASES: usize = 1_000_000;
 
 /// Interval of progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Forecast the margin of leases, the outage after failures, and the stored bytes
+/// Forecast lease margins, outages after failures, and stored bytes
 ///
 /// The cluster is that of a data directory, of a scenario without its faults, or of the flags. The
 /// report shows how much time is left on a lease at its renewal, at which latency, pause, clock skew
@@ -72,20 +75,20 @@ pub(crate) struct Plan {
     json: bool,
 
     /// Maximum age of the tables. Leases of different ages take more bytes
-    #[arg(long, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
           default_value = "10d")]
     age: Duration,
     /// Number of new tables per day, for the dates at which limits are reached
     #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
     tables_per_day: Option<f64>,
     /// The same for new zones, in a cluster in which only zones have leases
-    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
     zones_per_day: Option<f64>,
     /// Largest request that the store accepts [default: etcd's 1.5MiB; with ignite-3 no limit]
-    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
     max_request_bytes: Option<u64>,
     /// Largest size of the store [default: etcd's 2GiB; with ignite-3 no limit]
-    #[arg(long, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
     quota_bytes: Option<u64>,
 
     /// Compare ranges of one or two of lease-interval, max-skew, detection, store-latency and network-delay. A
@@ -99,7 +102,7 @@ pub(crate) struct Plan {
     #[arg(long, help_heading = SWEEP, value_name = "FILE", requires = "sweep")]
     html: Option<PathBuf>,
     /// Let --html replace an existing file
-    #[arg(long, help_heading = SWEEP, requires = "html")]
+    #[arg(long, hide_short_help = true, help_heading = SWEEP, requires = "html")]
     force: bool,
 }
 
@@ -335,7 +338,7 @@ fn simulate_all<I: Sync, T: Send>(
 /// Runs a task for each index below `total`. Not generic, so that it is compiled once.
 fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sync)) {
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let threads = cores.min(MAX_PARTITIONS as usize / trial.state.leases.len().max(1));
+    let threads = cores.min(MAX_CONCURRENT_LEASES / trial.state.leases.len().max(1));
     let bar = live::progress_bar(&format!("simulated {{pos}} of {total} {name} {{wide_bar}}"));
     bar.set_length(total as u64);
     let _status_line = StatusLineGuard::new(&bar);

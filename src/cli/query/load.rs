@@ -27,7 +27,7 @@ use crate::sketch::statistics::{StatisticsMode, TableStatistics};
 /// Of `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Show the load of nodes, tables and keys, and where to split a table
+/// Show the load of nodes, tables and keys, and where to split
 ///
 /// Queries a running instance. Nodes measure the exact cost of requests in windows of 10 s: 1 for a
 /// read of the simulated clients, 4 for a write. The shares of single keys are estimated from a

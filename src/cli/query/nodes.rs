@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that has got no further leases for this number of lease intervals gets none soon.
 const MAX_IDLE_INTERVALS: u64 = 4;
 
-/// List the nodes of a running cluster; drain, resume, add or remove one
+/// List, drain, resume, add or remove the nodes of a running cluster
 ///
 /// "share" is a node's number of leases over the average of the nodes that are up and not draining.
 /// The commands that change a node wait until the leases have moved, and need an instance that

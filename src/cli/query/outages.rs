@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::outage_table::{duration, marked_duration, outage_table};
 use crate::cli::output::{
-    self, CommandError, count, counted, utc, utc_seconds, wrapped_list, wrapped_text,
+    self, CommandError, count, counted, more_in_json, utc, utc_seconds, wrapped_list, wrapped_text,
 };
 use crate::cli::query::leases::has_lease;
 use crate::cli::query::range::TimeRangeArgs;
@@ -234,14 +234,7 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         "\ntables and zones (partitions):\n{}",
         wrapped_list(shown)
     );
-    if !others.is_empty() {
-        let _ = writeln!(
-            text,
-            "and {} more: --json has all",
-            count(others.len() as u64)
-        );
-    }
-    text
+    text + &more_in_json(others.len())
 }
 
 #[cfg(test)]

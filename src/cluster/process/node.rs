@@ -9,7 +9,7 @@ use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, ProcessClock};
 use crate::cluster::scenario::{Process, Scenario};
 use crate::cluster::serving::NodeLeases;
-use crate::model::diff::{LeaseChange, LeaseUpdate};
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
@@ -18,7 +18,6 @@ use crate::node::Node;
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::outages::PauseDetector;
 use crate::placement::replica::Replica;
-use crate::placement::tracker::tracker_events;
 use crate::sketch::statistics::KeySnapshot;
 
 /// The monotonic clock of a [`Node`]. It differs from cluster time, so that a node that confuses them fails.
@@ -176,7 +175,7 @@ impl NodeProcess {
     pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
         self.leaving_since.is_none()
             && catalog.contains(group)
-            && catalog.assignment(group).has_replica_on(&self.name)
+            && catalog.has_replica_on(group, &self.name)
     }
 
     /// The leases from which the node decides what it serves. `None` if it can't serve.
@@ -185,7 +184,7 @@ impl NodeProcess {
         Some(NodeLeases {
             physical: replica.time(physical).physical() + self.early_stop_ms,
             id: replica.incarnation().id,
-            revision: replica.revision(),
+            applied: replica.applied(),
             batch: replica.batch(),
         })
     }
@@ -334,9 +333,7 @@ impl NodeProcess {
         if is_newer {
             self.report_applied(ctx, batch.update.clone(), &changes);
         }
-        changes
-            .iter()
-            .any(|change| change.new.as_ref().is_some_and(|lease| !lease.accepted))
+        changes.has_offers()
     }
 
     /// Tells observers that the node has applied leases.
@@ -344,17 +341,12 @@ impl NodeProcess {
         &self,
         ctx: &mut Context,
         update: Arc<LeaseUpdate>,
-        changes: &[LeaseChange],
+        changes: &LeaseChanges,
     ) {
         let Some(id) = self.id() else { return };
-        let events = tracker_events(update.revision, changes);
-        for event in &events {
-            ctx.trace.add_word(event.lease().group.packed());
-        }
-        ctx.emit(ClusterEvent::LeasesApplied(self.index, id, update));
-        if !events.is_empty() {
-            ctx.emit(ClusterEvent::TrackerEvents(self.index, id, events));
-        }
+        ctx.trace.add_word(changes.len() as u64);
+        let event = ClusterEvent::LeasesApplied(self.index, id, update, changes.clone());
+        ctx.emit(event);
     }
 
     /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.

@@ -6,6 +6,7 @@ use crate::cluster::catalog::Objects;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeId;
+use crate::model::lease::LeaseId;
 use crate::model::topology::Assignments;
 
 /// The state of an existing cluster. All its nodes are up.
@@ -36,16 +37,22 @@ impl InitialState {
             let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
             HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
         };
-        let mut leases: Vec<_> = self.leases.leases().collect();
-        for lease in &mut leases {
-            lease.start = shift(lease.start);
-            lease.expiration =
-                match lease.accepted && lease.prolongable && lease.expiration > self.time {
-                    true => renewed_until,
-                    false => shift(lease.expiration),
-                };
-        }
-        // The groups are those of a batch, so none occurs twice.
-        LeaseBatch::from_leases(&leases).unwrap_or_default()
+        let rows = self.leases.rows().iter().map(|row| {
+            let expiration = row.expiration(self.leases.common_expiration());
+            let is_renewed = row.is_accepted() && row.is_prolongable() && expiration > self.time;
+            let expiration = if is_renewed {
+                renewed_until
+            } else {
+                shift(expiration)
+            };
+            let start = shift(row.start());
+            row.with_id(LeaseId { start, ..row.id() })
+                .with_expiration(expiration, renewed_until)
+        });
+        LeaseBatch::from_checked(
+            renewed_until,
+            self.leases.dictionary().clone(),
+            rows.collect(),
+        )
     }
 }

@@ -32,8 +32,8 @@ pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swa
 pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
 pub(crate) use crate::cluster::scenario::settings::nearest_name_hint;
 pub use crate::cluster::scenario::settings::{
-    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_DELAY_US, MAX_GROUPS,
-    NetworkSettings, ScenarioError, StoreSettings, nearest_name,
+    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
+    ScenarioError, StoreSettings, nearest_name,
 };
 
 /// Shortest detection time of a driver process, milliseconds.

@@ -1,4 +1,4 @@
-//! Columns of a `columnar` batch: [`write`] and [`Column`].
+//! Columns of a `columnar` batch: [`write()`] and [`Column`].
 //!
 //! A column contains 64-bit keys. The 16 highest bits of a key are its class, the others its number. The size
 //! of a column is close to the entropy of its keys; if all keys are equal, only the table of bins is stored.

@@ -7,8 +7,9 @@ use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::{HAS_EXPIRATION, HAS_START_LOGICAL, MAX_START_OFFSET};
 use crate::codec::format::{DecodeLimits, EncodeError};
 use crate::codec::{dictionary, reader};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::row::Row;
 
 /// Appends an encoded batch to `out`.
 pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -27,7 +28,8 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     reader::put(out, common.logical().into());
     dictionary::write(dictionary, out)?;
     if lease_count > 0 {
-        Columns::of(batch).write(batch, out);
+        let rows = batch.rows().contiguous();
+        Columns::of(&rows, common).write(&rows, dictionary.nodes().len(), out);
     }
     let size = out.len() - start;
     header::write(out, start).ok_or_else(|| too_large("a batch", size, u32::MAX as usize))
@@ -53,14 +55,10 @@ struct Columns {
 }
 
 impl Columns {
-    fn of(batch: &LeaseBatch) -> Self {
+    fn of(rows: &[Row], common: HybridTimestamp) -> Self {
         let mut columns = Self::default();
         let (mut first_row, mut next_after_special) = (0, 0);
-        let common = batch.common_expiration();
-        for run in batch
-            .rows()
-            .chunk_by(|a, b| b.group().packed() - a.group().packed() == 1)
-        {
+        for run in rows.chunk_by(|a, b| b.group().packed() - a.group().packed() == 1) {
             let (mut earliest, mut latest, mut special) = (u64::MAX, 0, 0);
             for row in run {
                 earliest = row.physical_start().min(earliest);
@@ -107,14 +105,14 @@ impl Columns {
         }
     }
 
-    fn write(mut self, batch: &LeaseBatch, out: &mut Vec<u8>) {
+    fn write(mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         reader::put(out, self.groups.len() as i64);
         reader::put(out, self.groups.first().copied().unwrap_or_default() as i64);
         let distances = adjacent_pairs(&self.groups).map(|(previous, group)| group - previous - 1);
         column::write(&distances.collect::<Vec<_>>(), out);
         column::write(&self.run_lengths, out);
         self.write_bases(out);
-        self.write_leases(batch, out);
+        self.write_leases(rows, nodes, out);
         reader::put(out, self.specials.len() as i64);
         reader::put(out, self.expirations.len() as i64);
         reader::put(out, (self.logicals.len() - self.expirations.len()) as i64);
@@ -149,8 +147,7 @@ impl Columns {
 
     /// Writes the table of assignments, then assignment and start of each lease as one key. If there are too
     /// many assignments, holders and candidates get separate columns.
-    fn write_leases(&self, batch: &LeaseBatch, out: &mut Vec<u8>) {
-        let rows = batch.rows();
+    fn write_leases(&self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let max_assignments = max_distinct(rows.len()) / 2;
         let mut counts = self.count_pairs(rows, Row::assignment);
         let mut assignments = count_assignments(&counts, max_assignments);
@@ -161,7 +158,7 @@ impl Columns {
             assignments = count_assignments(&counts, max_assignments);
         }
         reader::put(out, separate.into());
-        write_assignments(&assignments, batch, out);
+        write_assignments(&assignments, nodes as u64, out);
         if separate {
             let holders = rows.iter().map(|row| row.holder().into());
             column::write(&holders.collect::<Vec<_>>(), out);
@@ -226,14 +223,13 @@ fn count_assignments(pairs: &KeyCounts, max: usize) -> KeyCounts {
 }
 
 /// Writes the table of assignments: the combinations of holder, flags and candidate that occur.
-fn write_assignments(assignments: &KeyCounts, batch: &LeaseBatch, out: &mut Vec<u8>) {
+fn write_assignments(assignments: &KeyCounts, nodes: u64, out: &mut Vec<u8>) {
     let assignments = assignments
         .distinct
         .iter()
         .map(|((assignment, _), _)| Row::unpack_assignment(*assignment));
     reader::put(out, assignments.len() as i64);
     // Most holders are the node after the previous holder. Their step is 0.
-    let nodes = batch.dictionary().nodes().len() as u64;
     let mut expected = 0;
     let holders = assignments.clone().map(|(holder, ..)| {
         let holder = u64::from(holder);

@@ -10,11 +10,12 @@ use crate::codec::columnar::{HAS_EXPIRATION, HAS_START_LOGICAL, MAX_START_OFFSET
 use crate::codec::dictionary;
 use crate::codec::format::{DecodeError, DecodeErrorKind, DecodeLimits, Decoded, Format, Purpose};
 use crate::codec::reader::{Reader, decode_error, invalid};
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::Dictionary;
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::{GroupId, GroupKind};
 use crate::model::lease::Lease;
+use crate::model::row::Row;
 
 /// Decodes a batch. Refuses a batch of more than `max_leases` leases.
 pub(crate) fn decode(bytes: &[u8], max_leases: usize) -> Result<Decoded, DecodeError> {

@@ -8,10 +8,10 @@ use crate::codec::delta::columns::{DeltaLease, MAX_CHANGES};
 use crate::codec::format::DecodeError;
 use crate::codec::integers;
 use crate::codec::reader::invalid;
-use crate::model::batch::Row;
 use crate::model::dictionary::{Dictionary, Node};
 use crate::model::digest::EntryHashes;
 use crate::model::ids::{NodeId, NodeName};
+use crate::model::row::Row;
 
 /// Maximum length of a node name in bytes.
 pub(crate) const MAX_NAME_SIZE: usize = i32::MAX as usize;

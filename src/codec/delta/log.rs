@@ -9,11 +9,12 @@ use crate::codec::delta::rows::{RowChanges, RowEdit, millis_between, offset_time
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::reader::invalid;
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{LeaseBatch, Row};
-use crate::model::diff::LeaseChange;
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{LeaseChange, differing_rows, to_changes};
 use crate::model::digest::Digest;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
+use crate::model::row::Row;
 
 /// The state after some deltas on a snapshot. Clones share the leases.
 ///
@@ -46,7 +47,11 @@ impl DeltaLog {
     /// Takes O(n) time for n leases, and copies them if the batch is not normalized yet. That is rare: after
     /// a renewal most leases have the common expiration.
     pub fn new(snapshot_revision: u64, batch: LeaseBatch) -> Self {
-        let batch = batch.normalized();
+        Self::from_normalized(snapshot_revision, batch.normalized())
+    }
+
+    /// The same for a batch that is normalized already.
+    pub(crate) fn from_normalized(snapshot_revision: u64, batch: LeaseBatch) -> Self {
         let dictionary = LogDictionary::new(Arc::clone(batch.shared_dictionary()));
         Self {
             snapshot_revision,
@@ -58,12 +63,46 @@ impl DeltaLog {
         }
     }
 
-    /// Replaces the rows by those of another batch, which must [be equal](LeaseBatch::has_equal_rows). Both then
-    /// share memory, which makes them fast to compare.
+    /// Compares a log that was read with an earlier one. Returns it with the changed leases, as [`apply`](Self::apply) does.
+    /// It takes over the rows of the other log if they are equal, and derives its digest from that of the other.
+    pub fn compare_with(mut self, old: &Self) -> (Self, Vec<LeaseChange>) {
+        if self.batch.has_equal_rows(&old.batch) {
+            self.batch = self.batch.reuse_rows_of(&old.batch);
+        }
+        let rows: Vec<_> = differing_rows(&old.batch, &self.batch).collect();
+        if let Some(digest) = old.digest.get() {
+            (self.digest)
+                .get_or_init(|| digest.after(&old.batch, &self.batch, rows.iter().copied()));
+        }
+        let changes = to_changes(&old.batch, &self.batch, rows.into_iter());
+        (self, changes)
+    }
+
+    /// For the writer of a snapshot: continues with the rows of `written`, which differs from the snapshot only in its
+    /// dictionary. Then the next batches still share rows with those before. `old` is the log that the snapshot replaces.
     #[must_use]
-    pub fn reuse_rows_of(mut self, other: &LeaseBatch) -> Self {
-        self.batch = self.batch.reuse_rows_of(other);
+    pub(crate) fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
+        let size = |it: &LeaseBatch| (it.dictionary().nodes().len(), it.dictionary().names().len());
+        // Otherwise that dictionary has unused entries, which must not be kept for ever.
+        if size(&written) == size(&self.batch) {
+            self.digest = (old.digest())
+                .after(&old.batch, &written, differing_rows(&old.batch, &written))
+                .into();
+            self.batch = written;
+            self.debug_check_digest();
+        }
+        // Computed here, so that the first delta is not slower than the others.
+        self.digest();
         self
+    }
+
+    /// The same log with another revision of its snapshot.
+    #[must_use]
+    pub(crate) fn at_revision(self, snapshot_revision: u64) -> Self {
+        Self {
+            snapshot_revision,
+            ..self
+        }
     }
 
     /// Revision of the snapshot.
@@ -219,11 +258,10 @@ impl DeltaLog {
         let dictionary = self.extend_dictionary(&delta)?;
         let edit = RowEdit::new(self.batch.rows(), &delta, &dictionary, common)?;
         check_digest(&delta, digest.replace_term(edit.old_hash, edit.new_hash))?;
-        let rows = match edit.is_empty() {
-            true => Arc::clone(self.batch.shared_rows()),
-            false => Arc::new(edit.apply()),
-        };
-        let batch = LeaseBatch::from_shared(common, Arc::clone(&dictionary.entries), rows);
+        let mut batch = self
+            .batch
+            .edited(Arc::clone(&dictionary.entries), &edit.edits);
+        batch.set_common_expiration(common);
         let changes = edit.changes(&self.batch, &batch);
         Ok((self.successor(&delta, batch, dictionary), changes))
     }

@@ -18,6 +18,10 @@ mod frame;
 mod log;
 mod rows;
 
-pub use crate::codec::delta::columns::{DeltaLease, Grant, OwnExpiration};
-pub use crate::codec::delta::frame::{DeltaError, DeltaFrame, MAGIC, is_delta, update_checksum};
+#[cfg(feature = "internals")]
+pub use crate::codec::delta::columns::Grant;
+pub use crate::codec::delta::columns::{DeltaLease, OwnExpiration};
+#[cfg(feature = "internals")]
+pub use crate::codec::delta::frame::{DeltaError, MAGIC, update_checksum};
+pub use crate::codec::delta::frame::{DeltaFrame, is_delta};
 pub use crate::codec::delta::log::DeltaLog;

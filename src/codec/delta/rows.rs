@@ -5,11 +5,13 @@ use crate::codec::delta::dictionary::{LogDictionary, MAX_NAME_SIZE};
 use crate::codec::delta::frame::DeltaFrame;
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::reader::invalid;
-use crate::model::batch::{LeaseBatch, Row, most_frequent};
+use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, DictionaryBuilder, Node};
 use crate::model::diff::LeaseChange;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeName};
+use crate::model::row::Row;
+use crate::model::rows::Rows;
 
 /// Leases of a frame, each with its position or group.
 type DeltaLeases<Key> = Vec<(Key, DeltaLease)>;
@@ -56,10 +58,11 @@ impl RowChanges {
         let common = new.common_expiration();
         let mut entries = DictionaryBuilder::from_dictionary(dictionary.clone());
         for group in changed {
-            let position = old.rows().binary_search_by_key(group, Row::group);
-            let old_row = position.ok().and_then(|position| {
-                let row = reindex(old.rows().get(position)?, old.dictionary(), &mut entries);
-                Some((position as u32, row))
+            let old_row = old.rows().search(*group).ok().map(|(position, row)| {
+                (
+                    position as u32,
+                    reindex(row, old.dictionary(), &mut entries),
+                )
             });
             let new_row = new.get(*group);
             let new_row = new_row.map(|row| reindex(row, new.dictionary(), &mut entries));
@@ -204,26 +207,21 @@ pub(crate) fn offset_timestamp(
 }
 
 /// The changes that a frame makes to the rows of a state.
-pub(crate) struct RowEdit<'a> {
-    old_rows: &'a [Row],
-    /// Positions of the removed rows, ascending.
-    removed: &'a [u32],
-    /// Position and new row.
-    replaced: Vec<(u32, Row)>,
-    /// The old row before which each row is inserted, and the row.
-    added: Vec<(u32, Row)>,
+pub(crate) struct RowEdit {
+    /// The new row of each group, ascending. `None` removes a row.
+    pub(crate) edits: Vec<(GroupId, Option<Row>)>,
     /// Sum of the hashes of the replaced and removed rows, for the digest.
     pub(crate) old_hash: u64,
     /// Sum of the hashes of the replacing and added rows.
     pub(crate) new_hash: u64,
 }
 
-impl<'a> RowEdit<'a> {
+impl RowEdit {
     /// Checks the leases of a frame and converts them to rows. `dictionary` contains the new entries of the
     /// frame, `common` is the new common expiration.
     pub(crate) fn new(
-        old_rows: &'a [Row],
-        delta: &'a DeltaFrame,
+        old_rows: &Rows,
+        delta: &DeltaFrame,
         dictionary: &LogDictionary,
         common: HybridTimestamp,
     ) -> Result<Self, DecodeError> {
@@ -244,93 +242,48 @@ impl<'a> RowEdit<'a> {
                 invalid(offsets.leases, "start or own expiration", what)
             })
         };
-        let mut old_hash = 0u64;
+        let (mut old_hash, mut edits) = (0u64, Vec::new());
         for position in &delta.removed {
             let old = row_at(*position, offsets.removed, "removed position")?;
             old_hash = old_hash.wrapping_add(dictionary.hashes.hash_row(old));
+            edits.push((old.group(), None));
         }
-        let mut replaced = Vec::with_capacity(delta.replaced.len().min(old_rows.len()));
         for (position, lease) in &delta.replaced {
             let old = row_at(*position, offsets.replaced, "replaced position")?;
             old_hash = old_hash.wrapping_add(dictionary.hashes.hash_row(old));
-            replaced.push((*position, to_row(old.group(), lease, Some(old))?));
+            edits.push((old.group(), Some(to_row(old.group(), lease, Some(old))?)));
         }
-        let mut added = Vec::with_capacity(delta.added.len());
         for (group, lease) in &delta.added {
-            let Err(position) = old_rows.binary_search_by_key(group, Row::group) else {
+            if old_rows.search(*group).is_ok() {
                 let what = format!("{group} has a lease already");
                 return Err(invalid(offsets.added, "added group", what));
-            };
-            added.push((position as u32, to_row(*group, lease, None)?));
+            }
+            edits.push((*group, Some(to_row(*group, lease, None)?)));
         }
-        let new_rows = replaced.iter().chain(&added).map(|(_, row)| row);
+        // A stable sort merges the three ascending sequences in linear time.
+        edits.sort_by_key(|(group, _)| *group);
         Ok(Self {
-            old_rows,
-            removed: &delta.removed,
-            new_hash: dictionary.hash_rows(new_rows),
+            new_hash: dictionary.hash_rows(edits.iter().filter_map(|(_, row)| row.as_ref())),
             old_hash,
-            replaced,
-            added,
+            edits,
         })
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.replaced.is_empty() && self.added.is_empty() && self.removed.is_empty()
-    }
-
-    /// The rows after the delta.
-    pub(crate) fn apply(&self) -> Vec<Row> {
-        let mut rows = self.old_rows.to_vec();
-        for (position, row) in &self.replaced {
-            if let Some(slot) = rows.get_mut(*position as usize) {
-                *slot = *row;
-            }
-        }
-        if self.added.is_empty() && self.removed.is_empty() {
-            return rows;
-        }
-        let mut merged = Vec::with_capacity(rows.len() - self.removed.len() + self.added.len());
-        let mut copied = 0;
-        let mut added = self.added.iter().peekable();
-        let mut removed = self.removed.iter().peekable();
-        loop {
-            let next_removed = removed.peek().map_or(rows.len(), |at| **at as usize);
-            let next_added = added.peek().map_or(rows.len(), |(at, _)| *at as usize);
-            let next = next_removed.min(next_added);
-            merged.extend_from_slice(rows.get(copied..next).unwrap_or_default());
-            copied = next;
-            // At the same position, the added row comes before the removed one.
-            if let Some((_, row)) = added.next_if(|(at, _)| *at as usize == next) {
-                merged.push(*row);
-            } else if removed.next_if(|at| **at as usize == next).is_some() {
-                copied += 1;
-            } else {
-                return merged;
-            }
-        }
     }
 
     /// The changed leases, ascending by group. Leases that were only prolonged are left out. Both batches
     /// must have the dictionary of the log.
     pub(crate) fn changes(&self, old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
-        let old_row = |position: u32| self.old_rows.get(position as usize);
-        let removed = self.removed.iter();
-        let removed = removed.map(|position| (old_row(*position), None));
-        let replaced = self.replaced.iter().filter_map(|(position, new)| {
-            let old = old_row(*position)?;
-            let was_prolonged =
-                old.packed_start() == new.packed_start() && old.raw_fields() == new.raw_fields();
-            (!was_prolonged).then_some((Some(old), Some(new)))
-        });
-        let added = self.added.iter().map(|(_, row)| (None, Some(row)));
-        let mut changes: Vec<(Option<&Row>, Option<&Row>)> =
-            removed.chain(replaced).chain(added).collect();
-        changes.sort_unstable_by_key(|(old, new)| old.or(*new).map(Row::group));
-        let changes = changes.into_iter().map(|(old_row, new_row)| LeaseChange {
-            old: old_row.map(|row| old.lease(row)),
-            new: new_row.map(|row| new.lease(row)),
-        });
-        changes.collect()
+        let mut changes = Vec::with_capacity(self.edits.len());
+        for (group, new_row) in &self.edits {
+            let (old_row, new_row) = (old.get(*group), new_row.as_ref());
+            let lease = |row: &Row| (row.packed_start(), row.assignment());
+            if old_row.map(lease) != new_row.map(lease) {
+                changes.push(LeaseChange {
+                    old: old_row.map(|row| old.lease(row)),
+                    new: new_row.map(|row| new.lease(row)),
+                });
+            }
+        }
+        changes
     }
 }
 

@@ -44,7 +44,7 @@ pub struct NodeSummary {
     pub is_leaving: bool,
     /// Totals since the process started.
     pub totals: Totals,
-    /// When the summary was made, as [`uptime`](crate::daemon::clock::uptime).
+    /// When the summary was made, as [`uptime`].
     pub updated_at: u64,
 }
 

@@ -5,4 +5,4 @@ mod backend;
 mod types;
 
 pub use crate::daemon::tls::backend::{Connector, Tls};
-pub use crate::daemon::tls::types::{ClientNames, Stream, TlsError, TlsFiles};
+pub use crate::daemon::tls::types::{ClientNames, TlsError, TlsFiles};

@@ -17,7 +17,7 @@ impl Tls {
     /// Would read the files.
     ///
     /// # Errors
-    /// Always [`TlsError::Unsupported`].
+    /// Always, because this build does not have the feature `tls`.
     pub const fn load(_: &TlsFiles, _client_cert_auth: bool) -> Result<Self, TlsError> {
         Err(TlsError::Unsupported)
     }

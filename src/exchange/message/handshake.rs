@@ -148,7 +148,7 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     /// The report of a node; `None` if the node has no time.
-    pub fn to_report(&self, node: NodeId) -> Option<NodeReport> {
+    pub fn to_report(self, node: NodeId) -> Option<NodeReport> {
         Some(NodeReport {
             node,
             sent: self.sent?,

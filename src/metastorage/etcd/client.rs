@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use etcd_client::{
@@ -15,7 +15,7 @@ use crate::metastorage::etcd::error::RequestError;
 use crate::metastorage::etcd::members::{Members, RetryPolicy};
 use crate::metastorage::etcd::namespace::{Namespace, to_signed, to_unsigned};
 use crate::metastorage::etcd::transaction::{MAX_TXN_OPS, build_txn, parse_reply};
-use crate::metastorage::etcd::transport::{ByteCounters, probe_request_limit, sleep};
+use crate::metastorage::etcd::transport::{probe_request_limit, sleep};
 use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::mvcc::Limits;
 use crate::metastorage::notify::Deadline;
@@ -46,12 +46,9 @@ pub struct EtcdClient {
 
 impl EtcdClient {
     /// Reads the TLS files, but does not connect yet.
-    pub fn new(
-        options: &EtcdOptions,
-        traffic: Option<Arc<ByteCounters>>,
-    ) -> Result<Self, StoreError> {
+    pub fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
         Ok(Self {
-            members: Members::new(options, traffic.as_ref())?,
+            members: Members::new(options)?,
             namespace: Namespace::new(&options.address.prefix),
             recent_writes: RecentWrites::default(),
             known_compacted: AtomicU64::new(0),
@@ -75,6 +72,7 @@ impl EtcdClient {
     }
 
     /// Maximum size of a transaction in bytes: our own limit or etcd's, whichever is lower.
+    #[cfg(feature = "internals")]
     pub fn max_transaction_bytes(&self) -> usize {
         let limit = Limits::default().max_transaction_bytes;
         let request_limit = self.request_limit.get().copied();

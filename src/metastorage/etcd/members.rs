@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tracing::debug;
 
 use crate::metastorage::etcd::error::{RequestError, with_root_cause};
-use crate::metastorage::etcd::transport::{ByteCounters, Connector, sleep};
+use crate::metastorage::etcd::transport::sleep;
 use crate::metastorage::etcd_options::{EtcdOptions, User};
 use crate::metastorage::notify::Deadline;
 use crate::metastorage::store::StoreError;
@@ -55,14 +54,11 @@ pub struct Members {
 }
 
 impl Members {
-    /// Prepares the connections, but opens none. They are counted in `traffic`, if given.
+    /// Prepares the connections, but opens none.
     ///
     /// # Errors
     /// If a TLS file is invalid or there are no members.
-    pub fn new(
-        options: &EtcdOptions,
-        traffic: Option<&Arc<ByteCounters>>,
-    ) -> Result<Self, StoreError> {
+    pub fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
         let tls = options.is_tls().then(|| tls_config(options)).transpose()?;
         let mut members = Vec::new();
         for name in &options.address.members {
@@ -74,7 +70,6 @@ impl Members {
                 name: name.clone(),
                 endpoint,
                 user: options.user.clone(),
-                traffic: traffic.cloned(),
                 client: Mutex::default(),
             });
         }
@@ -268,7 +263,6 @@ pub struct Member {
     pub name: String,
     pub endpoint: Endpoint,
     user: Option<User>,
-    traffic: Option<Arc<ByteCounters>>,
     /// Created when first used, because authentication needs a request.
     client: Mutex<Option<Client>>,
 }
@@ -294,15 +288,7 @@ impl Member {
 
     /// A client with its own connection.
     pub async fn connect(&self) -> Result<Client, RequestError> {
-        let channel = || {
-            Channel::Tonic(match &self.traffic {
-                None => self.endpoint.connect_lazy(),
-                Some(traffic) => {
-                    let connector = Connector(Arc::clone(traffic));
-                    self.endpoint.connect_with_connector_lazy(connector)
-                }
-            })
-        };
+        let channel = || Channel::Tonic(self.endpoint.connect_lazy());
         let anonymous = ConnectOptions::new().with_require_leader(true);
         if let Some(User { name, password }) = &self.user {
             let options = (anonymous.clone())

@@ -6,7 +6,6 @@ mod error;
 mod maintenance;
 mod members;
 mod namespace;
-mod raw;
 mod read;
 mod transaction;
 mod transport;
@@ -16,14 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::metastorage::etcd::client::EtcdClient;
-use crate::metastorage::etcd::transport::{ByteCounters, block_on, runtime};
+use crate::metastorage::etcd::transport::{block_on, runtime};
 use crate::metastorage::etcd::watch::EtcdWatch;
 use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::store::{
     Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
 };
-
-pub use crate::metastorage::etcd::raw::RawEtcd;
 
 /// A store in etcd. Its methods block the thread until etcd replies or [`EtcdOptions::timeout`] has
 /// passed; some make a second request to find the reason of an error. They panic in an asynchronous
@@ -38,32 +35,14 @@ impl EtcdStore {
     /// # Errors
     /// If etcd does not reply or rejects the user, or if a TLS file is invalid.
     pub fn open(options: &EtcdOptions) -> Result<Self, StoreError> {
-        Self::connect(options, None)
-    }
-
-    /// Connects to etcd and counts the bytes of all connections. Also returns direct access to
-    /// etcd, for benchmarks.
-    ///
-    /// # Errors
-    /// Those of [`open`](Self::open).
-    pub fn open_measured(options: &EtcdOptions) -> Result<(Self, RawEtcd), StoreError> {
-        let traffic = Arc::<ByteCounters>::default();
-        let store = Self::connect(options, Some(Arc::clone(&traffic)))?;
-        let raw = RawEtcd::new(Arc::clone(&store.client), traffic);
-        Ok((store, raw))
-    }
-
-    fn connect(
-        options: &EtcdOptions,
-        traffic: Option<Arc<ByteCounters>>,
-    ) -> Result<Self, StoreError> {
-        let client = Arc::new(EtcdClient::new(options, traffic)?);
+        let client = Arc::new(EtcdClient::new(options)?);
         block_on(client.connect())?;
         Ok(Self { client })
     }
 
     /// Maximum size of a transaction in bytes: etcd's limit for requests or our own, whichever is
     /// lower.
+    #[cfg(feature = "internals")]
     pub fn request_limit(&self) -> usize {
         self.client.max_transaction_bytes()
     }

@@ -1,23 +1,16 @@
-//! The runtime for requests to etcd, byte counts of its connections, and a request that finds out
-//! etcd's limit for requests.
+//! The runtime for requests to etcd, and a request that finds out etcd's limit for requests.
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::{Request, Response, Uri};
+use tonic::codegen::http::{Request, Response};
 use tonic::transport::Endpoint;
 
 use crate::metastorage::etcd::error::parse_request_limit;
@@ -49,7 +42,7 @@ pub async fn sleep(time: Duration) {
 }
 
 /// Sends an HTTP/2 request over a new connection.
-pub async fn send(
+async fn send(
     endpoint: &Endpoint,
     request: Request<Body>,
 ) -> Result<Response<Body>, tonic::transport::Error> {
@@ -82,89 +75,4 @@ pub async fn probe_request_limit(endpoint: &Endpoint) -> Option<u64> {
         status = trailers.ok().as_ref().and_then(Status::from_header_map);
     }
     parse_request_limit(status?.message())
-}
-
-/// Bytes sent and received by all connections of a [`Connector`], including TLS, but without the
-/// headers of TCP and IP.
-#[derive(Debug, Default)]
-pub struct ByteCounters {
-    sent: AtomicU64,
-    received: AtomicU64,
-}
-
-impl ByteCounters {
-    /// Bytes sent to etcd so far.
-    pub fn sent(&self) -> u64 {
-        self.sent.load(Ordering::Relaxed)
-    }
-
-    /// Bytes received from etcd so far.
-    pub fn received(&self) -> u64 {
-        self.received.load(Ordering::Relaxed)
-    }
-}
-
-/// Opens connections whose bytes are counted.
-#[derive(Clone)]
-pub struct Connector(pub Arc<ByteCounters>);
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<CountedStream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let traffic = Arc::clone(&self.0);
-        Box::pin(async move {
-            let member = uri.authority().map_or("", |it| it.as_str());
-            let stream = TcpStream::connect(member).await?;
-            stream.set_nodelay(true)?;
-            Ok(TokioIo::new(CountedStream { stream, traffic }))
-        })
-    }
-}
-
-pub struct CountedStream {
-    stream: TcpStream,
-    traffic: Arc<ByteCounters>,
-}
-
-impl AsyncRead for CountedStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
-        let bytes = buffer.filled().len().saturating_sub(before);
-        (self.traffic.received).fetch_add(bytes as u64, Ordering::Relaxed);
-        result
-    }
-}
-
-impl AsyncWrite for CountedStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write(context, bytes);
-        if let Poll::Ready(Ok(bytes)) = result {
-            (self.traffic.sent).fetch_add(bytes as u64, Ordering::Relaxed);
-        }
-        result
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
 }

@@ -14,7 +14,7 @@ pub struct SledOptions {
     ///
     /// A page of sled has up to 19 rows (16, and 3 of a merged sibling), and a page above a quarter
     /// of a segment becomes a file that is never reclaimed. The default is the largest size that
-    /// avoids this. docs/STORE.md compares sizes.
+    /// avoids this. benches/store_size.rs compares sizes.
     pub chunk_bytes: usize,
     /// How long to wait for the lock of the directory. sled may release it only some time after a
     /// store was closed.

@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::batch::{LeaseBatch, Row};
-use crate::model::diff::pair_rows;
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupSet;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::NodeReport;
+use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignments, Topology};
 use crate::placement::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting};
@@ -68,7 +70,7 @@ struct OpenOutage {
     /// Its number is 0 while it is a planned move that is not late yet.
     record: OutageRecord,
     /// The groups that are still not served.
-    waiting: BTreeSet<GroupId>,
+    waiting: GroupSet,
     /// The holders that its groups had.
     holders: BTreeSet<NodeId>,
     /// When the last of its groups lost its server.
@@ -292,9 +294,8 @@ impl OutageDetector {
 
     /// A node and its groups that are in no outage; `None` if there are none.
     fn served_by(&self, id: NodeId, groups: Groups<'_>) -> Option<(Incarnation, Vec<GroupId>)> {
-        let rows = self.served_rows().filter(|row| {
-            self.batch.dictionary().node(row.holder()).0 == id
-                && (groups.state)(row.group()) != GroupState::Dropped
+        let rows = self.served_rows(|_| true).filter(|row| {
+            self.batch.holder_id(row) == id && (groups.state)(row.group()) != GroupState::Dropped
         });
         let rows: Vec<_> = rows.collect();
         let holder = self.batch.lease(rows.first()?).holder();
@@ -352,9 +353,10 @@ impl OutageDetector {
         self.find_expired(now, groups);
         if !self.batch.shares_rows_with(batch) {
             // A lease can be replaced before it is known to have expired, if the store has lost its renewals.
-            let replaced = pair_rows(&self.batch, batch).filter_map(|(old, new)| {
-                let old = old.filter(|old| new.is_none_or(|new| new.start() != old.start()))?;
-                (old.is_accepted() && !self.is_waiting(old.group())).then_some(old)
+            let pairs = (self.batch.rows())
+                .differences(batch.rows(), |old, new| old.start() == new.start());
+            let replaced = pairs.filter_map(|(old, _)| {
+                old.filter(|old| old.is_accepted() && !self.is_waiting(old.group()))
             });
             let lapses = self.group_by_lapse(replaced, now, groups);
             self.interrupt_lapsed(lapses, now);
@@ -402,19 +404,18 @@ impl OutageDetector {
         self.open.iter().any(|it| it.waiting.contains(&group))
     }
 
-    /// The accepted leases whose groups are in no outage.
-    fn served_rows(&self) -> impl Iterator<Item = &Row> {
-        let rows = self.batch.rows().iter();
-        rows.filter(|row| row.is_accepted() && !self.is_waiting(row.group()))
+    /// The accepted leases whose expiration matches, and whose groups are in no outage.
+    fn served_rows(&self, matches: impl Fn(HybridTimestamp) -> bool) -> impl Iterator<Item = &Row> {
+        (self.batch.accepted_expiring(matches)).filter(|row| !self.is_waiting(row.group()))
     }
 
     /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
     /// and that was written in time to renew the lease.
     fn expiration(&self, row: &Row) -> u64 {
         let stored = row.expiration(self.batch.common_expiration()).physical();
-        let (holder, _) = self.batch.dictionary().node(row.holder());
-        match (row.own_expiration(), self.evidence.node(holder).applied) {
-            (None, Some((time, applied))) if time > self.written_at && time <= stored => {
+        let applied = || self.evidence.node(self.batch.holder_id(row)).applied;
+        match row.own_expiration().is_none().then(applied).flatten() {
+            Some((time, applied)) if time > self.written_at && time <= stored => {
                 stored.max(applied)
             }
             _ => stored,
@@ -423,11 +424,12 @@ impl OutageDetector {
 
     fn find_expired(&mut self, now: u64, groups: Groups<'_>) {
         let (has_common, first_own) = self.expirations.unwrap_or_else(|| {
-            let own = self.served_rows().map(Row::own_expiration);
-            own.fold((false, None), |(has_common, first), own| match own {
-                Some(own) => (has_common, earlier(first, own.physical())),
-                None => (true, first),
-            })
+            let common = self.batch.common_expiration();
+            let own = self
+                .served_rows(|it| it != common)
+                .filter_map(Row::own_expiration);
+            let has_common = self.served_rows(|it| it == common).next().is_some();
+            (has_common, own.min().map(HybridTimestamp::physical))
         });
         self.expirations = Some((has_common, first_own));
         let first = match has_common {
@@ -436,7 +438,8 @@ impl OutageDetector {
         };
         let horizon = now + self.early_stop_ms();
         if first.is_some_and(|first| first < horizon) {
-            let expired = (self.served_rows()).filter(|row| self.expiration(row) < horizon);
+            let expired = self.served_rows(|stored| stored.physical() < horizon);
+            let expired = expired.filter(|row| self.expiration(row) < horizon);
             let lapses = self.group_by_lapse(expired, now, groups);
             self.interrupt_lapsed(lapses, now);
         }
@@ -449,34 +452,53 @@ impl OutageDetector {
         now: u64,
         groups: Groups<'_>,
     ) -> BTreeMap<Lapse, Vec<GroupId>> {
-        let mut lapses = BTreeMap::<_, Vec<_>>::new();
-        let mut latest = None;
-        for row in rows.filter(|row| (groups.state)(row.group()) != GroupState::Dropped) {
-            let latest = latest.get_or_insert_with(|| self.latest_expirations());
+        let mut rows = rows
+            .filter(|row| (groups.state)(row.group()) != GroupState::Dropped)
+            .peekable();
+        if rows.peek().is_none() {
+            return BTreeMap::new();
+        }
+        let latest = self.latest_expirations();
+        // By holder, own expiration, and whether the lease was given up.
+        let mut similar = BTreeMap::<_, (&Row, Vec<_>)>::new();
+        for row in rows {
+            let (_, name) = self.batch.dictionary().node(row.holder());
+            let assignment = groups.assignments.get(&row.group());
+            let is_given_up =
+                !row.is_prolongable() || assignment.is_some_and(|it| !it.has_replica_on(name));
+            let key = (row.holder(), row.own_expiration(), is_given_up);
+            similar
+                .entry(key)
+                .or_insert((row, Vec::new()))
+                .1
+                .push(row.group());
+        }
+        let (last, mut lapses) = (latest.values().max(), BTreeMap::<_, Vec<_>>::new());
+        for ((.., is_given_up), (row, groups)) in similar {
             let (holder, expiration) = (self.batch.lease(row).holder(), self.expiration(row));
             let stored = row.expiration(self.batch.common_expiration()).physical();
-            let assignment = groups.assignments.get(&row.group());
             let lapse = Lapse {
                 at: expiration.saturating_sub(self.early_stop_ms()).min(now),
                 expiration,
-                is_moved: !row.is_prolongable()
-                    || assignment.is_some_and(|it| !it.has_replica_on(&holder.name))
-                    || latest.get(&holder.id) > Some(&stored),
-                is_left_out: latest.values().any(|latest| *latest > stored),
+                is_moved: is_given_up || latest.get(&holder.id) > Some(&stored),
+                is_left_out: last > Some(&stored),
                 holder,
             };
-            lapses.entry(lapse).or_default().push(row.group());
+            lapses.entry(lapse).or_default().extend(groups);
         }
         lapses
     }
 
     /// The latest expiration of an accepted lease of each holder.
     fn latest_expirations(&self) -> BTreeMap<NodeId, u64> {
-        let mut latest = BTreeMap::<_, u64>::new();
-        for row in self.batch.rows().iter().filter(|row| row.is_accepted()) {
-            let (holder, _) = self.batch.dictionary().node(row.holder());
-            let known = latest.entry(holder).or_default();
-            *known = (*known).max(row.expiration(self.batch.common_expiration()).physical());
+        let (batch, common) = (&self.batch, self.batch.common_expiration());
+        let on_common = batch
+            .holders_on_common()
+            .map(|(holder, _)| (holder, common.physical()));
+        let mut latest: BTreeMap<_, _> = on_common.collect();
+        for row in batch.accepted_with_own_expiration() {
+            let known = latest.entry(batch.holder_id(row)).or_default();
+            *known = (*known).max(row.expiration(common).physical());
         }
         latest
     }
@@ -552,6 +574,7 @@ impl OutageDetector {
         let (mut offer, mut obstacle, mut restarted) = (None, None, None);
         let (mut new_holders, mut is_idle) = (BTreeSet::new(), true);
         let (count, horizon) = (outage.waiting.len(), now + self.early_stop_ms());
+        let is_node_lost = outage.record.outage.cause == OutageCause::NodeLost;
         outage.waiting.retain(|group| {
             if let Some(row) = self.batch.get(*group) {
                 let (id, name) = self.batch.dictionary().node(row.holder());
@@ -563,7 +586,10 @@ impl OutageDetector {
                     new_holders.insert(id);
                     return false;
                 }
-                if outage.record.outage.nodes.contains(name) && !outage.holders.contains(&id) {
+                if is_node_lost
+                    && !outage.holders.contains(&id)
+                    && outage.record.outage.nodes.contains(name)
+                {
                     restarted = Some(name.clone());
                 }
             }
@@ -592,7 +618,7 @@ impl OutageDetector {
             steps.push(self.evidence.step(time, kind, text, setting));
         };
         let record = &mut outage.record;
-        if let Some(name) = restarted.filter(|_| record.outage.cause == OutageCause::NodeLost)
+        if let Some(name) = restarted
             && !outage.holders.is_empty()
         {
             record.outage.cause = OutageCause::NodeRestarted;
@@ -733,7 +759,7 @@ impl OpenOutage {
 
     fn from_record(record: OutageRecord) -> Self {
         Self {
-            waiting: (*record.groups).clone(),
+            waiting: record.groups.iter().copied().collect(),
             holders: BTreeSet::new(),
             last_lapse: (record.time_of(StepKind::LeaseExpired)).unwrap_or(record.outage.from_ms),
             obstacle: None,
@@ -760,7 +786,7 @@ impl OpenOutage {
     }
 
     fn add_groups(&mut self, groups: Vec<GroupId>) {
-        Arc::make_mut(&mut self.record.groups).extend(&groups);
+        Arc::make_mut(&mut self.record.groups).append(&mut groups.iter().copied().collect());
         self.record.outage.partitions = self.record.groups.len() as u64;
         self.waiting.extend(groups);
         (self.is_idle, self.is_changed) = (false, true);

@@ -16,6 +16,6 @@ mod pause;
 pub use crate::placement::outages::detector::{GroupState, Groups, OutageDetector, StoredOutages};
 pub use crate::placement::outages::evidence::DriverState;
 pub use crate::placement::outages::outage::{
-    Outage, OutageCause, OutageProgress, OutageRecord, Step, StepKind,
+    Outage, OutageCause, OutageProgress, OutageRecord, Step,
 };
 pub use crate::placement::outages::pause::PauseDetector;

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::batch::{LeaseBatch, Row};
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
+use crate::model::row::Row;
 
 /// Checks stored batches in the order of their revisions.
 #[derive(Debug)]
@@ -42,8 +43,9 @@ impl HistoryChecker {
         self.done_until.extend(done_until);
     }
 
-    /// Checks the next batch against all previous ones. Returns descriptions of the broken rules.
-    pub fn check(&mut self, batch: &LeaseBatch) -> Vec<String> {
+    /// Checks the next batch against all previous ones. Returns descriptions of the broken rules. `is_done_known` is false
+    /// if a compaction may have deleted the Done that was stored with the batch.
+    pub fn check(&mut self, batch: &LeaseBatch, is_done_known: bool) -> Vec<String> {
         let mut violations = Vec::new();
         let last = std::mem::replace(&mut self.last, batch.clone());
         let mut old_rows = last.rows().iter().peekable();
@@ -73,7 +75,8 @@ impl HistoryChecker {
             if let Some((until, holder)) = ended.expiration
                 && is_newly_accepted
                 && !start.after(until, self.max_skew)
-                && !(start > until && self.done_until.get(&holder) >= Some(&until))
+                && !(start > until
+                    && (!is_done_known || self.done_until.get(&holder) >= Some(&until)))
             {
                 violations.push(format!(
                     "{group}: the accepted lease with start {start} begins within {} ms of {until}, \
@@ -178,7 +181,7 @@ mod tests {
         let mut violations = Vec::new();
         for lease in batches {
             assert_eq!(violations, [""; 0]);
-            violations = checker.check(&LeaseBatch::from_leases(lease).unwrap());
+            violations = checker.check(&LeaseBatch::from_leases(lease).unwrap(), true);
         }
         violations
     }

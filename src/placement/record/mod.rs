@@ -10,7 +10,7 @@
 //! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
-//! | `size-buckets/` + the same | [`SizeSums`](sizes::SizeSums) of the old size rows of the 10 minutes from that time |
+//! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
 //! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
 //!
@@ -25,24 +25,30 @@
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`watch`] decodes the events of the store's watch.
 //! * [`sizes`] reads, sums up and merges size rows.
+//! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
 mod history;
 mod keys;
 pub mod outages;
 mod read;
+#[cfg(feature = "program")]
+pub mod renewals;
 pub mod sizes;
 pub mod verify;
 pub mod watch;
 mod write;
 
 pub use crate::placement::record::keys::{
-    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, REACH_KEY,
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_done, decode_time, delta_key, encode_time,
-    has_checksum, size_key, size_range,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError,
+    decode_done, decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
 };
+#[cfg(feature = "internals")]
+pub use crate::placement::record::keys::{SIZE_BUCKET_PREFIX, SIZE_PREFIX};
+#[cfg(feature = "internals")]
+pub use crate::placement::record::read::decode_batch;
 pub use crate::placement::record::read::{
-    LastRecord, MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record,
+    MAX_READ_ATTEMPTS, ReadError, StoredState, read, read_last_record,
 };
 pub use crate::placement::record::sizes::SizeRow;
-pub use crate::placement::record::write::{EncodedBatch, encode, execute_request};
+pub use crate::placement::record::write::{encode, execute_request};

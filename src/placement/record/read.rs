@@ -6,6 +6,7 @@ use crate::codec::delta::DeltaLog;
 use crate::codec::record::decode_record;
 use crate::codec::{Decoded, Format};
 use crate::metastorage::store::{Entry, Metastorage, Op, Range, Revision, StoreError, Transaction};
+use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
@@ -33,6 +34,11 @@ pub struct StoredState {
 }
 
 impl StoredState {
+    /// The leases.
+    pub fn batch(&self) -> &LeaseBatch {
+        self.delta_log.batch()
+    }
+
     /// Decodes the snapshot and all deltas. Returns `None` if neither exists.
     ///
     /// # Errors

@@ -259,7 +259,8 @@ impl Verifier<'_> {
             }
         }
         let batch = self.state.as_ref()?.delta_log.batch().clone();
-        for violation in self.history_checker.check(&batch) {
+        let is_done_known = entry.mod_revision > self.report.compacted;
+        for violation in self.history_checker.check(&batch, is_done_known) {
             self.add_finding(revision, Some(key), violation);
         }
         Some(CheckedBatch {

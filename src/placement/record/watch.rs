@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
-use crate::model::diff::{LeaseChange, LeaseUpdate, diff};
+use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::Input;
@@ -163,12 +163,7 @@ impl WatchDecoder {
         &self,
         snapshot: &Entry,
     ) -> Result<(StoredState, Vec<LeaseChange>), RecordError> {
-        let state = StoredState::from_snapshot(snapshot)?;
-        if self.state.delta_log.delta_index() > 0 {
-            // Computed here, so that the next delta is not slower than the others.
-            state.delta_log.digest();
-        }
-        Ok(self.compare(state))
+        Ok(self.compare(StoredState::from_snapshot(snapshot)?))
     }
 
     /// Decodes the delta of an event. Returns `None` if the event has none.
@@ -194,12 +189,8 @@ impl WatchDecoder {
 
     /// Compares a state with the last known one. Equal rows are shared in memory.
     fn compare(&self, mut state: StoredState) -> (StoredState, Vec<LeaseChange>) {
-        let (old, new) = (self.state.delta_log.batch(), state.delta_log.batch());
-        if new.has_equal_rows(old) {
-            state.delta_log = state.delta_log.reuse_rows_of(old);
-            return (state, Vec::new());
-        }
-        let changes = diff(old, new);
+        let changes;
+        (state.delta_log, changes) = state.delta_log.compare_with(&self.state.delta_log);
         (state, changes)
     }
 }

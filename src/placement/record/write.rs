@@ -329,16 +329,8 @@ pub struct EncodedBatch {
     record: Vec<u8>,
     record_kind: RecordKind,
     format: Format,
-    stored: StoredLeases,
-}
-
-/// The leases that are stored after the write.
-#[derive(Clone, Debug)]
-enum StoredLeases {
-    /// A new snapshot.
-    Batch(LeaseBatch),
-    /// The previous leases with the new delta applied.
-    DeltaLog(DeltaLog),
+    /// The leases that are stored after the write. The revision of a new snapshot is not known yet.
+    delta_log: DeltaLog,
 }
 
 /// Encodes a batch write. This is the expensive part of [`execute_request`].
@@ -346,7 +338,7 @@ enum StoredLeases {
 /// # Errors
 /// If the formats can't represent the leases, or a delta would have too many changes.
 pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
-    let batch = write.batch.clone();
+    let mut batch = write.batch.clone();
     if write.record_kind == RecordKind::Delta {
         let (delta_log, record) = write
             .delta_log
@@ -355,22 +347,28 @@ pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
             record,
             record_kind: write.record_kind,
             format: write.format,
-            stored: StoredLeases::DeltaLog(delta_log),
+            delta_log,
         });
     }
     // Readers apply deltas to the normalized form.
-    let batch = batch.normalized();
+    batch.normalize_expirations();
+    let written = batch.clone();
+    batch.normalize_dictionary();
     let (record, format) = match encode_full(&batch, write.format) {
         Err(_) if write.substitute != write.format => {
             (encode_full(&batch, write.substitute)?, write.substitute)
         }
         record => (record?, write.format),
     };
+    let mut delta_log = DeltaLog::from_normalized(0, batch);
+    if write.record_kind == RecordKind::Snapshot {
+        delta_log = delta_log.continue_with(written, &write.delta_log);
+    }
     Ok(EncodedBatch {
         record,
         record_kind: write.record_kind,
         format,
-        stored: StoredLeases::Batch(batch),
+        delta_log,
     })
 }
 
@@ -392,24 +390,17 @@ impl EncodedBatch {
 
     /// What a reader must support to read the stored leases.
     pub fn required_version(&self) -> ReaderVersion {
-        match self.stored {
-            StoredLeases::Batch(_) => required_version_for(self.format),
-            StoredLeases::DeltaLog(_) => ReaderVersion::Deltas,
+        match self.record_kind {
+            RecordKind::Delta => ReaderVersion::Deltas,
+            _ => required_version_for(self.format),
         }
     }
 
     /// Returns the stored leases after the write at this revision.
     pub fn delta_log(self, revision: Revision) -> DeltaLog {
-        match self.stored {
-            StoredLeases::Batch(batch) => {
-                let delta_log = DeltaLog::new(revision, batch);
-                if self.record_kind == RecordKind::Snapshot {
-                    // Computed here, so that the first delta is not slower than the others.
-                    delta_log.digest();
-                }
-                delta_log
-            }
-            StoredLeases::DeltaLog(delta_log) => delta_log,
+        match self.record_kind {
+            RecordKind::Delta => self.delta_log,
+            _ => self.delta_log.at_revision(revision),
         }
     }
 }

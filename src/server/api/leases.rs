@@ -111,12 +111,15 @@ fn page(
         leases: Vec::new(),
         next: None,
     };
-    let start = (batch.rows()).partition_point(|row| Some(row.group()) <= parameters.after);
-    let mut rows = batch.rows().iter().skip(start).filter(|row| {
-        let (_, holder) = batch.dictionary().node(row.holder());
-        let requested = parameters.holder.as_deref();
-        requested.is_none_or(|name| **holder == *name)
-    });
+    let rows =
+        (parameters.after).map_or(batch.rows().iter(), |it| batch.rows().iter_from_group(it));
+    let mut rows = rows
+        .skip_while(|row| Some(row.group()) == parameters.after)
+        .filter(|row| {
+            let (_, holder) = batch.dictionary().node(row.holder());
+            let requested = parameters.holder.as_deref();
+            requested.is_none_or(|name| **holder == *name)
+        });
     for row in rows.by_ref().take(limit.min(MAX_PAGE_SIZE)) {
         let lease = batch.lease(row);
         page.leases.push(LeaseEntry {

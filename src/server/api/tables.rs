@@ -58,12 +58,11 @@ fn page(view: &View, parameters: &ListParameters) -> Tables {
         })
         .collect();
     let mut partitions = 0;
-    let mut remaining = objects.iter().filter(|(object, _)| Some(**object) > after);
-    for (&(kind, id), &count) in remaining.by_ref() {
+    let mut remaining = objects.iter().filter(|(object, _)| Some(*object) > after);
+    for &((kind, id), count) in remaining.by_ref() {
         let mut holders = vec![None; count as usize];
         let first = GroupId::first_of(kind, id);
-        let start = batch.rows().partition_point(|row| row.group() < first);
-        let rows = batch.rows().iter().skip(start);
+        let rows = batch.rows().iter_from_group(first);
         for row in rows.take_while(|row| row.group().same_object(first)) {
             let state = row.state_at(batch.common_expiration(), status.time);
             let node = nodes.get(row.holder() as usize).copied().flatten();

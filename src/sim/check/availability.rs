@@ -12,10 +12,10 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::members::MemberState;
 use crate::cluster::network::LinkState;
+use crate::cluster::process::NodeProcess;
 use crate::cluster::scenario::{Action, Process, Scenario};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
-use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::topology::Topology;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
@@ -135,7 +135,6 @@ pub(crate) struct AvailabilityCheck {
     /// The earliest expiration of the leases that are to be prolonged in the latest batch that watchers
     /// were sent, milliseconds.
     earliest_expiration: Option<u64>,
-    renewed_leases: RenewedLeases,
     /// Last time at which an epoch, a heartbeat or a batch was stored.
     heartbeat_at: Option<Micros>,
     /// Last time at which the store has lost acknowledged writes.
@@ -147,33 +146,19 @@ pub(crate) struct AvailabilityCheck {
     may_disturb: bool,
 }
 
-/// The expirations of the leases that are to be prolonged. A renewal shares its rows, which are then not read again.
-#[derive(Debug, Default)]
-struct RenewedLeases {
-    batch: LeaseBatch,
-    has_common: bool,
-    earliest_own: Option<HybridTimestamp>,
-}
-
-impl RenewedLeases {
-    fn earliest_expiration(&mut self, batch: &LeaseBatch) -> Option<u64> {
-        if !batch.shares_rows_with(&self.batch) {
-            let rows = batch.rows().iter();
-            let renewed = rows.filter(|row| row.is_accepted() && row.is_prolongable());
-            let mut own = renewed.map(|row| row.own_expiration());
-            self.earliest_own = own.clone().flatten().min();
-            self.has_common = own.any(|own| own.is_none());
-            self.batch = batch.clone();
-        }
-        let common = self.has_common.then(|| batch.common_expiration());
-        Some(
-            common
-                .into_iter()
-                .chain(self.earliest_own)
-                .min()?
-                .physical(),
-        )
-    }
+/// The earliest expiration of the leases that are to be prolonged, milliseconds.
+fn earliest_expiration(batch: &LeaseBatch) -> Option<u64> {
+    let has_common =
+        (batch.holders_on_common()).any(|(_, counts)| counts.prolongable_on_common > 0);
+    let own = batch.accepted_with_own_expiration().iter();
+    let own = own
+        .filter(|row| row.is_prolongable())
+        .filter_map(|row| row.own_expiration());
+    Some(
+        own.chain(has_common.then(|| batch.common_expiration()))
+            .min()?
+            .physical(),
+    )
 }
 
 impl AvailabilityCheck {
@@ -215,7 +200,7 @@ impl AvailabilityCheck {
                     return Ok(());
                 };
                 let result = self.check_renewals(cluster, counts);
-                self.earliest_expiration = self.renewed_leases.earliest_expiration(&update.batch);
+                self.earliest_expiration = earliest_expiration(&update.batch);
                 result
             }
             Event::SafeTime => {
@@ -314,6 +299,15 @@ impl AvailabilityCheck {
         }
     }
 
+    fn history_of<'a>(
+        &self,
+        cluster: &'a Cluster,
+        name: &str,
+    ) -> Option<(&'a NodeProcess, &NodeHistory)> {
+        let node = cluster.node(name)?;
+        Some((node, self.nodes.get(node.index)?))
+    }
+
     /// Checks that no lease that is to be prolonged has expired on the fastest clock.
     fn check_renewals(&self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
         let (now, scenario) = (cluster.now(), cluster.scenario());
@@ -334,27 +328,23 @@ impl AvailabilityCheck {
             return Ok(());
         }
         let batch = &watched.update.batch;
-        let healthy = |id| {
-            let mut nodes = self.nodes.iter();
-            nodes.any(|node| node.is_healthy_since(id, since))
+        let is_healthy = |(id, name): (NodeId, &NodeName)| {
+            (self.history_of(cluster, name)).is_some_and(|(_, it)| it.is_healthy_since(id, since))
         };
-        let holders: Vec<bool> = (batch.dictionary().nodes().iter())
-            .map(|node| healthy(node.id))
-            .collect();
-        let expired = batch.rows().iter().find(|row| {
-            let group = row.group();
-            let (_, name) = batch.dictionary().node(row.holder());
-            row.is_accepted()
-                && row.is_prolongable()
-                && row.expiration(batch.common_expiration()).physical() <= fastest_clock
-                && holders.get(row.holder() as usize) == Some(&true)
-                && cluster.catalog().contains(group)
-                && is_candidate(
-                    name,
-                    &cluster.catalog().assignment(group),
-                    cluster.topology(),
-                )
-        });
+        let expired = batch
+            .accepted_expiring(|it| it.physical() <= fastest_clock)
+            .find(|row| {
+                let group = row.group();
+                let (id, name) = batch.dictionary().node(row.holder());
+                row.is_prolongable()
+                    && is_healthy((id, name))
+                    && cluster.catalog().contains(group)
+                    && is_candidate(
+                        name,
+                        &cluster.catalog().assignment(group),
+                        cluster.topology(),
+                    )
+            });
         let Some(row) = expired else {
             return Ok(());
         };
@@ -453,8 +443,7 @@ impl AvailabilityCheck {
             counts.count(Invariant::ServedInTime);
         }
         let can_serve = |name: &&NodeName| {
-            let mut nodes = cluster.nodes().iter().zip(&self.nodes);
-            nodes.any(|(node, history)| node.name == **name && history.can_serve.was(true, since))
+            (self.history_of(cluster, name)).is_some_and(|(_, it)| it.can_serve.was(true, since))
         };
         for (group, unserved) in cluster
             .serving()
@@ -509,16 +498,16 @@ impl AvailabilityCheck {
             return Ok(());
         }
         let is_reliable = |name: &NodeName| {
-            let mut nodes = cluster.nodes().iter().zip(&self.nodes);
-            let found = nodes.find(|(node, _)| node.name == *name);
-            found.is_some_and(|(node, history)| {
-                let id = node.id();
-                let is_healthy = id.is_some_and(|id| history.is_healthy_since(id, window_start));
-                is_healthy
-                    && history.absences.is_empty()
-                    && !(self.lost_by_driver.values()).any(|(_, lost)| lost.contains(name))
-                    && history.is_draining.was(false, window_start)
-            })
+            self.history_of(cluster, name)
+                .is_some_and(|(node, history)| {
+                    let id = node.id();
+                    let is_healthy =
+                        id.is_some_and(|id| history.is_healthy_since(id, window_start));
+                    is_healthy
+                        && history.absences.is_empty()
+                        && !(self.lost_by_driver.values()).any(|(_, lost)| lost.contains(name))
+                        && history.is_draining.was(false, window_start)
+                })
         };
         for change in update.changes.iter() {
             let (Some(new), old) = (&change.new, &change.old) else {

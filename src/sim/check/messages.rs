@@ -7,6 +7,7 @@ use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::members::MemberState;
 use crate::cluster::scenario::Process;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
@@ -36,9 +37,9 @@ pub(crate) struct MessageLog {
     /// For each node and group, the offers that the node can still accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
-    accepted: BTreeMap<GroupId, Vec<(HybridTimestamp, NodeId)>>,
+    accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     /// For each group, the starts of the latest leases whose successors were ready, and these nodes. Ascending.
-    ready: BTreeMap<GroupId, Vec<(HybridTimestamp, NodeId)>>,
+    ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
@@ -72,7 +73,7 @@ impl MessageLog {
             }
             ClusterEvent::Ready(ready) => {
                 for lease in ready.leases.iter() {
-                    let known = self.ready.entry(lease.group).or_default();
+                    let known = self.ready.get_or_insert_with(lease.group, Vec::new);
                     insert_latest(known, (lease.start, ready.node), MAX_READY);
                 }
             }
@@ -209,7 +210,7 @@ impl MessageLog {
                 return fail(Invariant::AcceptanceWaits, first);
             }
         }
-        let accepted = self.accepted.entry(group).or_default();
+        let accepted = self.accepted.get_or_insert_with(group, Vec::new);
         insert_latest(accepted, (answer.start, answer.node), MAX_ACCEPTED);
         Ok(())
     }

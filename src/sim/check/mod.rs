@@ -8,7 +8,8 @@
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
-//! | `serving` | which nodes serve a group, and the order of tracker events |
+//! | `serving` | which nodes serve a group |
+//! | `tracker` | the order in which nodes see leases begin and end |
 //! | `availability` | renewals, offers and takeovers while faults last |
 //! | `liveness` | recovery after the end of all faults |
 
@@ -17,6 +18,7 @@ mod liveness;
 mod messages;
 mod serving;
 mod stored;
+mod tracker;
 mod transitions;
 mod violation;
 
@@ -32,8 +34,9 @@ use crate::placement::rules::Rules;
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::liveness::LivenessCheck;
 use crate::sim::check::messages::MessageLog;
-use crate::sim::check::serving::{ServingCheck, TrackerLog, check_done};
+use crate::sim::check::serving::{ServingCheck, check_done};
 use crate::sim::check::stored::StoreModel;
+use crate::sim::check::tracker::TrackerLog;
 use crate::sim::check::violation::{CheckCounts, CheckResult, check_failed};
 use crate::sim::observer::Observer;
 
@@ -186,10 +189,18 @@ impl Observer for Checker {
         self.message_log.on_cluster_event(cluster, event);
         self.availability.on_cluster_event(event);
         let result = match event {
-            ClusterEvent::LeasesApplied(index, id, update) => {
+            ClusterEvent::LeasesApplied(index, id, update, changes) => {
+                let (node, counts) = ((*index, *id), &self.counts);
                 self.serving.on_applied(cluster, *index, *id, update);
-                self.store_model
-                    .check_received(cluster, *index, *id, update, &self.counts)
+                let received =
+                    (self.store_model).check_received(cluster, *index, *id, update, counts);
+                received.and((self.tracker_log).on_changes(
+                    cluster,
+                    node,
+                    update.revision,
+                    changes,
+                    counts,
+                ))
             }
             ClusterEvent::OfferAnswered(node, answer) => {
                 let previous = self.store_model.last_accepted_lease(answer.group);
@@ -197,10 +208,6 @@ impl Observer for Checker {
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
             ClusterEvent::Done(node, _, until) => check_done(cluster, *node, *until, &self.counts),
-            ClusterEvent::TrackerEvents(node, id, events) => {
-                self.tracker_log
-                    .on_events(cluster, *node, *id, events, &self.counts)
-            }
             _ => Ok(()),
         };
         self.record(cluster, result);

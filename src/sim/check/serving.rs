@@ -1,5 +1,7 @@
-//! [`ServingCheck`]: checks which nodes serve each group, at true time. [`TrackerLog`]: checks the
-//! order of tracker events.
+//! [`ServingCheck`]: checks which nodes serve each group, at true time.
+//!
+//! An event of one node changes only what that node serves. So in a large cluster that node is asked first, and the others
+//! only about the groups that it serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -11,11 +13,12 @@ use crate::cluster::event::Event;
 use crate::cluster::scenario::{Action, Process};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
-use crate::model::diff::LeaseUpdate;
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::placement::replica::{self, Replica};
-use crate::placement::tracker::{TrackerEvent, route};
+use crate::placement::tracker::route;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
 };
@@ -24,16 +27,24 @@ use crate::sim::transcript::{format_clock, format_time, short_id};
 /// Number of groups in each sample.
 const GROUPS_PER_SAMPLE: usize = 3;
 
+/// Up to this number of nodes, each check asks all of them.
+const MAX_EXHAUSTIVE_NODES: usize = 8;
+
 #[derive(Debug, Default)]
 pub(crate) struct ServingCheck {
     node_views: BTreeMap<usize, NodeView>,
     /// All groups that have ever had a lease.
     groups: BTreeSet<GroupId>,
+    /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
+    added_changes: LeaseChanges,
+    added_batch: LeaseBatch,
     scope: Scope,
+    /// The node that the current event is for, if it concerns no other.
+    node: Option<usize>,
     /// Last group of the previous sample.
     last_sampled: Option<GroupId>,
     /// For each group, the latest start of a lease under which it was served.
-    tokens: BTreeMap<GroupId, HybridTimestamp>,
+    tokens: GroupMap<HybridTimestamp>,
 }
 
 /// The latest batch that a node has received.
@@ -50,13 +61,16 @@ enum Scope {
     #[default]
     Nothing,
     Groups(Vec<GroupId>),
+    Changes(LeaseChanges),
     All,
 }
 
 impl ServingCheck {
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.node = None;
         self.scope = match event {
-            Event::Node { inputs, .. } => {
+            Event::Node { index, inputs, .. } => {
+                self.node = Some(*index);
                 Scope::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
             }
             // A clock that steps or drifts may change which nodes serve.
@@ -99,30 +113,52 @@ impl ServingCheck {
         let had_expired = common.physical() <= physical && !view.batch.is_empty();
         view.revision = update.revision;
         view.batch = update.batch.clone();
-        let changed: Vec<_> = update.changed_groups().collect();
-        self.groups.extend(&changed);
-        self.scope = match mem::take(&mut self.scope) {
-            Scope::Nothing
-                if is_next && !had_expired && self.groups.len() > MAX_EXHAUSTIVE_LEASES =>
-            {
-                Scope::Groups(changed)
-            }
-            _ => Scope::All,
-        };
-        if !is_next || had_expired {
-            self.groups
-                .extend(update.batch.rows().iter().map(|row| row.group()));
+        if !update.changes.is_empty() && !update.changes.is_shared_with(&self.added_changes) {
+            self.groups.extend(update.changed_groups());
+            self.added_changes = update.changes.clone();
         }
+        if (!is_next || had_expired) && !update.batch.shares_rows_with(&self.added_batch) {
+            (self.groups).extend(update.batch.rows().iter().map(|row| row.group()));
+            self.added_batch = update.batch.clone();
+        }
+        let is_only_change = matches!(self.scope, Scope::Nothing);
+        self.node = Some(index).filter(|_| is_only_change || self.node == Some(index));
+        self.scope = match is_only_change
+            && is_next
+            && !had_expired
+            && self.groups.len() > MAX_EXHAUSTIVE_LEASES
+        {
+            true => Scope::Changes(update.changes.clone()),
+            false => Scope::All,
+        };
     }
 
     /// Checks the groups that the last event concerned.
     pub fn check(&mut self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        let mut tokens = mem::take(&mut self.tokens);
-        let result = match mem::take(&mut self.scope) {
-            Scope::Nothing => Ok(()),
-            Scope::Groups(groups) => self.check_groups(cluster, groups.iter(), &mut tokens, counts),
-            Scope::All => self.check_groups(cluster, self.groups.iter(), &mut tokens, counts),
+        let scope = mem::take(&mut self.scope);
+        let groups: &mut dyn Iterator<Item = GroupId> = match &scope {
+            Scope::Nothing => return Ok(()),
+            Scope::Groups(groups) => &mut groups.iter().copied(),
+            Scope::Changes(changes) => &mut changes.iter().filter_map(|it| it.group()),
+            Scope::All => &mut self.groups.iter().copied(),
         };
+        let node = (self.node).filter(|_| cluster.nodes().len() > MAX_EXHAUSTIVE_NODES);
+        let groups: Vec<_> = match node.and_then(|index| cluster.nodes().get(index)) {
+            None => groups.collect(),
+            Some(node) => {
+                let replica = node.replica(cluster.now());
+                groups
+                    .filter(|group| {
+                        replica.is_some_and(|(it, physical)| it.serves(*group, physical))
+                    })
+                    .collect()
+            }
+        };
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let mut tokens = mem::take(&mut self.tokens);
+        let result = self.check_groups(cluster, &groups, &mut tokens, counts);
         self.tokens = tokens;
         result
     }
@@ -136,11 +172,11 @@ impl ServingCheck {
         sample
     }
 
-    fn check_groups<'a>(
+    fn check_groups(
         &self,
         cluster: &Cluster,
-        groups: impl Iterator<Item = &'a GroupId>,
-        tokens: &mut BTreeMap<GroupId, HybridTimestamp>,
+        groups: &[GroupId],
+        tokens: &mut GroupMap<HybridTimestamp>,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
@@ -178,13 +214,12 @@ impl ServingCheck {
                 }
             }
             let Some((index, _)) = server else { continue };
-            let replica = nodes.iter().find(|(other, ..)| *other == index);
-            let Some(start) =
-                replica.and_then(|(.., replica)| Some(replica.batch().get(*group)?.start()))
+            let replica = cluster.nodes().get(index).and_then(|it| it.replica(now));
+            let Some(start) = replica.and_then(|(it, _)| Some(it.batch().get(*group)?.start()))
             else {
                 continue;
             };
-            let latest = tokens.entry(*group).or_insert(start);
+            let latest = tokens.get_or_insert_with(*group, || start);
             if start != *latest {
                 counts.count(Invariant::TokensGrow);
             }
@@ -317,97 +352,4 @@ pub(crate) fn check_done(
         format_time(until)
     );
     check_failed(Invariant::FinalDone, group, first, second)
-}
-
-/// Checks that each node reports a lease as elected once, after the end of the previous one.
-#[derive(Debug, Default)]
-pub(crate) struct TrackerLog {
-    nodes: BTreeMap<usize, TrackerState>,
-    /// Leases that start until this time may have been lost and come back, as part of a backup. Milliseconds.
-    restored_until: u64,
-}
-
-#[derive(Debug, Default)]
-struct TrackerState {
-    id: Option<NodeId>,
-    revision: Revision,
-    /// The last event of each group.
-    events: BTreeMap<GroupId, TrackerEvent>,
-}
-
-impl TrackerLog {
-    pub fn on_writes_lost(&mut self, cluster: &Cluster) {
-        self.restored_until =
-            cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
-    }
-
-    pub fn on_events(
-        &mut self,
-        cluster: &Cluster,
-        index: usize,
-        id: NodeId,
-        events: &[TrackerEvent],
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        let node = self.nodes.entry(index).or_default();
-        if node.id != Some(id) {
-            *node = TrackerState {
-                id: Some(id),
-                ..TrackerState::default()
-            };
-        }
-        for event in events {
-            counts.count(Invariant::ElectionsInOrder);
-            let (TrackerEvent::Elected { revision, lease }
-            | TrackerEvent::Expired { revision, lease }) = event;
-            let group = lease.group;
-            let last = node.events.get(&group);
-            let is_restored = lease.start.physical() <= self.restored_until;
-            let has_gone_back = *revision < node.revision && self.restored_until == 0;
-            if has_gone_back || !(is_restored || is_in_order(last, event)) {
-                return check_failed(
-                    Invariant::ElectionsInOrder,
-                    Some(group),
-                    match last {
-                        None => "the node had reported no event of the group".to_owned(),
-                        Some(last) => format!(
-                            "the node had reported {}, and revision {}",
-                            describe_event(last),
-                            node.revision
-                        ),
-                    },
-                    format!(
-                        "{} reported {} at revision {revision}",
-                        cluster.name_of(Process::Node(index)),
-                        describe_event(event)
-                    ),
-                );
-            }
-            node.revision = *revision;
-            node.events.insert(group, event.clone());
-        }
-        Ok(())
-    }
-}
-
-/// Whether an event of a group may follow the last one.
-fn is_in_order(last: Option<&TrackerEvent>, event: &TrackerEvent) -> bool {
-    use TrackerEvent::{Elected, Expired};
-    match (last, event) {
-        (None, Elected { .. }) => true,
-        (Some(Expired { lease: last, .. }), Elected { lease, .. }) => last.start < lease.start,
-        (Some(Elected { lease: last, .. }), Expired { lease, .. }) => last.start == lease.start,
-        _ => false,
-    }
-}
-
-fn describe_event(event: &TrackerEvent) -> String {
-    let name = match event {
-        TrackerEvent::Elected { .. } => "ELECTED",
-        TrackerEvent::Expired { .. } => "EXPIRED",
-    };
-    format!(
-        "{name} for the lease from {}",
-        format_time(event.lease().start)
-    )
 }

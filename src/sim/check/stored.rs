@@ -13,6 +13,7 @@ use crate::codec::record::decode_record;
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
+use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::topology::ReaderVersion;
@@ -49,7 +50,7 @@ pub(crate) struct StoreModel {
     latest: StoredBatch,
     /// The batches before the latest, oldest first.
     earlier: VecDeque<StoredBatch>,
-    history: BTreeMap<GroupId, GroupHistory>,
+    history: GroupMap<GroupHistory>,
     /// The driver's write that the store is executing.
     pending_write: Option<DriverWrite>,
     /// Revision of the epoch before the pending write.
@@ -375,7 +376,7 @@ impl StoreModel {
             }
             if let Some(old) = old {
                 previous_history.push((group, history.cloned()));
-                let history = self.history.entry(group).or_default();
+                let history = self.history.get_or_insert_with(group, Default::default);
                 history.latest_start = history.latest_start.max(Some(old.start));
                 if old.accepted {
                     history.last_accepted = Some(old);
@@ -387,8 +388,7 @@ impl StoreModel {
 
     /// Checks that the holder of a new lease can read the stored batch.
     fn check_holder_version(&self, cluster: &Cluster, new: &Lease) -> CheckResult {
-        let mut nodes = cluster.nodes().iter();
-        let holder = nodes.find(|node| node.id() == Some(new.holder_id));
+        let holder = (cluster.node(&new.holder_name)).filter(|it| it.id() == Some(new.holder_id));
         let Some(holder) = holder.filter(|node| node.reader_version() < self.required_version)
         else {
             return Ok(());
@@ -467,13 +467,15 @@ impl StoreModel {
         if update.time.physical() <= self.lost_until {
             return Ok(());
         }
-        let node = cluster.nodes().get(index);
+        if !cluster.nodes().get(index).is_some_and(|it| it.uses_push()) {
+            return Ok(());
+        }
         let unread = (self.unread.iter()).filter(|unread| unread.revision > self.latest.revision);
         let mut newest_first = unread
             .chain([&self.latest])
             .chain(self.earlier.iter().rev());
         let stored = newest_first.find(|stored| stored.revision <= update.revision);
-        let (Some(stored), true) = (stored, node.is_some_and(|node| node.uses_push())) else {
+        let Some(stored) = stored else {
             return Ok(());
         };
         let (revision, name) = (update.revision, cluster.name_of(Process::Node(index)));
@@ -516,8 +518,8 @@ fn is_exhaustive(writes: u64, leases: usize) -> bool {
 }
 
 fn leases_of(batch: &LeaseBatch, holder: NodeId) -> BTreeMap<GroupId, Lease> {
-    let leases = batch.leases().filter(|lease| lease.holder_id == holder);
-    leases.map(|lease| (lease.group, lease)).collect()
+    let rows = (batch.rows().iter()).filter(|row| batch.holder_id(row) == holder);
+    rows.map(|row| (row.group(), batch.lease(row))).collect()
 }
 
 fn lease(batch: &LeaseBatch, group: GroupId) -> Option<Lease> {

@@ -1,6 +1,6 @@
 //! Clocks with an offset, drifting clocks and stepped clocks, within the maximum skew and beyond it.
 
-use leasehold::sim::check::Invariant;
+use leasehold::internals::sim::check::Invariant;
 
 use crate::recorded_run::{CLUSTER, run_scenario, run_unchecked, run_with_operation};
 

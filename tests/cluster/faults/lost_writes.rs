@@ -1,7 +1,7 @@
 //! The store loses acknowledged writes: it is restored from a backup, or its keys are deleted.
 
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::placement::messages::DriverEvent;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::placement::messages::DriverEvent;
 
 use crate::recorded_run::{
     RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations,

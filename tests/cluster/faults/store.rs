@@ -1,7 +1,8 @@
 //! The store crashes, stalls, is slow, full or corrupted, and has other writers.
 
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::placement::messages::DriverEvent;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::placement::tracker::tracker_events;
 
 use crate::recorded_run::{
     CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations,
@@ -82,7 +83,9 @@ fn max_tracker_delay(run: &RecordedRun, node: usize) -> f64 {
     for (at, event) in &run.log.events {
         match event {
             ClusterEvent::TablesCreated(_) => created = Some(*at),
-            ClusterEvent::TrackerEvents(index, _, _) if *index == node => {
+            ClusterEvent::LeasesApplied(index, _, _, changes)
+                if *index == node && !tracker_events(0, changes).is_empty() =>
+            {
                 max = max.max(created.map_or(0.0, |created| at - created));
             }
             _ => {}

@@ -1,11 +1,11 @@
 //! Encoded batches equal the golden files.
 
-use leasehold::codec::{self, Format, LeaseBatchView};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
-use leasehold::model::ids::{GroupId, GroupKind, NodeId};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::{self, Format, LeaseBatchView};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold::internals::model::ids::{GroupId, GroupKind, NodeId};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::Workload;
 
 use crate::support::golden::{documented_bytes, golden_file};
 

@@ -1,10 +1,12 @@
 //! Malformed batches are rejected with the offset of the error. `tests/decoders` covers random damage.
 
-use leasehold::codec::record::{self, RecordFormatError};
-use leasehold::codec::{self, DecodeError, DecodeErrorKind, DecodeLimits, Format, LeaseBatchView};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::record::{self, RecordFormatError};
+use leasehold::internals::codec::{
+    self, DecodeError, DecodeErrorKind, DecodeLimits, Format, LeaseBatchView,
+};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::Workload;
 
 use crate::columnar::update_header;
 

@@ -1,11 +1,12 @@
 //! Any batch round-trips, including its dictionary.
 
-use leasehold::codec::{self, EncodeError, Format, breakdown, record};
-use leasehold::model::batch::{LeaseBatch, Row};
-use leasehold::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
-use leasehold::model::ids::{GroupId, GroupKind, NodeId};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::{SplitMix64, Workload, WorkloadConfig};
+use leasehold::internals::codec::{self, EncodeError, Format, breakdown, record};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold::internals::model::ids::{GroupId, GroupKind, NodeId};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::row::Row;
+use leasehold::internals::model::workload::{SplitMix64, Workload, WorkloadConfig};
 use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::codec::samples::Sample;
-use leasehold::codec::{self, Format};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::samples::Sample;
+use leasehold::internals::codec::{self, Format};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::workload::Workload;
 use serde_json::Value;
 
 #[test]

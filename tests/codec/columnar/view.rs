@@ -1,9 +1,9 @@
 //! `LeaseBatchView` finds the same leases as a decoded batch.
 
-use leasehold::codec::{self, Format, LeaseBatchView};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::ids::{GroupId, GroupKind};
-use leasehold::model::workload::Workload;
+use leasehold::internals::codec::{self, Format, LeaseBatchView};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::ids::{GroupId, GroupKind};
+use leasehold::internals::model::workload::Workload;
 use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;
@@ -15,7 +15,7 @@ fn check_present_groups(batch: &LeaseBatch, step: usize) {
     assert_eq!(view.lease_count(), batch.len());
     assert_eq!(view.common_expiration(), batch.common_expiration());
     assert_eq!(view.dictionary(), batch.dictionary());
-    let rows = batch.rows();
+    let rows = batch.rows().contiguous();
     for (index, row) in rows.iter().enumerate().step_by(step) {
         assert_eq!(view.row(row.group()).unwrap(), Some(*row), "row {index}");
         assert_eq!(view.to_lease(row), batch.lease(row));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::digest::Digest;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, GroupKind, NodeId};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::Workload;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::digest::Digest;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, GroupKind, NodeId};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::Workload;
 
 use crate::delta::support::ts;
 

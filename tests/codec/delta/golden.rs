@@ -1,8 +1,8 @@
 //! Delta frames equal the golden files.
 
-use leasehold::codec::{DeltaFrame, DeltaLog};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::{SplitMix64, Workload};
+use leasehold::internals::codec::{DeltaFrame, DeltaLog};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::{SplitMix64, Workload};
 
 use crate::delta::support::{Changes, advance, grant, incarnation, nodes, table, ts};
 use crate::support::golden::{documented_bytes, golden_file};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::codec::{self, DeltaFrame, DeltaLog, Format};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::diff::diff;
-use leasehold::model::digest::Digest;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, GroupKind};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::{SplitMix64, Workload};
+use leasehold::internals::codec::{self, DeltaFrame, DeltaLog, Format};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::diff::diff;
+use leasehold::internals::model::digest::Digest;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, GroupKind};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::{SplitMix64, Workload};
 use proptest::prelude::*;
 
 use crate::delta::support::{Changes, advance, grant, incarnation, table, ts};
@@ -245,7 +245,7 @@ fn chains_are_independent_of_format_and_dictionary() {
         readers.push(DeltaLog::new(7, codec::decode(&bytes).unwrap().batch));
     }
     for round in 0..5 {
-        let group = batch.rows()[40 * round].group();
+        let group = batch.rows().get(40 * round).unwrap().group();
         let common = batch.common_expiration().plus_millis(2500 * round as u64);
         let holder = incarnation(77, round as u64);
         let lease = Lease {
@@ -330,7 +330,7 @@ fn own_expiration_equal_to_the_common_one_is_kept_until_edited() {
     let mut batch = Workload::Steady.with_tables(1);
     let common = batch.common_expiration();
     let moved = common.plus_millis(2500);
-    let group = batch.rows()[3].group();
+    let group = batch.rows().get(3).unwrap().group();
     let lease = lease_at(&batch, group, moved).unwrap();
     batch.apply(&Changes::from([(group, Some(lease.clone()))]));
     let delta_log = DeltaLog::new(7, batch);

@@ -1,7 +1,7 @@
 //! Malformed frames with a valid checksum are rejected with the offset of the error.
 
-use leasehold::codec::DeltaFrame;
-use leasehold::codec::delta::update_checksum;
+use leasehold::internals::codec::DeltaFrame;
+use leasehold::internals::codec::delta::update_checksum;
 
 /// The header of a frame with these flags, up to the body.
 fn header(flags: u8) -> Vec<u8> {

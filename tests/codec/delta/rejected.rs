@@ -1,9 +1,9 @@
 //! A delta log rejects frames that are damaged or made for another state, and stays unchanged.
 
-use leasehold::codec::delta::update_checksum;
-use leasehold::codec::{DeltaError, DeltaLog, EncodeError};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::workload::{SplitMix64, Workload};
+use leasehold::internals::codec::delta::update_checksum;
+use leasehold::internals::codec::{DeltaError, DeltaLog, EncodeError};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::workload::{SplitMix64, Workload};
 
 use crate::delta::support::{Changes, advance, grant, incarnation, nodes, random_groups, table};
 
@@ -65,7 +65,7 @@ fn repeated_or_skipped_delta_is_rejected() {
 fn delta_for_another_state_is_rejected() {
     let (delta_log, first, second) = frames();
     let mut other = delta_log.batch().clone();
-    let group = other.rows()[0].group();
+    let group = other.rows().get(0).unwrap().group();
     other.apply(&Changes::from([(group, None)]));
     let other = DeltaLog::new(7, other);
     assert!(matches!(

@@ -1,10 +1,10 @@
 //! Size of delta frames.
 
-use leasehold::codec::{DeltaFrame, DeltaLog};
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::GroupId;
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::{SplitMix64, Workload};
+use leasehold::internals::codec::{DeltaFrame, DeltaLog};
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::GroupId;
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::{SplitMix64, Workload};
 
 use crate::delta::support::{Changes, advance, grant, nodes, random_groups, table};
 

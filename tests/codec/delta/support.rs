@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::codec::DeltaLog;
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
-use leasehold::model::lease::Lease;
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::codec::DeltaLog;
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::model::workload::SplitMix64;
 
 pub type Changes = BTreeMap<GroupId, Option<Lease>>;
 

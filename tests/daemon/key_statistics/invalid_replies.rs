@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::daemon::node::statistics::Windows;
-use leasehold::daemon::node_client::poller::PollingConfig;
-use leasehold::daemon::view::NodeLoad;
-use leasehold::model::ids::Incarnation;
-use leasehold::sketch::encoding::{Encoding, chunks};
-use leasehold::sketch::statistics::KeySnapshot;
+use leasehold::internals::daemon::node::statistics::Windows;
+use leasehold::internals::daemon::node_client::poller::PollingConfig;
+use leasehold::internals::daemon::view::NodeLoad;
+use leasehold::internals::model::ids::Incarnation;
+use leasehold::internals::sketch::encoding::{Encoding, chunks};
+use leasehold::internals::sketch::statistics::KeySnapshot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -1,9 +1,9 @@
 //! The HTTP API of a node: key statistics and requests of clients.
 
-use leasehold::daemon::node::statistics::Windows;
-use leasehold::model::ids::ObjectId;
-use leasehold::sketch::encoding::{Decoder, Encoding};
-use leasehold::sketch::statistics::KeySnapshot;
+use leasehold::internals::daemon::node::statistics::Windows;
+use leasehold::internals::model::ids::ObjectId;
+use leasehold::internals::sketch::encoding::{Decoder, Encoding};
+use leasehold::internals::sketch::statistics::KeySnapshot;
 use serde_json::{Value, json};
 
 use crate::key_statistics::test_node::TestNode;

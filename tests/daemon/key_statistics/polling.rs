@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use leasehold::daemon::commands::{self, Command, DriverCommand};
-use leasehold::daemon::node_client::NodeDirectory;
-use leasehold::daemon::node_client::poller::{PollingConfig, StatisticsPoller};
-use leasehold::daemon::tls::Tls;
-use leasehold::daemon::view::{NodeLoad, Status, View};
-use leasehold::exchange::compression::Locality;
-use leasehold::exchange::packet::SUPPORTED_VERSIONS;
-use leasehold::exchange::stats::{Peer, PeerState, TrafficCounts};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::model::ids::Incarnation;
-use leasehold::model::lease::{LoadReport, WINDOW_MS};
+use leasehold::internals::daemon::commands::{self, Command, DriverCommand};
+use leasehold::internals::daemon::node_client::NodeDirectory;
+use leasehold::internals::daemon::node_client::poller::{PollingConfig, StatisticsPoller};
+use leasehold::internals::daemon::tls::Tls;
+use leasehold::internals::daemon::view::{NodeLoad, Status, View};
+use leasehold::internals::exchange::compression::Locality;
+use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
+use leasehold::internals::exchange::stats::{Peer, PeerState, TrafficCounts};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::model::ids::Incarnation;
+use leasehold::internals::model::lease::{LoadReport, WINDOW_MS};
 use tokio::task::JoinHandle;
 
 use crate::key_statistics::test_node::TestNode;

@@ -1,6 +1,6 @@
 //! Key statistics with a driver and nodes as processes.
 
-use leasehold::server::api::NodeWindows;
+use leasehold::internals::server::api::NodeWindows;
 use serde_json::{Value, json};
 
 use crate::support::eventually;

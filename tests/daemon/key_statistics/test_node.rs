@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use leasehold::daemon::clock::uptime;
-use leasehold::daemon::node::handle::NodeHandle;
-use leasehold::exchange::config::BatchingConfig;
-use leasehold::exchange::packet::SUPPORTED_VERSIONS;
-use leasehold::model::ids::{GroupId, Incarnation, NodeId};
-use leasehold::model::lease::LoadReport;
-use leasehold::node::{Node, NodeConfig};
-use leasehold::placement::load_meter::LoadMeter;
-use leasehold::server::auth::Access;
-use leasehold::server::node::{NodeService, serve};
-use leasehold::sketch::statistics::KeySnapshot;
+use leasehold::internals::daemon::clock::uptime;
+use leasehold::internals::daemon::node::handle::NodeHandle;
+use leasehold::internals::exchange::config::BatchingConfig;
+use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
+use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId};
+use leasehold::internals::model::lease::LoadReport;
+use leasehold::internals::node::{Node, NodeConfig};
+use leasehold::internals::placement::load_meter::LoadMeter;
+use leasehold::internals::server::auth::Access;
+use leasehold::internals::server::node::{NodeService, serve};
+use leasehold::internals::sketch::statistics::KeySnapshot;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 

@@ -1,8 +1,8 @@
 #![no_main]
 //! `columnar` with a corrected checksum: a view and the decoded batch have the same leases.
 
-use leasehold::codec::{DecodeLimits, Format, LeaseBatchView, self};
-use leasehold::model::ids::{GroupId, GroupKind};
+use leasehold::internals::codec::{DecodeLimits, Format, LeaseBatchView, self};
+use leasehold::internals::model::ids::{GroupId, GroupKind};
 use libfuzzer_sys::fuzz_target;
 
 const HEADER_SIZE: usize = 13;

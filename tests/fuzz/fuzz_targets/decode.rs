@@ -1,7 +1,7 @@
 #![no_main]
 //! Decodes arbitrary bytes in the detected format and encodes the result again.
 
-use leasehold::codec::{self, DecodeLimits, EncodeError, breakdown, record};
+use leasehold::internals::codec::{self, DecodeLimits, EncodeError, breakdown, record};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use leasehold::sketch::encoding::{Decoder, Encoding, SketchError, chunks};
-use leasehold::sketch::statistics::{KeySnapshot, KeyStatistics};
+use leasehold::internals::sketch::encoding::{Decoder, Encoding, SketchError, chunks};
+use leasehold::internals::sketch::statistics::{KeySnapshot, KeyStatistics};
 use libfuzzer_sys::fuzz_target;
 
 fn read(bytes: &[u8]) -> Result<Arc<KeySnapshot>, SketchError> {

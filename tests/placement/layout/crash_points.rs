@@ -1,10 +1,10 @@
 //! A process can crash after any revision. The leases of each revision can be read from the snapshot and
 //! contiguous deltas, without older revisions.
 
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Metastorage, Range};
-use leasehold::model::diff::diff;
-use leasehold::placement::record::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Metastorage, Range};
+use leasehold::internals::model::diff::diff;
+use leasehold::internals::placement::record::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
 
 use super::support::{self, run, run_until_deltas};
 

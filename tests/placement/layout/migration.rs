@@ -3,18 +3,20 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use leasehold::cluster::scenario::{Layout, Scenario};
-use leasehold::codec::Format;
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::daemon::view::{Status, View};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::Range;
-use leasehold::model::lease::Lease;
-use leasehold::placement::record::verify::verify;
-use leasehold::placement::record::{self, DELTA_PREFIX, SizeRow, decode_batch, size_range};
+use leasehold::internals::cluster::scenario::{Layout, Scenario};
+use leasehold::internals::codec::Format;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::event_loop::EventLoop;
+use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::daemon::view::{Status, View};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Range;
+use leasehold::internals::model::lease::Lease;
+use leasehold::internals::placement::record::verify::verify;
+use leasehold::internals::placement::record::{
+    self, DELTA_PREFIX, SizeRow, decode_batch, size_range,
+};
 
 const SNAPSHOT_EVERY: u32 = 4;
 

@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
-use leasehold::codec::Format;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Metastorage, Op};
-use leasehold::model::batch::LeaseBatch;
-use leasehold::model::hlc::HybridTimestamp;
-use leasehold::model::topology::ReaderVersion;
-use leasehold::model::workload::Workload;
-use leasehold::placement::messages::Epoch;
-use leasehold::placement::messages::{BatchWrite, Cause, RecordKind, StoreReply, StoreRequest};
-use leasehold::placement::record::watch::WatchDecoder;
-use leasehold::placement::record::{
+use leasehold::internals::codec::Format;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Metastorage, Op};
+use leasehold::internals::model::batch::LeaseBatch;
+use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::topology::ReaderVersion;
+use leasehold::internals::model::workload::Workload;
+use leasehold::internals::placement::messages::Epoch;
+use leasehold::internals::placement::messages::{
+    BatchWrite, Cause, RecordKind, StoreReply, StoreRequest,
+};
+use leasehold::internals::placement::record::watch::WatchDecoder;
+use leasehold::internals::placement::record::{
     self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
 };
 
@@ -69,7 +71,7 @@ fn remove_lease(store: &MemoryStore, epoch: u64) {
     let known = state(store);
     let mut batch = known.delta_log.batch().clone();
     // The last one, so that the dictionary keeps its order.
-    batch.apply(&[(batch.rows().last().unwrap().group(), None)].into());
+    batch.apply(&[(batch.rows().iter().last().unwrap().group(), None)].into());
     batch.set_common_expiration(batch.common_expiration().plus_millis(1));
     let reply = write_batch(
         store,
@@ -121,7 +123,7 @@ fn write_request(
         epoch: epoch_of(epoch),
         previous_revision: known.revision,
         previous_time: None,
-        naive_bytes: leasehold::codec::naive_size(&batch) as u64,
+        naive_bytes: leasehold::internals::codec::naive_size(&batch) as u64,
         delta_log: known.delta_log,
         changed,
         // Each write has a time of its own.

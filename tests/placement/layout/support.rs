@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::cluster::Cluster;
-use leasehold::cluster::event::ClusterEvent;
-use leasehold::cluster::scenario::Scenario;
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Change, Metastorage, Op, Transaction, WatchEvent};
-use leasehold::model::diff::LeaseUpdate;
-use leasehold::placement::record::{DELTA_PREFIX, LEASE_PREFIX};
-use leasehold::sim::{Observer, Simulation};
+use leasehold::internals::cluster::Cluster;
+use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Change, Metastorage, Op, Transaction, WatchEvent};
+use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::placement::record::{DELTA_PREFIX, LEASE_PREFIX};
+use leasehold::internals::sim::{Observer, Simulation};
 
 /// Leases change: a node restarts, tables are created and dropped, leases are resigned.
 pub const SCENARIO: &str = r#"
@@ -61,7 +61,7 @@ impl Observer for Updates {
 pub fn run_until_deltas() -> (MemoryStore, Vec<LeaseUpdate>) {
     let runs = (60..90).map(run);
     let mut with_deltas = runs.filter(|(store, _)| {
-        let state = leasehold::placement::record::read(store, None).unwrap();
+        let state = leasehold::internals::placement::record::read(store, None).unwrap();
         state.unwrap().delta_log.delta_index() > 1
     });
     with_deltas.next().unwrap()

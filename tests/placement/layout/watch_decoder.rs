@@ -1,9 +1,11 @@
 //! A watch decoder that gets a corrupted, missing or repeated delta reads the stored leases again.
 
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{Change, Metastorage, Op, WatchEvent};
-use leasehold::placement::record::watch::{LeaseEvent, WatchDecoder};
-use leasehold::placement::record::{self, BATCH_KEY, DELTA_PREFIX, ReadError, delta_key};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{Change, Metastorage, Op, WatchEvent};
+use leasehold::internals::placement::record::watch::{LeaseEvent, WatchDecoder};
+use leasehold::internals::placement::record::{
+    self, BATCH_KEY, DELTA_PREFIX, ReadError, delta_key,
+};
 
 use super::support::{delta, events, run, run_until_deltas, write};
 

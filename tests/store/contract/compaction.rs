@@ -1,6 +1,6 @@
 //! Compaction: which revisions and values remain.
 
-use leasehold::metastorage::store::{Metastorage, Range, StoreError};
+use leasehold::internals::metastorage::store::{Metastorage, Range, StoreError};
 
 use super::{delete, entry, put, run, value};
 

@@ -1,9 +1,9 @@
 //! Values of all sizes, up to the limit.
 
-use leasehold::metastorage::mvcc::Limits;
-use leasehold::metastorage::sled::SledOptions;
-use leasehold::metastorage::store::{Bytes, Metastorage, Op, Range};
-use leasehold::model::workload::SplitMix64;
+use leasehold::internals::metastorage::mvcc::Limits;
+use leasehold::internals::metastorage::sled::SledOptions;
+use leasehold::internals::metastorage::store::{Bytes, Metastorage, Op, Range};
+use leasehold::internals::model::workload::SplitMix64;
 
 use super::{bytes, run};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::store::{
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::{
     Bytes, Change, Condition, Entry, Metastorage, Op, Range, Transaction, WatchEvent,
 };
 use proptest::prelude::*;

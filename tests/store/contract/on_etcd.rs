@@ -1,7 +1,7 @@
 //! The contract on etcd. All cases share one server, and each has its own prefix.
 
-use leasehold::metastorage::etcd::EtcdStore;
-use leasehold::metastorage::store::Op;
+use leasehold::internals::metastorage::etcd::EtcdStore;
+use leasehold::internals::metastorage::store::Op;
 use proptest::prelude::*;
 
 use super::model::{Model, Step, execute_and_compare, step};

@@ -1,6 +1,6 @@
 //! Reads of keys and ranges, at the newest and at earlier revisions.
 
-use leasehold::metastorage::store::{Metastorage, Op, Range, StoreError};
+use leasehold::internals::metastorage::store::{Metastorage, Op, Range, StoreError};
 
 use super::{bytes, delete, entry, put, run, value};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasehold::metastorage::store::{
+use leasehold::internals::metastorage::store::{
     Condition, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
     WatchEvent,
 };

@@ -1,6 +1,8 @@
 //! Transactions: conditions, branches, revisions.
 
-use leasehold::metastorage::store::{Condition, Metastorage, Op, Outcome, StoreError, Transaction};
+use leasehold::internals::metastorage::store::{
+    Condition, Metastorage, Op, Outcome, StoreError, Transaction,
+};
 
 use super::{bytes, delete, entry, get, holds, put, run, value};
 
@@ -178,7 +180,7 @@ pub fn transaction_that_writes_a_key_twice_is_refused(store: &dyn Metastorage) {
 }
 
 pub fn transaction_above_the_limits_is_refused(store: &dyn Metastorage) {
-    let limits = leasehold::metastorage::mvcc::Limits::default();
+    let limits = leasehold::internals::metastorage::mvcc::Limits::default();
     let key = vec![b'k'; limits.max_key_bytes + 1];
     let value = vec![0; limits.max_value_bytes + 1];
     let half = vec![0; limits.max_transaction_bytes / 2];

@@ -3,7 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use leasehold::metastorage::store::{Change, Metastorage, Revision, StoreError, Watch, WatchEvent};
+use leasehold::internals::metastorage::store::{
+    Change, Metastorage, Revision, StoreError, Watch, WatchEvent,
+};
 
 use super::{bytes, delete, entry, put, run};
 

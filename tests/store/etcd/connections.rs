@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::metastorage::etcd::EtcdStore;
-use leasehold::metastorage::etcd_options::{EtcdOptions, User};
-use leasehold::metastorage::store::{Metastorage, StoreError};
+use leasehold::internals::metastorage::etcd::EtcdStore;
+use leasehold::internals::metastorage::etcd_options::{EtcdOptions, User};
+use leasehold::internals::metastorage::store::{Metastorage, StoreError};
 
 use super::put;
 use crate::support::etcd::{Etcd, certificate};
@@ -98,11 +98,6 @@ fn tls_requires_ca_and_client_certificate() {
     let event = watch.next(Duration::ZERO).unwrap();
     assert_eq!(event.map(|event| event.revision), Some(revision));
     assert_eq!(store.request_limit(), 1_572_864);
-    // The metrics of etcd are read over the same connection.
-    let (_store, direct) = EtcdStore::open_measured(&options).unwrap();
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    assert!(runtime.block_on(direct.cpu_seconds()).unwrap() > 0.0);
-    assert!(direct.traffic().sent() > 0 && direct.traffic().received() > 0);
     // etcd refuses a client without a certificate. The store refuses a server with an unknown authority.
     for (cacert, cert, key) in [
         (options.cacert.clone(), None, None),

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::metastorage::etcd::EtcdStore;
-use leasehold::metastorage::etcd_options::EtcdOptions;
-use leasehold::metastorage::store::{Metastorage, Watch};
+use leasehold::internals::metastorage::etcd::EtcdStore;
+use leasehold::internals::metastorage::etcd_options::EtcdOptions;
+use leasehold::internals::metastorage::store::{Metastorage, Watch};
 
 use super::put;
 use crate::support::TIMEOUT;

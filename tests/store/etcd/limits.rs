@@ -1,7 +1,7 @@
 //! The limits of etcd: request size, operations per transaction, and the size of the database.
 
-use leasehold::metastorage::etcd_options::EtcdOptions;
-use leasehold::metastorage::store::{Metastorage, Op, Range, StoreError};
+use leasehold::internals::metastorage::etcd_options::EtcdOptions;
+use leasehold::internals::metastorage::store::{Metastorage, Op, Range, StoreError};
 
 use super::put;
 use crate::contract::run;

@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use leasehold::metastorage::etcd_options::EtcdOptions;
-use leasehold::metastorage::store::Metastorage;
+use leasehold::internals::metastorage::etcd_options::EtcdOptions;
+use leasehold::internals::metastorage::store::Metastorage;
 
 use super::put;
 use crate::support::etcd::Etcd;

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold::cluster::scenario::Scenario;
-use leasehold::daemon::clock::Speed;
-use leasehold::daemon::event_loop::EventLoop;
-use leasehold::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::daemon::store_client::OpenStore;
-use leasehold::daemon::view::{Status, View};
-use leasehold::metastorage::store::{Metastorage, Range, StoreError};
-use leasehold::placement::record;
-use leasehold::placement::record::verify::verify;
+use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::daemon::clock::Speed;
+use leasehold::internals::daemon::event_loop::EventLoop;
+use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
+use leasehold::internals::daemon::store_client::OpenStore;
+use leasehold::internals::daemon::view::{Status, View};
+use leasehold::internals::metastorage::store::{Metastorage, Range, StoreError};
+use leasehold::internals::placement::record;
+use leasehold::internals::placement::record::verify::verify;
 
 use super::put;
 use crate::support::etcd::Etcd;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold::metastorage::store::{Metastorage, Range, StoreError};
+use leasehold::internals::metastorage::store::{Metastorage, Range, StoreError};
 
 use super::{large_value, open, open_database, put};
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::{Metastorage, StoreError};
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Metastorage, StoreError};
 
 use super::{large_value, open, open_database, options, put};
 

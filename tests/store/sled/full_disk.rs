@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold::metastorage::sled::{SledOptions, SledStore};
-use leasehold::metastorage::store::{Metastorage, Op, StoreError, Transaction};
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::metastorage::store::{Metastorage, Op, StoreError, Transaction};
 
 use super::{bytes, large_value, options, put};
 

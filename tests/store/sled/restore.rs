@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold::metastorage::backup::{Reader, export};
-use leasehold::metastorage::memory::MemoryStore;
-use leasehold::metastorage::sled::{RestoreError, SledStore};
-use leasehold::metastorage::store::{Condition, Entry, Metastorage, Op, Range, StoreError};
+use leasehold::internals::metastorage::backup::{Reader, export};
+use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::sled::{RestoreError, SledStore};
+use leasehold::internals::metastorage::store::{
+    Condition, Entry, Metastorage, Op, Range, StoreError,
+};
 
 use super::{open, options};
 use crate::contract::{bytes, delete, entry, holds, put, run};

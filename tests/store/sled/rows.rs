@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use leasehold::metastorage::store::{Metastorage, Op, StoreError};
+use leasehold::internals::metastorage::store::{Metastorage, Op, StoreError};
 
 use super::{bytes, large_value, open, open_database, put};
 use crate::contract::{delete, run};

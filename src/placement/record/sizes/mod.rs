@@ -1,7 +1,7 @@
 //! Sizes of the stored batches over time.
 //!
 //! Each batch is stored with a [`SizeRow`]. Old rows are merged into buckets of 10 minutes, so each batch is in exactly
-//! one row or one bucket. [`SizeSums`] are the sums of both, and a [`SizeReport`] has them for a range of time.
+//! one row or one bucket. [`SizeSums`](sums::SizeSums) are the sums of both, and a [`SizeReport`] has them for a range of time.
 
 mod merge;
 mod read;
@@ -10,14 +10,18 @@ mod row;
 mod summary;
 mod sums;
 
+#[cfg(feature = "internals")]
 pub use crate::placement::record::sizes::merge::MERGED_BUCKET_MS;
 pub(crate) use crate::placement::record::sizes::merge::{decode_bucket, merge_transaction};
 pub(crate) use crate::placement::record::sizes::read::for_each_entry;
 pub use crate::placement::record::sizes::read::{read, read_last, read_page};
+#[cfg(feature = "internals")]
+pub use crate::placement::record::sizes::report::MAX_BUCKETS;
 pub use crate::placement::record::sizes::report::{
-    BucketWidth, MAX_BUCKETS, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
+    BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
 };
 pub(crate) use crate::placement::record::sizes::row::DELTA_FORMAT;
 pub use crate::placement::record::sizes::row::SizeRow;
-pub use crate::placement::record::sizes::summary::{BytesByPurpose, RangeEnd, SizeSummary};
+pub use crate::placement::record::sizes::summary::{RangeEnd, SizeSummary};
+#[cfg(feature = "internals")]
 pub use crate::placement::record::sizes::sums::SizeSums;

@@ -1,0 +1,265 @@
+//! How CPU time and memory grow with the numbers of leases and nodes. Runs the program once for each figure. Only for Linux.
+//!
+//! `cargo bench --bench scale` takes about a minute. `-- --baseline PROGRAM` also runs another build of `leasehold`, and
+//! compares. The figures are drawn into `target/scale.svg`, the source of `docs/scale.svg`.
+
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a benchmark, not a library"
+)]
+
+#[path = "support/chart.rs"]
+mod chart;
+#[allow(dead_code, reason = "the times are those of other processes")]
+mod support;
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use chart::{Panel, Series};
+use serde_json::{Value, json};
+use support::{Options, median, number};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
+
+const RUN: &str = "run --speed max --store memory --listen 127.0.0.1:0";
+const CHECK: &str = "check steady --jobs 1 --for 10m";
+
+/// Operations of the scenario `table-churn` in an hour. Each changes at most 25 leases.
+const OPERATIONS_PER_HOUR: f64 = 300.0;
+
+/// The baseline is not checked with more nodes: its time grows with their square.
+const MAX_BASELINE_NODES: u32 = 100;
+
+#[derive(Clone, Copy)]
+struct Cost {
+    seconds: f64,
+    megabytes: f64,
+}
+
+/// A ratio of two measurements.
+struct Comparison {
+    name: &'static str,
+    unit: &'static str,
+    values: [f64; 2],
+    /// Memory of the first one.
+    megabytes: Option<f64>,
+}
+
+impl Comparison {
+    fn of(name: &'static str, first: Cost, second: Cost) -> Self {
+        Self {
+            name,
+            unit: "s",
+            values: [first.seconds, second.seconds],
+            megabytes: Some(first.megabytes),
+        }
+    }
+
+    fn ratio(&self) -> f64 {
+        self.values[0] / self.values[1]
+    }
+}
+
+fn main() {
+    let options = Options::from_args();
+    let baseline = std::env::args().skip_while(|it| it != "--baseline").nth(1);
+    // A test only shows that the commands work.
+    let size = |full: u32| {
+        if options.test {
+            full.div_ceil(100).max(3)
+        } else {
+            full
+        }
+    };
+
+    let check = |program: &str, nodes: u32, more: &[&str]| {
+        measure(
+            program,
+            &format!("{CHECK} --tables {} --nodes {}", size(1_000), size(nodes)),
+            more,
+        )
+    };
+    let grant = |program: &str, tables: u32| {
+        measure(
+            program,
+            &format!("{RUN} --for 1m --tables {}", size(tables)),
+            &[],
+        )
+    };
+    let by_nodes = |program: &str, max: u32| -> Vec<_> {
+        let nodes = [3, 10, 30, 100, 300, 1_000]
+            .into_iter()
+            .filter(|it| *it <= max);
+        nodes
+            .map(|nodes| (nodes, check(program, nodes, &[])))
+            .collect()
+    };
+    let by_leases = |program: &str| {
+        [1_000, 4_000, 12_000, 40_000]
+            .map(|it| (it * 25, grant(program, it)))
+            .to_vec()
+    };
+    let operation_ms = |tables: u32, hours: u32| {
+        let (tables, hours) = (size(tables), if options.test { 1 } else { hours });
+        let run = |name| {
+            measure(
+                PROGRAM,
+                &format!("{RUN} {name} --for {hours}h --tables {tables}"),
+                &[],
+            )
+            .seconds
+        };
+        1e3 * (run("table-churn") - run("steady")) / (OPERATIONS_PER_HOUR * f64::from(hours))
+    };
+    let crash = |nodes| check(PROGRAM, nodes, &["--do", "crash-node node2"]);
+
+    let (nodes, leases) = (by_nodes(PROGRAM, u32::MAX), by_leases(PROGRAM));
+    let with = |count| nodes.iter().find(|it| it.0 == count).unwrap().1;
+    let mut comparisons = vec![
+        Comparison::of("check, 100 nodes / 3", with(100), with(3)),
+        Comparison::of("check, 1,000 nodes / 100", with(1_000), with(100)),
+        Comparison::of("the same with a crash", crash(1_000), crash(100)),
+        Comparison {
+            name: "operation, 1,000,000 leases / 25,000",
+            unit: "ms",
+            values: [operation_ms(40_000, 8), operation_ms(1_000, 24)],
+            megabytes: None,
+        },
+    ];
+    let mut series = [
+        vec![to_series("this build", &leases)],
+        vec![to_series("this build", &nodes)],
+    ];
+    if let Some(baseline) = &baseline {
+        let old_leases = by_leases(baseline);
+        let plan = |program| measure(program, &format!("plan --tables {}", size(40_000)), &[]);
+        comparisons.extend([
+            Comparison::of("grant 1,000,000 / baseline", leases[3].1, old_leases[3].1),
+            Comparison::of("plan 1,000,000 / baseline", plan(PROGRAM), plan(baseline)),
+            Comparison {
+                name: "serialize compact-v2 / baseline",
+                unit: "µs",
+                values: serialize_us([PROGRAM, baseline]),
+                megabytes: None,
+            },
+        ]);
+        series[0].push(to_series("baseline", &old_leases));
+        series[1].push(to_series(
+            "baseline",
+            &by_nodes(baseline, MAX_BASELINE_NODES),
+        ));
+    }
+    print(&options, &comparisons);
+    if !options.test {
+        draw(series);
+    }
+}
+
+/// Runs a command until it ends. `more` are arguments that can contain spaces.
+fn measure(program: &str, arguments: &str, more: &[&str]) -> Cost {
+    eprintln!("{program} {arguments} {}", more.join(" "));
+    let before = children_seconds();
+    let mut command = Command::new(program);
+    command.args(arguments.split(' ')).args(more);
+    let mut child = command
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut megabytes = 0.0;
+    let status = loop {
+        megabytes = peak_megabytes(child.id()).unwrap_or(megabytes);
+        match child.try_wait().unwrap() {
+            Some(status) => break status,
+            None => std::thread::sleep(Duration::from_millis(10)),
+        }
+    };
+    assert!(status.success(), "the command has failed");
+    let seconds = children_seconds() - before;
+    Cost { seconds, megabytes }
+}
+
+/// CPU time of all child processes that have ended: `cutime` and `cstime` of proc(5), in ticks of 10 ms.
+fn children_seconds() -> f64 {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap();
+    let fields = stat.rsplit(')').next().unwrap().split_whitespace();
+    fields
+        .skip(13)
+        .take(2)
+        .map(|it| it.parse::<f64>().unwrap() / 100.0)
+        .sum()
+}
+
+fn peak_megabytes(process: u32) -> Option<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let kibibytes = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
+    Some(kibibytes.parse::<f64>().ok()? * 1_024e-6)
+}
+
+/// The median time of each program to serialize the reference workload. They are run in turns.
+fn serialize_us(programs: [&str; 2]) -> [f64; 2] {
+    let run = |program: &str| {
+        let arguments = ["compare", "--workload", "reference", "--json"];
+        let output = Command::new(program).args(arguments).output().unwrap();
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut formats = report["formats"].as_array().unwrap().iter();
+        let format = formats.find(|it| it["format"] == "compact-v2").unwrap();
+        assert_eq!(format["bytes"], 126_504);
+        format["serialize_us"].as_f64().unwrap()
+    };
+    let rounds = [(); 5].map(|()| programs.map(run));
+    [0, 1].map(|program| median(&mut rounds.map(|it| it[program])))
+}
+
+fn print(options: &Options, comparisons: &[Comparison]) {
+    let row = |it: &Comparison| {
+        let [first, second] = it
+            .values
+            .map(|value| format!("{} {}", number(value, 2), it.unit));
+        let memory = it
+            .megabytes
+            .map_or(String::new(), |it| number(it, 0) + " MB");
+        vec![
+            it.name.to_owned(),
+            first,
+            second,
+            number(it.ratio(), 2),
+            memory,
+        ]
+    };
+    let object = |it: &Comparison| json!({"name": it.name, "unit": it.unit, "values": it.values, "ratio": it.ratio(), "megabytes": it.megabytes});
+    let header = ["CPU time", "first", "second", "ratio", "memory"];
+    options.print(
+        &header,
+        comparisons.iter().map(row),
+        &comparisons.iter().map(object).collect(),
+    );
+}
+
+fn to_series(label: &str, costs: &[(u32, Cost)]) -> Series {
+    Series {
+        label: label.to_owned(),
+        points: costs
+            .iter()
+            .map(|(size, cost)| (f64::from(*size), cost.seconds))
+            .collect(),
+    }
+}
+
+fn draw([by_leases, by_nodes]: [Vec<Series>; 2]) {
+    let panel = |title, x_title, series| Panel {
+        title,
+        x_title,
+        y_title: "CPU time, s",
+        series,
+    };
+    let panels = [
+        panel("Grant all leases on 3 nodes", "leases", by_leases),
+        panel("Check 25,000 leases for 10 minutes", "nodes", by_nodes),
+    ];
+    eprintln!("chart: {}", chart::write("scale.svg", &panels).display());
+}

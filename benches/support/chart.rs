@@ -1,0 +1,108 @@
+//! Charts with two logarithmic axes, as SVG files.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use plotters::coord::Shift;
+use plotters::prelude::*;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
+
+/// Width and height, pixels.
+const PANEL_SIZE: (u32, u32) = (440, 340);
+
+const FONT: &str = "sans-serif";
+
+/// From the palette of Okabe and Ito, which colour-blind readers can tell apart.
+const COLORS: [RGBColor; 5] = [
+    RGBColor(0, 114, 178),
+    RGBColor(213, 94, 0),
+    RGBColor(0, 158, 115),
+    RGBColor(204, 121, 167),
+    RGBColor(0, 0, 0),
+];
+
+/// One pair of axes.
+pub struct Panel<'a> {
+    pub title: &'a str,
+    pub x_title: &'a str,
+    pub y_title: &'a str,
+    pub series: Vec<Series>,
+}
+
+/// A line through points, or a single point. The label stands above the last point.
+pub struct Series {
+    pub label: String,
+    /// x and y, both above 0.
+    pub points: Vec<(f64, f64)>,
+}
+
+/// Draws panels side by side into a file in Cargo's target directory. Returns its path.
+pub fn write(file_name: &str, panels: &[Panel]) -> PathBuf {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(file_name);
+    let size = (PANEL_SIZE.0 * panels.len() as u32, PANEL_SIZE.1);
+    let root = SVGBackend::new(&path, size).into_drawing_area();
+    // Keeps the chart legible on a dark page.
+    root.fill(&WHITE).unwrap();
+    for (area, panel) in root.split_evenly((1, panels.len())).iter().zip(panels) {
+        draw(area, panel);
+    }
+    root.present().unwrap();
+    path.clone()
+}
+
+fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
+    let points = || panel.series.iter().flat_map(|series| &series.points);
+    let (x_range, x_labels) = decades(points().map(|point| point.0));
+    let (y_range, y_labels) = decades(points().map(|point| point.1));
+    let mut chart = ChartBuilder::on(area)
+        .caption(panel.title, (FONT, 20))
+        .margin(12)
+        .margin_right(28)
+        .x_label_area_size(44)
+        .y_label_area_size(60)
+        .build_cartesian_2d(x_range.log_scale(), y_range.log_scale())
+        .unwrap();
+    chart
+        .configure_mesh()
+        .x_desc(panel.x_title)
+        .y_desc(panel.y_title)
+        .x_labels(x_labels)
+        .y_labels(y_labels)
+        .x_label_formatter(&tick_label)
+        .y_label_formatter(&tick_label)
+        .label_style((FONT, 16))
+        .bold_line_style(BLACK.mix(0.15))
+        .light_line_style(BLACK.mix(0.05))
+        .draw()
+        .unwrap();
+    for (series, color) in panel.series.iter().zip(COLORS.iter().cycle()) {
+        let line = LineSeries::new(series.points.clone(), color.filled().stroke_width(2));
+        chart.draw_series(line.point_size(4)).unwrap();
+        let last = *series.points.last().unwrap();
+        // The labels of the outermost points extend to the left, all others to the right.
+        let is_inner = points().any(|it| it.0 < last.0) && points().any(|it| it.0 > last.0);
+        let anchor = if is_inner { HPos::Left } else { HPos::Right };
+        let style = TextStyle::from((FONT, 17)).color(color);
+        let style = style.pos(Pos::new(anchor, VPos::Bottom));
+        let label = EmptyElement::at(last) + Text::new(series.label.clone(), (0, -7), style);
+        chart.draw_series([label]).unwrap();
+    }
+}
+
+/// The powers of 10 around the values, and how many powers the range contains.
+fn decades(values: impl Iterator<Item = f64> + Clone) -> (Range<f64>, usize) {
+    let low = values.clone().fold(f64::MAX, f64::min).log10().floor();
+    let high = values.fold(0.0, f64::max).log10().ceil().max(low + 1.0);
+    // Without the margin, rounding can drop the first or the last label.
+    let range = 10_f64.powf(low - 0.01)..10_f64.powf(high + 0.01);
+    (range, (high - low) as usize + 1)
+}
+
+/// `0.1`, `100`, `10k` or `1M`.
+fn tick_label(value: &f64) -> String {
+    match *value as f32 {
+        value @ 1e6.. => format!("{}M", value / 1e6),
+        value @ 1e3.. => format!("{}k", value / 1e3),
+        value => value.to_string(),
+    }
+}
