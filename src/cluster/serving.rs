@@ -1,9 +1,9 @@
 //! [`ServingState`]: which groups are served by a node, and since when the others are not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::cluster::queue::{MICROS_PER_MILLI, Micros};
-use crate::model::batch::LeaseBatch;
+use crate::model::batch::{HolderExpirations, LeaseBatch};
 use crate::model::diff::{LeaseChanges, diff};
 use crate::model::group_map::{GroupMap, GroupSet};
 use crate::model::hlc::HybridTimestamp;
@@ -96,10 +96,7 @@ struct KnownLeases {
     id: Option<NodeId>,
     applied: u64,
     batch: LeaseBatch,
-    /// Whether an accepted lease of the node has the common expiration.
-    has_common: bool,
-    /// The expirations of its other accepted leases, milliseconds.
-    own_expirations: BTreeSet<u64>,
+    expirations: HolderExpirations,
 }
 
 impl KnownLeases {
@@ -120,13 +117,9 @@ impl KnownLeases {
         held.map(move |row| (row, row.expiration(common).physical()))
     }
 
+    /// The expirations of the node's accepted leases, milliseconds.
     fn expirations(&self) -> impl Iterator<Item = u64> {
-        let common = self
-            .has_common
-            .then(|| self.batch.common_expiration().physical());
-        common
-            .into_iter()
-            .chain(self.own_expirations.iter().copied())
+        (self.expirations.in_batch(&self.batch)).map(HybridTimestamp::physical)
     }
 
     /// Whether the node has a valid lease of the group.
@@ -144,12 +137,7 @@ impl KnownLeases {
             return;
         };
         if self.id != Some(node.id) || !self.batch.shares_rows_with(node.batch) {
-            let own = node.batch.accepted_with_own_expiration().iter();
-            let own = own.filter(|row| node.batch.holder_id(row) == node.id);
-            self.own_expirations.clear();
-            (self.own_expirations)
-                .extend(own.filter_map(|row| Some(row.own_expiration()?.physical())));
-            self.has_common = (node.batch.holders_on_common()).any(|(holder, _)| holder == node.id);
+            self.expirations = node.batch.expirations_of(node.id);
             self.batch = node.batch.clone();
         }
         self.batch

@@ -1,6 +1,6 @@
 //! All leases of a cluster at one revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -209,6 +209,19 @@ impl LeaseBatch {
             .chain(own.filter_map(Row::own_expiration))
     }
 
+    /// The expirations of the accepted leases of one node.
+    pub(crate) fn expirations_of(&self, holder: NodeId) -> HolderExpirations {
+        let own = self.accepted_with_own_expiration().iter();
+        let own = own.filter(|row| self.holder_id(row) == holder);
+        let mut expirations = HolderExpirations {
+            has_common: self.holders_on_common().any(|(id, _)| id == holder),
+            own: BTreeSet::new(),
+        };
+        // Unlike `collect`, this does not copy and sort the many equal ones.
+        expirations.own.extend(own.filter_map(Row::own_expiration));
+        expirations
+    }
+
     /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
     pub(crate) fn holders_on_common(&self) -> impl Iterator<Item = (NodeId, &HolderCounts)> {
         let holders = self
@@ -381,6 +394,21 @@ impl PartialEq for LeaseBatch {
                     == b.candidate().map(|index| other.dictionary.name(index))
         };
         self.len() == other.len() && self.rows.iter().zip(other.rows.iter()).all(same)
+    }
+}
+
+/// The expirations of a node's accepted leases. They stay right for all batches that share their rows.
+#[derive(Debug, Default)]
+pub(crate) struct HolderExpirations {
+    has_common: bool,
+    own: BTreeSet<HybridTimestamp>,
+}
+
+impl HolderExpirations {
+    /// The expirations in such a batch, in no order.
+    pub fn in_batch(&self, batch: &LeaseBatch) -> impl Iterator<Item = HybridTimestamp> + use<'_> {
+        let common = self.has_common.then_some(batch.common);
+        common.into_iter().chain(self.own.iter().copied())
     }
 }
 

@@ -6,11 +6,11 @@
 //!
 //! When a lease has expired and no request runs under it, the node is **done** with it: see [`Replica::finish_expired`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::LeaseBatch;
+use crate::model::batch::{HolderExpirations, LeaseBatch};
 use crate::model::diff::{LeaseChange, LeaseChanges, LeaseUpdate, diff};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::{HybridClock, HybridTimestamp};
@@ -130,8 +130,8 @@ pub struct Replica {
     /// The latest offer of each group, until its lease is published or replaced. Declined offers are
     /// kept too, to recognise earlier ones that arrive late.
     offers: GroupMap<PendingOffer>,
-    /// Whether some accepted lease of this node has the common expiration, and the expirations of the others.
-    expirations: (bool, BTreeSet<HybridTimestamp>),
+    /// The expirations of the accepted leases of this node.
+    expirations: HolderExpirations,
     /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
     expired_until: Option<HybridTimestamp>,
     /// See [`NodeReport::done_until`].
@@ -175,7 +175,7 @@ impl Replica {
             last_driver_time: None,
             last_offer_time: None,
             offers: GroupMap::new(),
-            expirations: (false, BTreeSet::new()),
+            expirations: HolderExpirations::default(),
             expired_until: None,
             done_until: None,
             requests: GroupMap::new(),
@@ -291,11 +291,7 @@ impl Replica {
     }
 
     fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
-        let (has_common, own) = &self.expirations;
-        (has_common
-            .then(|| self.batch.common_expiration())
-            .into_iter())
-        .chain(own.iter().copied())
+        self.expirations.in_batch(&self.batch)
     }
 
     /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
@@ -544,16 +540,8 @@ impl Replica {
     /// Collects the expirations of the node's leases, and moves the clock to the latest start of a new one: an earlier time
     /// belongs to the previous holder.
     fn read_own_leases(&mut self, changes: &LeaseChanges) {
-        let (batch, id) = (&self.batch, self.incarnation.id);
-        let own = batch.accepted_with_own_expiration().iter();
-        let own = own.filter(|row| batch.holder_id(row) == id);
-        self.expirations = (
-            batch.holders_on_common().any(|(holder, _)| holder == id),
-            BTreeSet::new(),
-        );
-        self.expirations
-            .1
-            .extend(own.filter_map(Row::own_expiration));
+        let id = self.incarnation.id;
+        self.expirations = self.batch.expirations_of(id);
         let new = changes.of_holder(id).filter_map(|it| it.new.as_ref());
         let held = new.filter(|lease| lease.accepted && lease.holder_id == id);
         let latest_start = held.map(|lease| lease.start).max();
