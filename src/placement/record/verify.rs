@@ -69,6 +69,7 @@ pub fn verify(store: &dyn Metastorage, max_skew: u64) -> Result<VerifyReport, St
     let mut verifier = Verifier {
         store,
         history_checker: HistoryChecker::new(max_skew),
+        done_known_from: 0,
         state: None,
         report: VerifyReport {
             revision: store.revision()?,
@@ -86,6 +87,8 @@ pub fn verify(store: &dyn Metastorage, max_skew: u64) -> Result<VerifyReport, St
 struct Verifier<'a> {
     store: &'a dyn Metastorage,
     history_checker: HistoryChecker,
+    /// A compaction may have deleted the Done of the batches before this revision.
+    done_known_from: Revision,
     /// The leases after the last batch; `None` if they are unknown because of damage.
     state: Option<StoredState>,
     report: VerifyReport,
@@ -102,6 +105,11 @@ impl Verifier<'_> {
     fn check_compacted(&mut self) -> Result<Vec<CheckedBatch>, StoreError> {
         let (revision, compacted) = (self.report.revision, self.report.compacted);
         let first = (compacted < revision).then(|| compacted.saturating_add(1));
+        self.done_known_from = match self.store.get(DONE_KEY, first) {
+            Ok(done) => done.map_or(0, |entry| entry.mod_revision),
+            // `check_values` reports the error.
+            Err(_) => compacted.saturating_add(1),
+        };
         self.check_values(first, 0..=compacted, None)
     }
 
@@ -259,7 +267,7 @@ impl Verifier<'_> {
             }
         }
         let batch = self.state.as_ref()?.delta_log.batch().clone();
-        let is_done_known = entry.mod_revision > self.report.compacted;
+        let is_done_known = entry.mod_revision >= self.done_known_from;
         for violation in self.history_checker.check(&batch, is_done_known) {
             self.add_finding(revision, Some(key), violation);
         }
