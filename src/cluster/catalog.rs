@@ -7,6 +7,7 @@ use crate::cluster::queue::Micros;
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::model::sorted::SortedMap;
 use crate::model::topology::{Assignment, Assignments, Replica};
 use crate::model::workload::SplitMix64;
 
@@ -110,7 +111,8 @@ impl Catalog {
     /// leaseholder. Each leaseholder leads its group.
     pub fn restore_placement(&mut self, assignments: &Assignments, leases: &LeaseBatch) {
         // Most groups share their set with many others, so its address saves comparing names.
-        let mut indexes: BTreeMap<_, _> = self.sets.iter().cloned().zip(0..).collect();
+        let mut indexes = BTreeMap::new();
+        indexes.extend(self.sets.iter().cloned().zip(0..));
         let mut by_address = BTreeMap::new();
         for (group, assignment) in assignments.iter() {
             let address = assignment.stable.as_ptr();
@@ -391,7 +393,7 @@ impl<'a> Placement<'a> {
         replicas: usize,
         old_sets: &[Arc<[Replica]>],
     ) -> Self {
-        let indexes: BTreeMap<_, _> = new.iter().zip(0..).collect();
+        let indexes: SortedMap<_, _> = new.iter().zip(0..).collect();
         let left = |set: &Arc<[Replica]>| {
             let voters = set.iter().filter(|replica| replica.is_voter);
             voters

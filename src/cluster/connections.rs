@@ -3,7 +3,7 @@
 //! A connection delivers packets in order until it is closed. Each direction takes a bounded number of bytes
 //! at a time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -13,13 +13,14 @@ use crate::cluster::event::{ConnectionEvent, Event};
 use crate::cluster::network::{Network, RETRANSMIT_DELAY};
 use crate::cluster::scenario::Process;
 use crate::exchange::endpoint::ConnectionId;
+use crate::model::sorted::SortedMap;
 
 /// All connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: SortedMap<ConnectionId, Connection>,
     /// The connections that are open at the node's end, by index of the node and of the driver.
-    at_nodes: BTreeMap<(usize, usize), ConnectionId>,
+    at_nodes: SortedMap<(usize, usize), ConnectionId>,
     last_id: ConnectionId,
 }
 

@@ -9,7 +9,7 @@
 //!
 //! A simulated cluster and a driver process use the same rules. Both store the states with the cluster's metadata.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use crate::cluster::catalog::Catalog;
 use crate::driver::MAX_NODES;
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::model::ids::{GroupId, NodeName};
+use crate::model::sorted::SortedSet;
 
 /// Maximum number of groups that a message names.
 const MAX_LISTED_GROUPS: usize = 4;
@@ -126,7 +127,7 @@ impl MemberStates {
     }
 
     /// The nodes whose leases move to others.
-    pub fn draining(&self) -> BTreeSet<NodeName> {
+    pub fn draining(&self) -> SortedSet<NodeName> {
         let states = [MemberState::Draining, MemberState::Removing].into_iter();
         states.flat_map(|it| self.with_state(it)).cloned().collect()
     }

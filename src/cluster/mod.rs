@@ -293,10 +293,12 @@ impl Cluster {
             process.is_some_and(|it| it.id() == Some(node.id))
         };
         let are_up: Vec<_> = batch.dictionary().nodes().iter().map(is_up).collect();
+        let mut groups = self.catalog.groups().peekable();
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
             let expiration = row.expiration(common).physical() * MICROS_PER_MILLI;
             let has_holder = are_up.get(row.holder() as usize) == Some(&true);
-            if !self.catalog.contains(row.group()) {
+            while groups.next_if(|group| *group < row.group()).is_some() {}
+            if groups.peek() != Some(&row.group()) {
                 continue;
             }
             if expiration < self.now() || !has_holder {

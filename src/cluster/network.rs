@@ -1,6 +1,6 @@
 //! The simulated network: link faults, delays of messages, and ordered streams from the store.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
@@ -9,6 +9,7 @@ use crate::cluster::context::{Context, Micros};
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::scenario::{Process, ProcessSelector};
 use crate::metastorage::store::Revision;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::Input;
 
 /// Time until a lost part of a stream is sent again.
@@ -25,9 +26,9 @@ const MESSAGES_PER_DELAY: usize = 256;
 pub(crate) struct Network {
     faults: Vec<LinkFault>,
     /// By sender and receiver.
-    bursts: BTreeMap<(Process, Process), Burst>,
+    bursts: SortedMap<(Process, Process), Burst>,
     /// Streams from the store, by receiver.
-    streams: BTreeMap<Process, OrderedStream>,
+    streams: SortedMap<Process, OrderedStream>,
     counts: MessageCounts,
 }
 
@@ -136,7 +137,7 @@ impl Network {
 
     /// Adds a receiver of streams.
     pub fn add_receiver(&mut self, process: Process) {
-        self.streams.entry(process).or_default();
+        self.streams.get_or_default(process);
     }
 
     pub fn add_fault(&mut self, fault: LinkFault) {
@@ -209,7 +210,7 @@ impl Network {
         link: (Process, Process),
         draw: impl FnOnce(&mut Context) -> Micros,
     ) -> Micros {
-        let burst = self.bursts.entry(link).or_default();
+        let burst = self.bursts.get_or_default(link);
         if burst.sent_at != ctx.now {
             (burst.sent_at, burst.messages) = (ctx.now, 0);
         }

@@ -1,6 +1,5 @@
 //! Carries packets between the drivers and nodes that have connections, as sockets do between processes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
@@ -11,6 +10,7 @@ use crate::cluster::scenario::Process;
 use crate::driver::DriverInput;
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use crate::model::lease::GrantDecision;
+use crate::model::sorted::SortedMap;
 use crate::node::{Node, NodeOutput};
 
 impl Cluster {
@@ -222,12 +222,12 @@ fn last_bytes(
     drivers: usize,
     now: u64,
     wall_clock: u64,
-) -> BTreeMap<usize, Vec<u8>> {
-    let mut bytes = BTreeMap::<_, Vec<_>>::new();
+) -> SortedMap<usize, Vec<u8>> {
+    let mut bytes = SortedMap::<_, Vec<_>>::new();
     let mut transmit = |node: &mut Node| {
         for driver in 0..drivers {
             while let Some(packet) = node.poll_transmit(now, wall_clock, driver) {
-                bytes.entry(driver).or_default().extend_from_slice(&packet);
+                bytes.get_or_default(driver).extend_from_slice(&packet);
             }
         }
     };

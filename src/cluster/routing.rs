@@ -287,7 +287,7 @@ impl Cluster {
     }
 
     pub(super) fn publish_topology(&mut self) {
-        self.stream_to_drivers(None, &Input::Topology(self.topology.clone()));
+        self.stream_to_drivers(None, &Input::Topology(self.topology.clone().into()));
     }
 
     /// Sends a stored revision to all watchers.

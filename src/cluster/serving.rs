@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::cluster::queue::{MICROS_PER_MILLI, Micros};
 use crate::model::batch::{HolderExpirations, LeaseBatch};
-use crate::model::diff::{LeaseChanges, diff};
+use crate::model::diff::{HeldLease, HolderChanges, LeaseChanges, diff};
 use crate::model::group_map::{GroupMap, GroupSet};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
-use crate::model::lease::Lease;
 use crate::model::row::Row;
 
 /// The groups that no node serves.
@@ -192,22 +191,30 @@ impl KnownLeases {
             true => last_changes.clone(),
             false => diff(&self.batch, node.batch).into(),
         };
-        let is_valid = |it: &&Lease| {
-            it.accepted && it.holder_id == node.id && it.expiration.physical() > physical
-        };
-        for change in changes.of_holder(node.id) {
-            stopped.extend(
-                change
-                    .old
-                    .as_ref()
-                    .filter(is_valid)
-                    .map(|it| (it.group, now)),
-            );
-            started.extend(change.new.as_ref().filter(is_valid).map(|it| it.group));
-        }
+        let HolderChanges { old, new } = changes.of_holder(node.id);
+        let is_valid = |it: &&HeldLease| it.expiration.physical() > physical;
+        stopped.extend(old.iter().filter(is_valid).map(|it| (it.group, now)));
+        started.extend(new.iter().filter(is_valid).map(|it| it.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
-        let expired = self.expiring(|it| it <= before.max(physical));
-        let expired: Vec<_> = expired.map(|(row, _)| row.group()).collect();
+        let has_expired = |expiration: u64| expiration <= before.max(physical);
+        let (old, common) = (&self.batch, self.batch.common_expiration());
+        let is_common_valid_again =
+            has_expired(common.physical()) && node.batch.common_expiration().physical() > physical;
+        let expired: Vec<_> = if physical < before || is_common_valid_again {
+            let rows = self.expiring(has_expired);
+            rows.map(|(row, _)| row.group()).collect()
+        } else if self.expirations().any(has_expired) {
+            let is_same = |a: &Row, b: &Row| {
+                a.own_expiration() == b.own_expiration() || a.start() != b.start()
+            };
+            let rows = old.rows().differences(node.batch.rows(), is_same);
+            rows.filter_map(|(row, _)| row)
+                .filter(|row| self.holds(row) && has_expired(row.expiration(common).physical()))
+                .map(Row::group)
+                .collect()
+        } else {
+            Vec::new()
+        };
         self.set(now, Some(node));
         started.extend(expired.into_iter().filter(|group| self.serves(*group)));
     }
@@ -426,6 +433,7 @@ impl ServingState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::lease::Lease;
     use crate::model::workload::Workload;
 
     const SECOND: Micros = 1_000_000;

@@ -66,11 +66,13 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     let dictionary = batch.dictionary();
     let names = dictionary.names().iter().map(|name| encode_text(name));
     let names = names.collect::<Result<Vec<_>, _>>()?;
-    let holders = dictionary.nodes().iter().map(|node| {
+    let before_group = [&(GROUP_SIZE as i32).to_le_bytes(), &GROUP_PREFIX[..]].concat();
+    // For each holder, all bytes between the expiration and the group's numbers of a lease without a candidate.
+    let middles = dictionary.nodes().iter().map(|node| {
         let id = encode_text(&node.id.to_string())?;
-        Ok([&names[node.name as usize][..], &id].concat())
+        Ok([&names[node.name as usize][..], &id, &NO_TEXT, &before_group].concat())
     });
-    let holders = holders.collect::<Result<Vec<_>, _>>()?;
+    let middles = middles.collect::<Result<Vec<_>, _>>()?;
     out.reserve(naive_size(batch));
     out.extend_from_slice(&encode_len("a number of leases", batch.len())?);
     batch.rows_in_arrival_order().for_each(|row| {
@@ -78,13 +80,12 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
         out.extend_from_slice(&row.packed_start().to_le_bytes());
         let expiration = row.expiration(batch.common_expiration());
         out.extend_from_slice(&expiration.packed().to_le_bytes());
-        out.extend_from_slice(&holders[row.holder() as usize]);
-        match row.candidate() {
-            Some(candidate) => out.extend_from_slice(&names[candidate as usize]),
-            None => out.extend_from_slice(&NO_TEXT),
+        out.extend_from_slice(&middles[row.holder() as usize]);
+        if let Some(candidate) = row.candidate() {
+            out.truncate(out.len() - NO_TEXT.len() - before_group.len());
+            out.extend_from_slice(&names[candidate as usize]);
+            out.extend_from_slice(&before_group);
         }
-        out.extend_from_slice(&(GROUP_SIZE as i32).to_le_bytes());
-        out.extend_from_slice(GROUP_PREFIX);
         out.extend_from_slice(&row.group().partition().to_be_bytes());
         out.extend_from_slice(&row.group().object().to_be_bytes());
     });

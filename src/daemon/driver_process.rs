@@ -1,6 +1,5 @@
 //! [`DriverProcess`]: the [`Driver`] of `leasehold driver`, with its sockets, its timers and the stored tables.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -29,6 +28,7 @@ use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::{Lease, StopProlongation};
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::topology::ReaderVersion;
 use crate::placement::lost_leases::Members;
 use crate::placement::messages::{DriverEvent, Input, Output, StoreReply};
@@ -42,9 +42,9 @@ pub struct DriverProcess {
     metadata: ClusterMetadata,
     catalog: Catalog,
     metadata_changes: Sender<Change>,
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: SortedMap<ConnectionId, Connection>,
     /// When each connection has something to send.
-    timers: BTreeSet<(Micros, ConnectionId)>,
+    timers: SortedSet<(Micros, ConnectionId)>,
     started_at: Micros,
     now: Micros,
     next_tick_at: Micros,
@@ -93,8 +93,8 @@ impl DriverProcess {
             catalog: metadata.to_catalog()?,
             metadata_changes: MetadataSync::start(store, metadata.clone(), commands.clone())?,
             metadata,
-            connections: BTreeMap::new(),
-            timers: BTreeSet::new(),
+            connections: SortedMap::new(),
+            timers: SortedSet::new(),
             started_at: now,
             now,
             clock_offset: 0,
@@ -229,7 +229,7 @@ impl DriverProcess {
             .node_names()
             .into_iter()
             .chain(metadata.node_names())
-            .collect::<BTreeSet<_>>()
+            .collect::<SortedSet<_>>()
         {
             let state = metadata.member_states.of(&name);
             if state != self.metadata.member_states.of(&name) {
@@ -269,7 +269,7 @@ impl DriverProcess {
         let is_member = |name: &&NodeName| {
             !matches!(states.of(name), MemberState::Removed | MemberState::Joining)
         };
-        let names: BTreeSet<_> = (self.members.nodes.iter().filter(is_member).chain(stored))
+        let names: SortedSet<_> = (self.members.nodes.iter().filter(is_member).chain(stored))
             .cloned()
             .collect();
         self.members.node_count = names.len().max(self.metadata.node_count());
@@ -539,7 +539,7 @@ impl StateMachine for DriverProcess {
         let members = self.driver.members();
         let states = &self.metadata.member_states;
         let known = self.members.nodes.iter().chain(members.keys());
-        let names: BTreeSet<_> = (known.chain(states.with_state(MemberState::Joining)))
+        let names: SortedSet<_> = (known.chain(states.with_state(MemberState::Joining)))
             .filter(|name| states.of(name) != MemberState::Removed)
             .collect();
         let reporting = members.values().filter(|member| member.status.is_some());
@@ -600,7 +600,7 @@ impl StateMachine for DriverProcess {
             .connections
             .iter()
             .filter_map(|(id, it)| Some((&endpoint.peer(*id)?.node.name, it.peer)));
-        let addresses: BTreeMap<_, _> = connected.collect();
+        let addresses: SortedMap<_, _> = connected.collect();
         for peer in &mut peers {
             // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
             let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());

@@ -1,6 +1,5 @@
 //! `OutageLog`: shows the outages that the drivers of this process report, and logs the begin and the end of each once.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,6 +8,7 @@ use tracing::{info, warn};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::view::{LiveEvent, View};
 use crate::model::hlc::MAX_PHYSICAL;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::DriverEvent;
 use crate::placement::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
 use crate::placement::record::outages;
@@ -25,7 +25,7 @@ pub struct OutageLog {
     /// Whether the drivers are simulated. The process then outlives them, and cluster time ends with the process.
     is_simulated: bool,
     /// The outages that have not ended, by number.
-    open: BTreeMap<u64, Arc<OutageRecord>>,
+    open: SortedMap<u64, Arc<OutageRecord>>,
     /// Whether one has begun or changed since [`take_unstored`](Self::take_unstored).
     has_changed: bool,
     /// The highest number and the latest end that were shown, or stored at the start; the time of the last write.

@@ -118,13 +118,16 @@ impl Registration {
         let (store, revision) = (self.store.clone(), self.revision.load(Ordering::Relaxed));
         let (sender, result) = channel();
         spawn("withdraw", move || {
-            let _ = sender.send(store.invoke(Transaction {
+            let outcome = store.invoke(Transaction {
                 conditions: vec![Condition::ModRevision(KEY.into(), revision)],
                 success: vec![Op::Delete(KEY.into())],
                 ..Transaction::default()
-            }));
+            });
+            if outcome.is_ok() {
+                let _ = sender.send(());
+            }
         });
-        if !matches!(result.recv_timeout(WITHDRAWAL_TIMEOUT), Ok(Ok(_))) {
+        if result.recv_timeout(WITHDRAWAL_TIMEOUT).is_err() {
             debug!("the registration of the nodes could not be removed from the store");
         }
     }

@@ -1,7 +1,6 @@
 //! `StoreClient`: the store calls of the event loop, the watch, and the batches that were written and watched.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +21,7 @@ use crate::metastorage::faulty::{FaultyStore, StoreFaults};
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Metastorage, Revision, StoreError, Watch};
 use crate::model::diff::LeaseUpdate;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::{StoreReply, StoreRequest};
 use crate::placement::outages::{OutageProgress, OutageRecord};
 use crate::placement::record::watch::{LeaseEvent, WatchDecoder};
@@ -102,9 +102,9 @@ pub struct StoreClient {
     /// The latest batch from the watch.
     latest_batch: Option<Arc<LeaseUpdate>>,
     /// Batches that this process has stored and that the watch has not delivered yet.
-    unmatched_writes: BTreeMap<Revision, WriteStats>,
+    unmatched_writes: SortedMap<Revision, WriteStats>,
     /// Batches from the watch whose [`WriteStats`] are not known yet.
-    unmatched_batches: BTreeMap<Revision, ReceivedBatch>,
+    unmatched_batches: SortedMap<Revision, ReceivedBatch>,
 }
 
 /// The result of a store call, or an event of the watch.
@@ -227,8 +227,8 @@ impl StoreClient {
             is_metadata_dirty: false,
             is_metadata_write_pending: false,
             latest_batch: leases.map(|(_, update)| update.clone()),
-            unmatched_writes: BTreeMap::new(),
-            unmatched_batches: BTreeMap::new(),
+            unmatched_writes: SortedMap::new(),
+            unmatched_batches: SortedMap::new(),
         })
     }
 
@@ -380,7 +380,7 @@ impl StoreClient {
             time,
         };
         // The watch delivers revisions in order: it has skipped earlier writes that are still here.
-        self.unmatched_writes = self.unmatched_writes.split_off(&update.revision);
+        (self.unmatched_writes).retain(|revision, _| *revision >= update.revision);
         if let Some(write) = self.unmatched_writes.remove(&update.revision) {
             return Some((write, batch));
         }

@@ -1,6 +1,6 @@
 //! The read view: everything that the server and the live line show of the daemon.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupKind;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::placement::outages::{Outage, OutageRecord};
 use crate::placement::record::SizeRow;
 use crate::sketch::statistics::KeySnapshot;
@@ -803,7 +804,7 @@ pub struct Exchange {
 }
 
 /// The latest known load of each node.
-pub type NodeLoads = BTreeMap<NodeName, NodeLoad>;
+pub type NodeLoads = SortedMap<NodeName, NodeLoad>;
 
 /// The latest known load of a node.
 #[derive(Clone, Debug)]

@@ -1,6 +1,5 @@
 //! `ViewUpdater`: keeps the read view, the metrics and the log up to date.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,8 +23,10 @@ use crate::model::batch::LeaseBatch;
 use crate::model::diff::{
     LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
 };
-use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::group_map::GroupSet;
+use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::{DriverEvent, StoreReply};
 use crate::placement::record::StoredState;
 use crate::placement::record::watch::LeaseEvent;
@@ -63,9 +64,9 @@ pub struct ViewUpdater {
     /// The outages.
     pub outages: OutageLog,
     /// Groups whose offered holder has named another node.
-    redirected: BTreeSet<GroupId>,
+    redirected: GroupSet,
     /// Latest id and number of starts of each node.
-    starts: BTreeMap<NodeName, (NodeId, u64)>,
+    starts: SortedMap<NodeName, (NodeId, u64)>,
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
@@ -95,8 +96,8 @@ impl ViewUpdater {
             store_error: None,
             accepted: LeasesByHolder::new(),
             outages: OutageLog::new(view.clone(), cluster.as_cluster().is_some()),
-            redirected: BTreeSet::new(),
-            starts: BTreeMap::new(),
+            redirected: GroupSet::default(),
+            starts: SortedMap::new(),
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
             synced_at: now(),
@@ -301,7 +302,7 @@ impl ViewUpdater {
     /// Counts how leases have ended, and who holds how many.
     fn count_changes(&mut self, cluster: &dyn StateMachine, update: &LeaseUpdate) {
         let metrics = self.view.metrics();
-        let mut negotiations = BTreeMap::<_, u64>::new();
+        let mut negotiations = SortedMap::<_, u64>::new();
         for LeaseChange { old, new } in update.changes.iter() {
             let is_same = |new: &&Lease| old.as_ref().is_some_and(|old| old.start == new.start);
             let continued = new.as_ref().filter(is_same);
@@ -319,7 +320,7 @@ impl ViewUpdater {
                 };
                 if let Some(result) = result {
                     self.redirected.remove(&lease.group);
-                    *negotiations.entry(result).or_default() += 1;
+                    *negotiations.get_or_default(result) += 1;
                 }
             }
             if let Some(lease) = new.as_ref().filter(|lease| lease.accepted) {
@@ -764,9 +765,10 @@ fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
             *held.entry(holder).or_default() += counts.on_common as u64;
         }
     }
-    let own = batch.accepted_with_own_expiration().iter();
-    for row in own.filter(|row| row.own_expiration().is_some_and(|it| it.physical() > time)) {
-        *held.entry(batch.holder_id(row)).or_default() += 1;
+    for (holder, expiration, count) in batch.own_expirations() {
+        if expiration.physical() > time {
+            *held.entry(holder).or_default() += count as u64;
+        }
     }
     Some(held)
 }

@@ -49,8 +49,8 @@ impl DriverClock {
         let of_machine = |status: &NodeStatus| status.ahead_of_machine_ms.saturating_sub(added_ms);
         let of_cluster =
             |status: &NodeStatus| status.ahead_of_cluster_ms.unwrap_or(of_machine(status));
-        let machine = judge(statuses.clone().map(of_machine), max_skew_ms);
-        self.state = match judge(statuses.map(of_cluster), max_skew_ms) {
+        let machine = judge(statuses.clone().map(of_machine).collect(), max_skew_ms);
+        self.state = match judge(statuses.map(of_cluster).collect(), max_skew_ms) {
             ClockState::Right if self.stored_ms > time_ms + max_skew_ms => {
                 ClockState::Wrong(-(self.stored_ms - time_ms).cast_signed())
             }
@@ -68,8 +68,7 @@ impl DriverClock {
 }
 
 /// Wrong if more than half of the offsets are above the maximum skew. Then it has the smallest of these.
-fn judge(offsets: impl Iterator<Item = i64>, max_skew_ms: u64) -> ClockState {
-    let mut offsets: Vec<i64> = offsets.collect();
+fn judge(mut offsets: Vec<i64>, max_skew_ms: u64) -> ClockState {
     offsets.sort_by_key(|offset| offset.unsigned_abs());
     match offsets.get(offsets.len().saturating_sub(1) / 2) {
         None => ClockState::Unknown,

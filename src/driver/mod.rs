@@ -10,8 +10,6 @@
 pub mod clock;
 pub mod membership;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 
 use crate::driver::clock::{ClockState, DriverClock};
@@ -22,6 +20,7 @@ use crate::exchange::driver_connection::StoredLeases;
 use crate::exchange::endpoint::{ConnectionId, Endpoint};
 use crate::exchange::message::{Heartbeat, NodeMessage, Offer};
 use crate::model::ids::{Incarnation, NodeName};
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::{MICROS_PER_MILLI, Timings};
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::driver::PlacementDriver;
@@ -113,7 +112,7 @@ pub struct Driver {
     /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
     is_reported_wrong: bool,
     /// Connections with bytes to send.
-    ready: BTreeSet<ConnectionId>,
+    ready: SortedSet<ConnectionId>,
 }
 
 impl Driver {
@@ -132,7 +131,7 @@ impl Driver {
             clocks: None,
             measured_from: 0,
             is_reported_wrong: false,
-            ready: BTreeSet::new(),
+            ready: SortedSet::new(),
         };
         driver.update_members();
         driver
@@ -149,7 +148,7 @@ impl Driver {
     }
 
     /// The nodes that have connected.
-    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
+    pub fn members(&self) -> &SortedMap<NodeName, Member> {
         self.membership.members()
     }
 
@@ -191,7 +190,7 @@ impl Driver {
         let now = clocks.monotonic;
         match input {
             DriverInput::Placement(Input::Topology(watchers)) => {
-                self.watchers = watchers;
+                self.watchers = *watchers;
                 self.update_topology(clocks, out);
             }
             DriverInput::Placement(Input::Tick) => {
@@ -436,7 +435,7 @@ impl Driver {
 
     fn update_topology(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         self.topology = self.watchers.clone();
-        for (name, member) in self.membership.members() {
+        for (name, member) in self.membership.members().iter() {
             let (name, id) = (name.clone(), member.id);
             if member.is_up {
                 // The node does not read the store, so it does not limit the format.
@@ -447,7 +446,7 @@ impl Driver {
         }
         out.push(DriverOutput::Topology(self.topology.clone()));
         self.check_clock(clocks, out);
-        self.step_placement(clocks, Input::Topology(self.topology.clone()), out);
+        self.step_placement(clocks, Input::Topology(self.topology.clone().into()), out);
     }
 
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {

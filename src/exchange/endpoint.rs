@@ -1,7 +1,5 @@
 //! All connections of a driver's process to nodes.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use crate::exchange::config::ConnectionConfig;
@@ -11,6 +9,7 @@ use crate::exchange::message::{Hello, NodeMessage, Offer};
 use crate::exchange::stats::{Label, Peer, PeerState, TrafficCounts};
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::Prepare;
+use crate::model::sorted::SortedMap;
 
 /// Time after which a sender whose connection is full checks its time-outs, microseconds.
 pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
@@ -28,13 +27,13 @@ pub struct Endpoint {
     /// Whether leases are sent: only the active driver does so.
     active: bool,
     latest: Option<PublishedLeases>,
-    connections: BTreeMap<ConnectionId, DriverConnection>,
+    connections: SortedMap<ConnectionId, DriverConnection>,
     /// Traffic of connections that were removed.
     closed_counts: TrafficCounts,
     /// All nodes that have ever connected.
-    peers: BTreeMap<NodeName, Peer>,
+    peers: SortedMap<NodeName, Peer>,
     /// The previous process of each node.
-    replaced: BTreeMap<NodeName, NodeId>,
+    replaced: SortedMap<NodeName, NodeId>,
 }
 
 impl Endpoint {
@@ -44,10 +43,10 @@ impl Endpoint {
             config,
             active: false,
             latest: None,
-            connections: BTreeMap::new(),
+            connections: SortedMap::new(),
             closed_counts: TrafficCounts::default(),
-            peers: BTreeMap::new(),
-            replaced: BTreeMap::new(),
+            peers: SortedMap::new(),
+            replaced: SortedMap::new(),
         }
     }
 
@@ -153,7 +152,7 @@ impl Endpoint {
             self.replaced.insert(peer.name.clone(), earlier.id);
         }
         peer.connections = 1 + earlier.map_or(0, |earlier| earlier.connections);
-        for (other, connection) in &mut self.connections {
+        for (other, connection) in self.connections.iter_mut() {
             if *other == id || connection.name() != Some(&peer.name) {
                 continue;
             }
@@ -244,7 +243,7 @@ impl Endpoint {
     /// connection's queue but have not arrived.
     pub fn peers(&self, in_flight: impl Fn(ConnectionId) -> usize) -> Vec<Peer> {
         let mut peers = self.peers.clone();
-        for (id, connection) in &self.connections {
+        for (id, connection) in self.connections.iter() {
             let peer = connection.name().and_then(|name| peers.get_mut(name));
             if let Some(peer) = peer.filter(|peer| connection.is_node(peer.id)) {
                 let queued_bytes = connection.inner.queued_bytes();
@@ -269,7 +268,7 @@ impl Endpoint {
 fn add_traffic(connection: &DriverConnection, counts: &mut TrafficCounts) {
     let unknown = || NodeName::from("unknown");
     let peer = connection.name().cloned().unwrap_or_else(unknown);
-    for ((direction, kind, compression), stats) in &connection.inner.traffic {
+    for ((direction, kind, compression), stats) in connection.inner.traffic.iter() {
         let label = Label {
             peer: peer.clone(),
             locality: connection.inner.locality,

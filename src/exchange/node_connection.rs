@@ -1,7 +1,5 @@
 //! The node's side of a connection to a driver, with its copy of the leases that it holds.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use crate::exchange::compression::Locality;
@@ -14,8 +12,8 @@ use crate::exchange::message::{
 use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, Version};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseUpdate, diff};
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation};
 
 /// Heartbeat interval until the driver sends its own setting, milliseconds.
@@ -209,7 +207,7 @@ struct LeaseReplica {
     revision: u64,
     batch: LeaseBatch,
     /// Changes of a revision whose last message has not arrived yet.
-    pending_changes: BTreeMap<GroupId, Option<Lease>>,
+    pending_changes: GroupMap<Option<Lease>>,
 }
 
 impl LeaseReplica {

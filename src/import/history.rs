@@ -1,14 +1,14 @@
 //! Stores imported batches as a driver with the layout `full` would have stored them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::codec::record::encode_record;
 use crate::codec::{Decoded, naive_size};
 use crate::metastorage::sled::{HistoryWriter, SledStore};
 use crate::metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupSet;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
 use crate::placement::messages::{Cause, RecordKind};
 use crate::placement::record::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 
@@ -24,7 +24,7 @@ pub(crate) struct History {
     time: HybridTimestamp,
     batches: Option<ImportedBatches>,
     /// Groups whose first lease is not accepted yet.
-    new_groups: BTreeSet<GroupId>,
+    new_groups: GroupSet,
 }
 
 /// What is known of at least one stored batch.
@@ -47,7 +47,7 @@ impl History {
             revision: 0,
             time: HybridTimestamp::MIN,
             batches: None,
-            new_groups: BTreeSet::new(),
+            new_groups: GroupSet::default(),
         })
     }
 
@@ -166,7 +166,7 @@ const fn new_entry(revision: Revision, key: Bytes, value: Bytes) -> Entry {
 fn find_cause(
     old: &LeaseBatch,
     new: &LeaseBatch,
-    new_groups: &mut BTreeSet<GroupId>,
+    new_groups: &mut GroupSet,
 ) -> (Cause, Option<HybridTimestamp>) {
     let (mut cause, mut prolonged_until) = (Cause::default(), None);
     for pair in old.rows().differences(new.rows(), |_, _| false) {

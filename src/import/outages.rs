@@ -4,12 +4,12 @@
 //! each tick during a pending write, Ignite's driver sends another one, which fails. So a batch was stored no earlier than
 //! the last of the failed invokes that follow it at each tick.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::batch::LeaseBatch;
-use crate::model::ids::GroupId;
+use crate::model::group_map::GroupSet;
+use crate::model::sorted::SortedMap;
 use crate::model::timings::Timings;
 use crate::model::topology::Assignments;
 use crate::placement::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
@@ -28,8 +28,8 @@ pub(super) struct DumpOutages {
     /// Number of times that leases expired where batches may be missing.
     pub unknown_periods: u64,
     /// The groups whose assignment was deleted.
-    pub dropped: BTreeSet<GroupId>,
-    records: BTreeMap<u64, Arc<OutageRecord>>,
+    pub dropped: GroupSet,
+    records: SortedMap<u64, Arc<OutageRecord>>,
 }
 
 struct LastBatch {
@@ -48,8 +48,8 @@ impl DumpOutages {
             previous: None,
             has_gap: false,
             unknown_periods: 0,
-            dropped: BTreeSet::new(),
-            records: BTreeMap::new(),
+            dropped: GroupSet::default(),
+            records: SortedMap::new(),
         }
     }
 

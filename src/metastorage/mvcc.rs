@@ -228,7 +228,8 @@ pub fn decide<H: History>(
             Op::GetPrefix(prefix) => {
                 let stored = range(history, &Range::prefix(prefix), revision)?;
                 let stored = stored.into_iter().map(|entry| (entry.key.clone(), entry));
-                let mut entries: BTreeMap<_, _> = stored.collect();
+                let mut entries = BTreeMap::new();
+                entries.extend(stored);
                 for (key, written) in writes.iter().filter(|(key, _)| key.starts_with(prefix)) {
                     match written {
                         Some(entry) => entries.insert(key.clone(), entry.clone()),

@@ -1,6 +1,6 @@
 //! All leases of a cluster at one revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -203,23 +203,23 @@ impl LeaseBatch {
     /// The expirations of the accepted leases. They are in no order and can repeat.
     pub(crate) fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
         let common = self.holders_on_common().next().map(|_| self.common);
-        let own = self.accepted_with_own_expiration().iter();
-        common
-            .into_iter()
-            .chain(own.filter_map(Row::own_expiration))
+        let own = self.own_expirations().map(|(_, expiration, _)| expiration);
+        common.into_iter().chain(own)
+    }
+
+    /// The own expirations of accepted leases, each with a holder and the number of its leases.
+    pub(crate) fn own_expirations(&self) -> impl Iterator<Item = (NodeId, HybridTimestamp, usize)> {
+        let counts = self.rows.summary().own_expirations.iter();
+        counts.map(|((holder, own), count)| (self.dictionary.node(*holder).0, *own, *count))
     }
 
     /// The expirations of the accepted leases of one node.
     pub(crate) fn expirations_of(&self, holder: NodeId) -> HolderExpirations {
-        let own = self.accepted_with_own_expiration().iter();
-        let own = own.filter(|row| self.holder_id(row) == holder);
-        let mut expirations = HolderExpirations {
+        let own = self.own_expirations().filter(|(id, ..)| *id == holder);
+        HolderExpirations {
             has_common: self.holders_on_common().any(|(id, _)| id == holder),
-            own: BTreeSet::new(),
-        };
-        // Unlike `collect`, this does not copy and sort the many equal ones.
-        expirations.own.extend(own.filter_map(Row::own_expiration));
-        expirations
+            own: own.map(|(_, expiration, _)| expiration).collect(),
+        }
     }
 
     /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
@@ -234,7 +234,7 @@ impl LeaseBatch {
     }
 
     /// The accepted leases that have an own expiration, ascending by group.
-    pub(crate) fn accepted_with_own_expiration(&self) -> &[Row] {
+    pub(crate) fn accepted_with_own_expiration(&self) -> &Rows {
         &self.rows.summary().with_own_expiration
     }
 
@@ -243,11 +243,13 @@ impl LeaseBatch {
         &self,
         matches: impl Fn(HybridTimestamp) -> bool,
     ) -> impl Iterator<Item = &Row> {
-        let (all, own) = match matches(self.common) && self.holders_on_common().next().is_some() {
-            true => (Some(self.rows.iter()), &[][..]),
-            false => (None, self.accepted_with_own_expiration()),
+        let rows = if matches(self.common) && self.holders_on_common().next().is_some() {
+            self.rows.iter()
+        } else if self.own_expirations().any(|(_, own, _)| matches(own)) {
+            self.accepted_with_own_expiration().iter()
+        } else {
+            self.rows.iter_from(self.len())
         };
-        let rows = all.into_iter().flatten().chain(own);
         rows.filter(move |row| row.is_accepted() && matches(row.expiration(self.common)))
     }
 
@@ -401,7 +403,7 @@ impl PartialEq for LeaseBatch {
 #[derive(Debug, Default)]
 pub(crate) struct HolderExpirations {
     has_common: bool,
-    own: BTreeSet<HybridTimestamp>,
+    own: Vec<HybridTimestamp>,
 }
 
 impl HolderExpirations {
@@ -414,11 +416,21 @@ impl HolderExpirations {
 
 /// The most frequent value and its count. Of equally frequent ones, the smallest.
 pub(crate) fn most_frequent<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<(T, usize)> {
-    let mut values: Vec<T> = values.collect();
-    values.sort_unstable();
-    let runs = values.chunk_by(|a, b| a == b);
-    let longest = runs.reduce(|best, run| if run.len() > best.len() { run } else { best })?;
-    Some((*longest.first()?, longest.len()))
+    // Equal values mostly follow each other, so there are few runs to sort.
+    let mut runs: Vec<(T, usize)> = Vec::new();
+    values.for_each(|value| match runs.last_mut() {
+        Some((last, count)) if *last == value => *count += 1,
+        _ => runs.push((value, 1)),
+    });
+    longest_total(runs)
+}
+
+/// The value whose runs are the longest together. Not generic over an iterator, so that the sort is compiled once for a type.
+fn longest_total<T: Ord + Copy>(mut runs: Vec<(T, usize)>) -> Option<(T, usize)> {
+    runs.sort_unstable_by_key(|(value, _)| *value);
+    let totals = runs.chunk_by(|a, b| a.0 == b.0);
+    let totals = totals.map(|runs| (runs[0].0, runs.iter().map(|(_, count)| count).sum()));
+    totals.reduce(|best, total| if total.1 > best.1 { total } else { best })
 }
 
 /// Why leases can't form a batch.
@@ -470,6 +482,12 @@ mod tests {
         let leases = [lease(1, "a", 9), lease(2, "a", 8)];
         let batch = LeaseBatch::from_leases(&leases).unwrap();
         assert_eq!(batch.common_expiration(), ts(8));
+    }
+
+    #[test]
+    fn most_frequent_value_counts_all_its_runs() {
+        assert_eq!(most_frequent([2, 1, 1, 2, 3, 2].into_iter()), Some((2, 3)));
+        assert_eq!(most_frequent([2, 2, 1, 3, 1].into_iter()), Some((1, 2)));
     }
 
     #[test]

@@ -56,35 +56,102 @@ pub struct LeaseChanges(Arc<SharedChanges>);
 
 #[derive(Debug, Default)]
 struct SharedChanges {
-    list: Vec<LeaseChange>,
-    /// Positions of the changes in which a node has an accepted lease, before or after.
-    by_holder: OnceLock<BTreeMap<NodeId, Vec<u32>>>,
+    /// Set if all leases of this batch are new. `list` is then made on first use: it takes 160 bytes for each lease.
+    first_batch: Option<LeaseBatch>,
+    list: OnceLock<Vec<LeaseChange>>,
+    by_holder: OnceLock<BTreeMap<NodeId, HolderChanges>>,
     has_offers: OnceLock<bool>,
 }
 
+/// The accepted leases of one node among the changes, ascending by group.
+#[derive(PartialEq, Debug, Default)]
+pub(crate) struct HolderChanges {
+    /// Those before the changes.
+    pub old: Vec<HeldLease>,
+    /// Those after the changes.
+    pub new: Vec<HeldLease>,
+}
+
+/// An accepted lease of a known holder.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) struct HeldLease {
+    pub group: GroupId,
+    pub start: HybridTimestamp,
+    pub expiration: HybridTimestamp,
+}
+
+impl HeldLease {
+    /// The lease of a row of a batch.
+    pub fn of_row(row: &Row, batch: &LeaseBatch) -> Self {
+        Self {
+            group: row.group(),
+            start: row.start(),
+            expiration: row.expiration(batch.common_expiration()),
+        }
+    }
+
+    fn of(lease: &Lease) -> Self {
+        Self {
+            group: lease.group,
+            start: lease.start,
+            expiration: lease.expiration,
+        }
+    }
+}
+
 impl LeaseChanges {
+    /// The changes from no leases to those of a batch. O(1).
+    pub(crate) fn all_of(batch: LeaseBatch) -> Self {
+        Self(Arc::new(SharedChanges {
+            first_batch: Some(batch),
+            ..SharedChanges::default()
+        }))
+    }
+
+    /// Number of changes.
+    pub(crate) fn count(&self) -> usize {
+        (self.0.first_batch.as_ref()).map_or_else(|| self.len(), LeaseBatch::len)
+    }
+
     /// The changes of a node's accepted leases.
-    pub(crate) fn of_holder(&self, holder: NodeId) -> impl Iterator<Item = &LeaseChange> {
-        let by_holder = self.0.by_holder.get_or_init(|| {
-            let mut by_holder = BTreeMap::<_, Vec<_>>::new();
-            for (position, change) in (0..).zip(self.iter()) {
-                let holder =
-                    |it: &Option<Lease>| Some(it.as_ref().filter(|it| it.accepted)?.holder_id);
-                let (old, new) = (holder(&change.old), holder(&change.new));
-                for holder in old.into_iter().chain(new.filter(|_| new != old)) {
-                    by_holder.entry(holder).or_default().push(position);
-                }
+    pub(crate) fn of_holder(&self, holder: NodeId) -> &HolderChanges {
+        static NONE: HolderChanges = HolderChanges {
+            old: Vec::new(),
+            new: Vec::new(),
+        };
+        let by_holder = self.0.by_holder.get_or_init(|| self.group_by_holder());
+        by_holder.get(&holder).unwrap_or(&NONE)
+    }
+
+    fn group_by_holder(&self) -> BTreeMap<NodeId, HolderChanges> {
+        let mut by_holder = BTreeMap::<_, HolderChanges>::new();
+        if let Some(batch) = &self.0.first_batch {
+            for row in batch.rows().iter().filter(|row| row.is_accepted()) {
+                let changes = by_holder.entry(batch.holder_id(row)).or_default();
+                changes.new.push(HeldLease::of_row(row, batch));
             }
-            by_holder
-        });
-        let positions = by_holder.get(&holder).into_iter().flatten();
-        positions.filter_map(|position| self.get(*position as usize))
+            return by_holder;
+        }
+        for LeaseChange { old, new } in self.iter() {
+            if let Some(lease) = old.as_ref().filter(|it| it.accepted) {
+                let changes = by_holder.entry(lease.holder_id).or_default();
+                changes.old.push(HeldLease::of(lease));
+            }
+            if let Some(lease) = new.as_ref().filter(|it| it.accepted) {
+                let changes = by_holder.entry(lease.holder_id).or_default();
+                changes.new.push(HeldLease::of(lease));
+            }
+        }
+        by_holder
     }
 
     /// Whether a new or changed lease is not accepted.
     pub(crate) fn has_offers(&self) -> bool {
         let is_offer = |it: &LeaseChange| it.new.as_ref().is_some_and(|lease| !lease.accepted);
-        *self.0.has_offers.get_or_init(|| self.iter().any(is_offer))
+        *self.0.has_offers.get_or_init(|| match &self.0.first_batch {
+            Some(batch) => !batch.rows().iter().all(Row::is_accepted),
+            None => self.iter().any(is_offer),
+        })
     }
 
     /// Whether one is a clone of the other.
@@ -96,7 +163,7 @@ impl LeaseChanges {
 impl From<Vec<LeaseChange>> for LeaseChanges {
     fn from(list: Vec<LeaseChange>) -> Self {
         Self(Arc::new(SharedChanges {
-            list,
+            list: list.into(),
             ..SharedChanges::default()
         }))
     }
@@ -106,7 +173,10 @@ impl Deref for LeaseChanges {
     type Target = [LeaseChange];
 
     fn deref(&self) -> &[LeaseChange] {
-        &self.0.list
+        self.0.list.get_or_init(|| match &self.0.first_batch {
+            Some(batch) => diff(&LeaseBatch::default(), batch),
+            None => Vec::new(),
+        })
     }
 }
 
@@ -246,6 +316,24 @@ mod tests {
         );
         assert_eq!(changes[1].old, Some(leases[7].clone()));
         assert_eq!(diff(&altered, &batch).len(), 2);
+    }
+
+    #[test]
+    fn changes_of_a_first_batch_are_those_from_an_empty_one() {
+        for workload in [Workload::Steady, Workload::Churn] {
+            let batch = workload.with_tables(4);
+            let listed = LeaseChanges::from(diff(&LeaseBatch::default(), &batch));
+            let first = LeaseChanges::all_of(batch.clone());
+            assert_eq!(
+                (first.count(), first.has_offers()),
+                (listed.len(), listed.has_offers())
+            );
+            for node in batch.dictionary().nodes() {
+                assert_eq!(first.of_holder(node.id), listed.of_holder(node.id));
+            }
+            assert!(first.0.list.get().is_none());
+            assert_eq!(first[..], listed[..]);
+        }
     }
 
     #[test]

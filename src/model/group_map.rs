@@ -157,6 +157,14 @@ impl<V> GroupMap<V> {
         &mut page.entries[index].1
     }
 
+    /// The value of a group. If it has none, it gets the default value first.
+    pub fn get_or_default(&mut self, group: GroupId) -> &mut V
+    where
+        V: Default,
+    {
+        self.get_or_insert_with(group, V::default)
+    }
+
     /// Sets the value of a group. Returns the previous one.
     pub fn insert(&mut self, group: GroupId, value: V) -> Option<V> {
         let position = self.find_or_add_page(group);
@@ -252,6 +260,8 @@ impl<V: PartialEq> PartialEq for GroupMap<V> {
     }
 }
 
+impl<V: Eq> Eq for GroupMap<V> {}
+
 impl<V: fmt::Debug> fmt::Debug for GroupMap<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
@@ -273,25 +283,34 @@ impl<V> FromIterator<(GroupId, V)> for GroupMap<V> {
 }
 
 /// A set of groups, in ascending order.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct GroupSet(GroupMap<()>);
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GroupSet(GroupMap<()>);
 
 impl GroupSet {
+    /// Number of groups.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
+    /// Whether there is no group.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Whether a group is in the set.
     #[inline]
     pub fn contains(&self, group: &GroupId) -> bool {
         self.0.contains_key(group)
     }
 
-    pub fn insert(&mut self, group: GroupId) {
-        self.0.insert(group, ());
+    /// Adds a group. Returns whether it is new.
+    pub fn insert(&mut self, group: GroupId) -> bool {
+        self.0.insert(group, ()).is_none()
+    }
+
+    /// Removes a group. Returns whether it was in the set.
+    pub fn remove(&mut self, group: &GroupId) -> bool {
+        self.0.remove(group).is_some()
     }
 
     /// Adds or removes a group.
@@ -303,12 +322,21 @@ impl GroupSet {
         };
     }
 
+    /// Keeps the groups for which `is_kept` is true. Calls it in ascending order.
     pub fn retain(&mut self, mut is_kept: impl FnMut(&GroupId) -> bool) {
         self.0.retain(|group, ()| is_kept(group));
     }
 
+    /// The groups, ascending.
     pub fn iter(&self) -> impl Iterator<Item = &GroupId> + Clone {
         self.0.keys()
+    }
+
+    /// The groups from `first` on, ascending.
+    pub fn iter_from(&self, first: GroupId) -> impl Iterator<Item = GroupId> {
+        let positions = self.0.positions.range(page_number(first)..);
+        let entries = positions.flat_map(|(_, it)| &self.0.pages[*it].entries);
+        (entries.map(|(group, ())| *group)).filter(move |group| *group >= first)
     }
 }
 
@@ -353,6 +381,8 @@ mod tests {
                 prop_assert!(model.iter().all(|(group, value)| map.get(group) == Some(value)));
                 prop_assert!(map.pages.iter().all(|page| page.present != 0));
                 prop_assert_eq!(map.len(), model.len());
+                let set: GroupSet = map.keys().copied().collect();
+                prop_assert!(set.iter_from(group).eq(model.range(group..).map(|(it, _)| *it)));
             }
         }
     }

@@ -1,11 +1,13 @@
 //! [`Rows`]: the rows of a batch, in chunks that successive batches share.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::row::Row;
 
@@ -289,13 +291,12 @@ impl Rows {
 
     pub(crate) fn summary(&self) -> &Summary {
         self.summary.get_or_init(|| {
-            let mut summary = Summary::default();
+            let (mut summary, mut listed) = (Summary::default(), Vec::new());
             self.iter().for_each(|row| {
                 summary.count(row, 1);
-                summary
-                    .with_own_expiration
-                    .extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
+                listed.extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
             });
+            summary.with_own_expiration = Arc::new(listed.into());
             summary
         })
     }
@@ -315,14 +316,11 @@ fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>)
     let replaced = rows.len().min(edits.len());
     out.reserve_exact(rows.len() + edits.len() - replaced);
     for (group, edit) in edits {
-        let (before, rest) =
-            rows.split_at(rows.iter().take_while(|it| it.group() < *group).count());
-        out.extend_from_slice(before);
+        while let Some(row) = rows.first().filter(|it| it.group() <= *group) {
+            out.extend(Some(row).filter(|it| it.group() < *group));
+            rows = &rows[1..];
+        }
         out.extend(edit);
-        rows = match rest {
-            [row, after @ ..] if row.group() == *group => after,
-            _ => rest,
-        };
     }
     out.extend_from_slice(rows);
 }
@@ -383,7 +381,9 @@ pub(crate) struct Summary {
     /// By index in the dictionary. Nodes without leases may be missing at the end.
     pub holders: Vec<HolderCounts>,
     /// The accepted leases with an own expiration, ascending by group.
-    pub with_own_expiration: Vec<Row>,
+    pub with_own_expiration: Arc<Rows>,
+    /// Their number by the index of the holder and the expiration. No number is 0.
+    pub own_expirations: BTreeMap<(u32, HybridTimestamp), usize>,
 }
 
 /// The numbers of a node's leases.
@@ -419,14 +419,18 @@ impl Summary {
             &mut counts.prolongable_on_common,
             is_on_common && row.is_prolongable(),
         );
+        if let Some(own) = row.own_expiration().filter(|_| row.is_accepted()) {
+            let key = (row.holder(), own);
+            let count = self.own_expirations.entry(key).or_default();
+            add(count, true);
+            if *count == 0 {
+                self.own_expirations.remove(&key);
+            }
+        }
     }
 
     fn edited(&self, rows: &Rows, edits: &[(GroupId, Option<Row>)]) -> Self {
-        let mut summary = Self {
-            holders: self.holders.clone(),
-            with_own_expiration: Vec::new(),
-        };
-        let mut listed = Vec::new();
+        let (mut summary, mut listed) = (self.clone(), Vec::new());
         for (group, new) in edits {
             let old = rows.search(*group).ok().map(|(_, row)| row);
             old.inspect(|row| summary.count(row, -1));
@@ -439,24 +443,19 @@ impl Summary {
                 listed.push((*group, new.filter(is_accepted_with_own_expiration)));
             }
         }
-        merge(
-            &self.with_own_expiration,
-            &listed,
-            &mut summary.with_own_expiration,
-        );
+        if !listed.is_empty() {
+            summary.with_own_expiration = Arc::new(self.with_own_expiration.edited(&listed));
+        }
         summary
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::collection::{btree_map, vec};
     use proptest::{option, prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::model::hlc::HybridTimestamp;
     use crate::model::ids::GroupKind;
 
     fn group(number: u8) -> GroupId {

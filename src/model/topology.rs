@@ -1,7 +1,6 @@
 //! The nodes and drivers that are up, the stored formats that they can read, and the replicas of
 //! groups.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,17 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::group_map::GroupMap;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::sorted::SortedMap;
 
 /// The nodes and drivers that are up.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
-    nodes: BTreeMap<NodeName, (NodeId, ReaderVersion)>,
+    nodes: SortedMap<NodeName, (NodeId, ReaderVersion)>,
     /// The same nodes, for searches. A driver needs several for each lease that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
-    drivers: BTreeMap<NodeName, ReaderVersion>,
+    drivers: SortedMap<NodeName, ReaderVersion>,
     /// Nodes that are not up, because they have announced their end.
-    leaving: BTreeMap<NodeName, NodeId>,
+    leaving: SortedMap<NodeName, NodeId>,
 }
 
 impl Topology {

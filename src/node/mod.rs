@@ -12,7 +12,6 @@
 
 pub mod clock;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +27,7 @@ use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, window_at};
+use crate::model::sorted::SortedMap;
 use crate::model::timings::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
 use crate::node::clock::{ClusterClock, Sample};
 use crate::placement::load_meter::LoadMeter;
@@ -123,7 +123,7 @@ struct HeldLeases {
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
-    timers: BTreeMap<(u64, u64), Vec<Input>>,
+    timers: SortedMap<(u64, u64), Vec<Input>>,
     timer_count: u64,
     /// Number of served groups, and the cluster time in milliseconds until which that number holds.
     served: (u64, u64),
@@ -401,7 +401,7 @@ impl Node {
                 offered_by: None,
                 welcome,
                 clock,
-                timers: BTreeMap::new(),
+                timers: SortedMap::new(),
                 timer_count: 0,
                 served: (0, 0),
             }
@@ -534,7 +534,7 @@ impl Node {
         let timer = self
             .held
             .as_ref()
-            .and_then(|held| held.timers.first_key_value());
+            .and_then(|held| held.timers.iter().next());
         let reconnects = self.links.iter().filter_map(|link| match link {
             Link::Closed(at) => Some(*at),
             _ => None,
@@ -686,7 +686,7 @@ impl HeldLeases {
     }
 
     fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {
-        let first = self.timers.first_entry()?;
-        (first.key().0 <= now).then(|| first.remove())
+        let first = *self.timers.keys().next().filter(|(at, _)| *at <= now)?;
+        self.timers.remove(&first)
     }
 }

@@ -6,14 +6,16 @@
 //!
 //! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two holders.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{LoadReport, WINDOW_MS};
+use crate::model::sorted::SortedMap;
 use crate::placement::leases::LeaseTable;
 use crate::placement::negotiation::{ClusterView, candidates, is_candidate};
 use crate::placement::shares::Move;
@@ -29,7 +31,7 @@ const MAX_REPORT_AGE: u64 = 3;
 pub(crate) struct Balancer {
     config: BalanceConfig,
     /// The latest report of each node.
-    reports: BTreeMap<NodeName, LoadReport>,
+    reports: SortedMap<NodeName, LoadReport>,
     costs: GroupCosts,
     /// Arrival of the newest window's first report (`now`); `None` once moves are planned.
     first_report_at: Option<u64>,
@@ -208,16 +210,16 @@ impl Balancer {
         time: HybridTimestamp,
         leases: &LeaseTable,
         view: &ClusterView,
-    ) -> BTreeMap<NodeName, PlannedNode> {
+    ) -> SortedMap<NodeName, PlannedNode> {
         let reported = view.topology.nodes().filter(|node| {
             let report = self.reports.get(&node.name);
             report.is_some_and(|report| report.node.id == node.id)
         });
-        let mut nodes: BTreeMap<NodeName, PlannedNode> = reported
+        let mut nodes: SortedMap<NodeName, PlannedNode> = reported
             .map(|node| (node.name, PlannedNode::default()))
             .collect();
         let batch = leases.batch();
-        for (group, cost) in &self.costs.0 {
+        for (group, cost) in self.costs.0.iter() {
             let Some(row) = batch.get(*group) else {
                 continue;
             };
@@ -243,7 +245,7 @@ impl Balancer {
 /// load than this node. If there is none, it is the one that leaves the next holder with the least
 /// load, provided that this is a considerable gain.
 fn best_move(
-    nodes: &BTreeMap<NodeName, PlannedNode>,
+    nodes: &SortedMap<NodeName, PlannedNode>,
     from: &NodeName,
     node: &PlannedNode,
     view: &ClusterView,
@@ -269,7 +271,7 @@ fn best_move(
 /// Returns the other candidate of a group with the least load, with that load. Nodes that are draining,
 /// have a wrong clock or were absent recently are left out.
 fn least_loaded<'a>(
-    nodes: &BTreeMap<NodeName, PlannedNode>,
+    nodes: &SortedMap<NodeName, PlannedNode>,
     from: &NodeName,
     group: GroupId,
     view: &'a ClusterView,
@@ -306,7 +308,7 @@ fn check_move(planned: PlannedMove, leases: &LeaseTable, view: &ClusterView) -> 
 /// average of several windows. For a group with many requests the last window counts alone, because
 /// the group may have become hot just now.
 #[derive(Debug, Default)]
-struct GroupCosts(BTreeMap<GroupId, u64>);
+struct GroupCosts(GroupMap<u64>);
 
 /// Factor between reported costs and estimates. It keeps averages of small costs from becoming 0.
 const COST_SCALE: u64 = 1_024;
@@ -320,10 +322,10 @@ const MAX_AVERAGED_PERMILLE: u64 = 5;
 impl GroupCosts {
     /// Updates the estimates from the reports of a window. Leases without a report keep theirs.
     fn update(&mut self, window: u64, reports: &[&LoadReport], batch: &LeaseBatch) {
-        let mut new_costs: BTreeMap<GroupId, u64> = BTreeMap::new();
+        let mut new_costs: GroupMap<u64> = GroupMap::new();
         // Two nodes report the cost of a group that has moved.
         for (group, cost) in reports.iter().flat_map(|report| report.costs.iter()) {
-            let sum = new_costs.entry(*group).or_default();
+            let sum = new_costs.get_or_default(*group);
             *sum = sum.saturating_add(cost.saturating_mul(COST_SCALE));
         }
         let total: u128 = new_costs.values().map(|cost| u128::from(*cost)).sum();

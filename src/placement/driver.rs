@@ -3,7 +3,6 @@
 //! The methods are in this order: ticks, batches (`renew`), replies of the store (`on_write_reply`
 //! handles a **lost acknowledgement**), leadership, nodes, outages. `renewal.rs` decides about each lease.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::codec::delta::DeltaLog;
@@ -17,6 +16,7 @@ use crate::model::lease::{
     GrantDecision, LeaseGrantedResponse, NodeReport, StopProlongation, StopProlongationResponse,
 };
 use crate::model::row::Row;
+use crate::model::sorted::SortedSet;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
 use crate::placement::balance::{BalanceConfig, BalancePolicy, Balancer};
@@ -290,7 +290,7 @@ impl PlacementDriver {
                 }
             }
             Input::Topology(topology) => {
-                let old = std::mem::replace(&mut self.reported_topology, topology);
+                let old = std::mem::replace(&mut self.reported_topology, *topology);
                 let new = &self.reported_topology;
                 self.outages.record_topology(&old, new, self.time_ms());
                 if self.rules.tracks_node_health {
@@ -300,7 +300,9 @@ impl PlacementDriver {
             }
             Input::Assignments(changes) => self.on_assignments(changes),
             Input::Draining(nodes) => {
-                (self.handovers).remove_successors(&(&nodes - &self.view.draining));
+                let was_draining = &self.view.draining;
+                (self.handovers)
+                    .remove_successors(|it| nodes.contains(it) && !was_draining.contains(it));
                 self.view.draining = nodes;
                 self.share_balancer.recheck();
             }
@@ -628,7 +630,7 @@ impl PlacementDriver {
 
     /// Answers the requests to stop prolongation that the next batch does not fulfil.
     fn refuse_unplanned_stops(&mut self, plan: &RenewalPlan) {
-        let planned: BTreeSet<_> = plan.stopped.iter().map(|(stop, _)| stop.group).collect();
+        let planned: SortedSet<_> = plan.stopped.iter().map(|(stop, _)| stop.group).collect();
         self.stops.retain(|group, stop| {
             let is_planned = planned.contains(group);
             if !is_planned {
@@ -721,7 +723,7 @@ impl PlacementDriver {
                     self.renew_between_ticks();
                 }
             }
-            (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(stored),
+            (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(*stored),
             (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
                 self.on_epoch_acquired(epoch, time)
             }
@@ -784,7 +786,7 @@ impl PlacementDriver {
                     self.leadership.read_again(write.epoch.revision);
                     self.send(StoreRequest::Read);
                 } else {
-                    self.load_stored(stored);
+                    self.load_stored(*stored);
                 }
             }
             StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {

@@ -6,12 +6,11 @@
 //! late tick halves the limit. While ticks are on time and groups wait, each tick raises it by a
 //! quarter. Renewals and accepted leases are not limited.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::Timings;
 use crate::placement::messages::Output;
 use crate::placement::negotiation::Negotiation;
@@ -66,10 +65,10 @@ impl GrantWindow {
         delay_ms: u64,
         timings: &Timings,
         negotiations: &GroupMap<Negotiation>,
-    ) -> BTreeSet<NodeId> {
+    ) -> SortedSet<NodeId> {
         let tick_ms = timings.tick_ms;
         let had_offers = !self.batches.is_empty();
-        let mut holders = BTreeSet::new();
+        let mut holders = SortedSet::new();
         self.batches.retain_mut(|batch| {
             batch.offers.retain(|(group, start)| {
                 let unanswered = negotiations.get(group).filter(|negotiation| {
@@ -168,12 +167,12 @@ fn send_offers(
     negotiations: &GroupMap<Negotiation>,
     out: &mut Vec<Output>,
 ) {
-    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    let mut lists = SortedMap::<_, Vec<_>>::new();
     for negotiation in offers
         .iter()
         .filter_map(|(group, _)| negotiations.get(group))
     {
-        let list = lists.entry(negotiation.holder.id).or_default();
+        let list = lists.get_or_default(negotiation.holder.id);
         list.push(negotiation.offer_at(time));
     }
     out.extend((lists.into_iter()).map(|(holder, list)| Output::Offers(holder, list)));

@@ -22,7 +22,7 @@
 //! A lease that ends in any case is prepared at the next tick: it is denied, or its holder is down, is leaving, or has no
 //! replica. A lease that the driver wants to **move** is denied only after Ready, because a denial is final.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::group_map::GroupMap;
@@ -30,6 +30,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{LeaseId, Prepare, Ready};
 use crate::model::row::Row;
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::Timings;
 use crate::placement::leases::LeaseTable;
 use crate::placement::messages::Output;
@@ -43,9 +44,13 @@ use crate::placement::rules::Rules;
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
     by_group: GroupMap<Handover>,
-    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    done_until: SortedMap<NodeId, HybridTimestamp>,
     /// When the unanswered Prepares are sent again. `None` if some were not sent yet.
     timer: Option<ResendTimer>,
+    /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
+    has_moves: bool,
+    /// At its last call: [`LeaseTable::rechecks`], and the nodes that could take leases.
+    checked: Option<(u64, Vec<NodeId>)>,
 }
 
 /// The handover of one lease.
@@ -64,11 +69,12 @@ pub(crate) struct Handover {
 impl Handovers {
     /// Whether a lease is moving that its holder could have kept.
     pub fn has_moves(&self) -> bool {
-        self.by_group.values().any(|it| it.ready_by.is_some())
+        self.has_moves
     }
 
     /// Begins to move a lease.
     pub fn begin_move(&mut self, lease: LeaseId, successor: Incarnation, ready_by: u64) {
+        self.has_moves = true;
         self.begin(lease, successor, Some(ready_by));
     }
 
@@ -90,21 +96,32 @@ impl Handovers {
         now: u64,
         leases: &LeaseTable,
         view: &ClusterView,
-    ) -> BTreeSet<NodeName> {
-        let mut late = BTreeSet::new();
+    ) -> SortedSet<NodeName> {
+        let mut late = SortedSet::new();
+        if self.by_group.is_empty() {
+            (self.has_moves, self.checked) = (false, None);
+            return late;
+        }
+        let ids = view.topology.nodes().map(|node| node.id);
+        let ids = ids.filter(|id| view.health.can_take_leases(*id));
+        let last = self.checked.replace((leases.rechecks, ids.collect()));
+        // Only a move depends on the time.
+        if last == self.checked && !self.has_moves {
+            return late;
+        }
         self.by_group.retain(|group, handover| {
             let row = leases.batch().get(*group);
             let Some(row) = row.filter(|row| row.start() == handover.start) else {
                 return false;
             };
-            let (_, holder) = leases.batch().dictionary().node(row.holder());
+            let holder = || leases.batch().dictionary().node(row.holder()).1;
             match handover.ready_by {
                 _ if !can_succeed(&handover.successor, *group, view) => false,
-                _ if leases.is_ending(row, view) => true,
+                _ if leases.ending.contains(group) => true,
                 None => false,
                 Some(ready_by) if handover.is_ready || now < ready_by => true,
                 // A drain must end, also if the other nodes are of a release without Ready.
-                Some(_) if view.draining.contains(holder) => {
+                Some(_) if view.draining.contains(holder()) => {
                     handover.is_denial_due = true;
                     true
                 }
@@ -114,15 +131,17 @@ impl Handovers {
                 }
             }
         });
+        self.has_moves = self.has_moves && self.by_group.values().any(|it| it.ready_by.is_some());
         late
     }
 
-    /// Forgets the handovers to these nodes, so that other successors are chosen.
-    pub fn remove_successors(&mut self, nodes: &BTreeSet<NodeName>) {
-        (self.by_group).retain(|_, it| !nodes.contains(&it.successor.name));
+    /// Forgets the handovers to the nodes that match, so that other successors are chosen.
+    pub fn remove_successors(&mut self, matches: impl Fn(&NodeName) -> bool) {
+        (self.by_group).retain(|_, it| !matches(&it.successor.name));
     }
 
-    /// Chooses a successor for each lease that ends and has none. `leaders` has the known leaders of groups.
+    /// Chooses a successor for each lease that ends and has none. `leaders` has the known leaders of groups. Call
+    /// [`remove_obsolete`](Self::remove_obsolete) first.
     pub fn choose_successors(
         &mut self,
         leases: &LeaseTable,
@@ -131,10 +150,14 @@ impl Handovers {
         has_even_shares: bool,
         rules: Rules,
     ) {
+        // Without moves, each handover is that of a lease that ends.
+        if !self.has_moves && self.by_group.len() == leases.ending.len() {
+            return;
+        }
         let mut shares = None;
-        for group in leases.dirty.iter() {
+        for group in leases.ending.iter() {
             let row = leases.batch().get(*group);
-            let row = row.filter(|row| row.is_accepted() && self.of(row).is_none());
+            let row = row.filter(|row| self.of(row).is_none());
             let Some(row) = row.filter(|row| leases.is_ending(row, view)) else {
                 continue;
             };
@@ -177,10 +200,10 @@ impl Handovers {
                 }
             }
         }
-        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        let mut lists = SortedMap::<_, Vec<_>>::new();
         for (&group, handover) in self.by_group.iter().filter(|(_, it)| !it.is_ready) {
             let start = handover.start;
-            (lists.entry(handover.successor.id).or_default()).push(LeaseId { group, start });
+            (lists.get_or_default(handover.successor.id)).push(LeaseId { group, start });
         }
         for (node, leases) in lists {
             let (leases, sent) = (leases.into(), time);
@@ -220,8 +243,9 @@ impl Handovers {
     /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
     pub fn forget_done(&mut self, leases: &LeaseTable) {
         if !self.done_until.is_empty() {
-            let holders: BTreeSet<_> = leases.batch().lease_counts().map(|(it, _)| it.id).collect();
-            self.done_until.retain(|node, _| holders.contains(node));
+            let holders = leases.batch().lease_counts();
+            let kept = holders.filter_map(|(it, _)| Some((it.id, self.done_until(it.id)?)));
+            self.done_until = kept.collect();
         }
     }
 
@@ -233,7 +257,8 @@ impl Handovers {
 
     /// The moving leases that are to be denied, each with its successor.
     pub fn due_denials(&self) -> impl Iterator<Item = (LeaseId, &Incarnation)> {
-        let due = self.by_group.iter().filter(|(_, it)| it.is_denial_due);
+        let all = self.has_moves.then(|| self.by_group.iter()).into_iter();
+        let due = all.flatten().filter(|(_, it)| it.is_denial_due);
         due.map(|(&group, it)| {
             let start = it.start;
             (LeaseId { group, start }, &it.successor)

@@ -25,12 +25,11 @@
 //! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
 //! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::NodeReport;
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
 
@@ -52,14 +51,14 @@ const MAX_DOUBLINGS: u32 = 4;
 /// Health of all nodes. Times are milliseconds on the driver's monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
-    wrong_clocks: BTreeMap<NodeId, WrongClock>,
-    absences: BTreeMap<NodeName, Absences>,
+    wrong_clocks: SortedMap<NodeId, WrongClock>,
+    absences: SortedMap<NodeName, Absences>,
     /// Planned stops, and moves for which the node did not get ready.
-    interruptions: BTreeMap<NodeName, Interruptions>,
+    interruptions: SortedMap<NodeName, Interruptions>,
     /// The nodes that have to answer offers.
-    pending_offers: BTreeMap<NodeId, PendingOffers>,
+    pending_offers: SortedMap<NodeId, PendingOffers>,
     /// All nodes that are up.
-    progress: BTreeMap<NodeId, Progress>,
+    progress: SortedMap<NodeId, Progress>,
 }
 
 /// Whether a node's reports arrive, and whether they show valid leases.
@@ -260,18 +259,18 @@ impl NodeHealth {
             if new.is_leaving(&node) {
                 self.record_interruption(node.name, now);
             } else if new.id_of(&node.name) != Some(node.id) {
-                let absences = self.absences.entry(node.name).or_default();
+                let absences = self.absences.get_or_default(node.name);
                 absences.count = absences.count.saturating_add(1);
                 absences.forget_at = now + (ABSENCE_MS << MAX_DOUBLINGS);
             }
         }
-        for (name, absences) in &mut self.absences {
+        for (name, absences) in self.absences.iter_mut() {
             let id = new.id_of(name);
             if id.is_some() && id != old.id_of(name) {
                 absences.forget_at = now + absences.remembered_ms();
             }
         }
-        for (name, interruptions) in &mut self.interruptions {
+        for (name, interruptions) in self.interruptions.iter_mut() {
             if new.id_of(name) != old.id_of(name) {
                 interruptions.ended_at = now;
             }
@@ -280,7 +279,7 @@ impl NodeHealth {
 
     /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
     pub fn record_interruption(&mut self, name: NodeName, now: u64) {
-        let interruptions = self.interruptions.entry(name).or_default();
+        let interruptions = self.interruptions.get_or_default(name);
         interruptions.count = interruptions.count.saturating_add(1);
         interruptions.ended_at = now;
     }
@@ -353,21 +352,21 @@ impl NodeHealth {
     pub fn tick(
         &mut self,
         now: u64,
-        offered: &BTreeSet<NodeId>,
+        offered: &SortedSet<NodeId>,
         max_ticks: u64,
         topology: &Topology,
     ) -> Vec<NodeName> {
         self.pending_offers.retain(|node, _| offered.contains(node));
         let mut unreachable = Vec::new();
-        for id in offered {
-            let offers = self.pending_offers.entry(*id).or_default();
+        for id in offered.iter() {
+            let offers = self.pending_offers.get_or_default(*id);
             offers.silent_ticks += 1;
             if offers.silent_ticks <= max_ticks || offers.is_unreachable {
                 continue;
             }
             offers.is_unreachable = true;
             if let Some(name) = topology.name_of(*id) {
-                let absences = self.absences.entry(name.clone()).or_default();
+                let absences = self.absences.get_or_default(name.clone());
                 absences.count = absences.count.saturating_add(1);
                 absences.was_unreachable = true;
                 absences.forget_at = now + absences.remembered_ms();
@@ -392,7 +391,7 @@ impl NodeHealth {
     /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
     pub fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
         let mut changed = Vec::new();
-        for (node, progress) in &mut self.progress {
+        for (node, progress) in self.progress.iter_mut() {
             progress.silent_ticks += 1;
             let state = progress.next_state(now, timings);
             if state != progress.state {

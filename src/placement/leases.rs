@@ -32,12 +32,16 @@ pub(crate) struct LeaseTable {
     pub naive_bytes: u64,
     /// Groups with a lease that is not steady.
     pub dirty: GroupSet,
+    /// Those of them whose lease is accepted and [ending](Self::is_ending).
+    pub ending: GroupSet,
     /// Assigned groups without a lease that have a candidate.
     pub ungranted: GroupSet,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
     pub without_candidate: GroupSet,
     /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
     pub removed: GroupSet,
+    /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
+    pub rechecks: u64,
 }
 
 impl LeaseTable {
@@ -85,9 +89,15 @@ impl LeaseTable {
 
     /// Assigns all groups to their sets, after a change of the topology or of all leases.
     pub fn recheck_all(&mut self, view: &ClusterView) {
+        self.rechecks += 1;
         let batch = self.batch();
-        let dirty = batch.rows().iter().filter(|row| !self.is_steady(row, view));
-        let dirty = dirty.map(Row::group).collect();
+        let (mut dirty, mut ending) = <(GroupSet, GroupSet)>::default();
+        let holders = self.holder_states(view);
+        for row in batch.rows() {
+            let (is_dirty, is_ending) = self.classify(row, &holders, view);
+            dirty.extend(is_dirty.then_some(row.group()));
+            ending.extend(is_ending.then_some(row.group()));
+        }
         let assigned = view.assignments.iter();
         let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
         let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
@@ -95,23 +105,30 @@ impl LeaseTable {
             match has_candidate(assignment, view) {
                 true => ungranted.insert(*group),
                 false => without_candidate.insert(*group),
-            }
+            };
         }
         (self.ungranted, self.without_candidate) = (ungranted, without_candidate);
-        self.dirty = dirty;
+        (self.dirty, self.ending) = (dirty, ending);
     }
 
     /// The same for some groups, after a change of their leases or assignments.
     pub fn recheck(&mut self, groups: &[GroupId], view: &ClusterView) {
+        if groups.is_empty() {
+            return;
+        }
+        self.rechecks += 1;
+        let holders = self.holder_states(view);
         for group in groups {
             let row = self.batch().get(*group);
-            let is_dirty = row.is_some_and(|row| !self.is_steady(row, view));
+            let (is_dirty, is_ending) =
+                row.map_or((false, false), |row| self.classify(row, &holders, view));
             let assignment = view.assignments.get(group).filter(|_| row.is_none());
             if assignment.is_none() {
                 self.removed.set(*group, false);
             }
             let has_candidate = assignment.map(|assignment| has_candidate(assignment, view));
             self.dirty.set(*group, is_dirty);
+            self.ending.set(*group, is_ending);
             self.ungranted.set(*group, has_candidate == Some(true));
             self.without_candidate
                 .set(*group, has_candidate == Some(false));
@@ -134,11 +151,13 @@ impl LeaseTable {
         others.into_iter().all(GroupSet::is_empty)
     }
 
-    fn is_steady(&self, row: &Row, view: &ClusterView) -> bool {
-        row.is_accepted()
-            && row.is_prolongable()
-            && row.own_expiration().is_none()
-            && self.is_holder_candidate(row, view)
+    /// Whether a lease belongs in `dirty`, and whether in `ending`.
+    fn classify(&self, row: &Row, holders: &[HolderState], view: &ClusterView) -> (bool, bool) {
+        let holder = holders[row.holder() as usize];
+        let is_ending = row.is_accepted()
+            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, view));
+        let is_steady = row.is_accepted() && !is_ending && row.own_expiration().is_none();
+        (!is_steady, is_ending)
     }
 
     /// Whether a lease is not prolonged any more, however early the next batch is written.
@@ -154,23 +173,46 @@ impl LeaseTable {
     /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
     /// other candidate could serve.
     pub fn is_holder_candidate(&self, row: &Row, view: &ClusterView) -> bool {
+        self.is_candidate_in_state(row, self.holder_state(row.holder(), view), view)
+    }
+
+    fn is_candidate_in_state(&self, row: &Row, holder: HolderState, view: &ClusterView) -> bool {
         let (topology, health) = (&view.topology, &view.health);
-        let (id, name) = self.batch().dictionary().node(row.holder());
-        let current_id = topology.id_of(name);
-        let is_up = current_id == Some(id)
-            || (current_id.is_some() && bug_enabled(Bug::ProlongForRestartedNode));
+        let (_, name) = self.batch().dictionary().node(row.holder());
         let can_serve =
             |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
-        let is_replaceable =
-            |assignment| health.is_stalled(id) && candidates(assignment, topology).any(can_serve);
-        is_up
-            && view
-                .assignments
-                .get(&row.group())
-                .is_some_and(|assignment| {
-                    is_candidate(name, assignment, topology) && !is_replaceable(assignment)
-                })
+        let is_kept = |assignment| {
+            is_candidate(name, assignment, topology)
+                && (holder == HolderState::Up || !candidates(assignment, topology).any(can_serve))
+        };
+        holder != HolderState::Gone && view.assignments.get(&row.group()).is_some_and(is_kept)
     }
+
+    /// The state of each node of the dictionary.
+    fn holder_states(&self, view: &ClusterView) -> Vec<HolderState> {
+        let holders = 0..self.batch().dictionary().nodes().len() as u32;
+        holders.map(|it| self.holder_state(it, view)).collect()
+    }
+
+    fn holder_state(&self, holder: u32, view: &ClusterView) -> HolderState {
+        let (id, name) = self.batch().dictionary().node(holder);
+        match view.topology.id_of(name) {
+            None => HolderState::Gone,
+            Some(current) if current != id && !bug_enabled(Bug::ProlongForRestartedNode) => {
+                HolderState::Gone
+            }
+            Some(_) if view.health.is_stalled(id) => HolderState::Stalled,
+            Some(_) => HolderState::Up,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HolderState {
+    Up,
+    Stalled,
+    /// The node is down, or has restarted.
+    Gone,
 }
 
 fn has_candidate(assignment: &Assignment, view: &ClusterView) -> bool {

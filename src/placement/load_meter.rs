@@ -1,7 +1,6 @@
 //! Measures the load of a node's groups, for load balancing and for key statistics.
 
-use std::collections::BTreeMap;
-
+use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, Incarnation};
 use crate::model::lease::LoadReport;
 use crate::model::workload::SplitMix64;
@@ -17,7 +16,7 @@ pub struct LoadMeter {
     sample_every: u64,
     random: SplitMix64,
     sequence: u64,
-    costs: BTreeMap<GroupId, u64>,
+    costs: GroupMap<u64>,
     keys: KeyStatistics,
 }
 
@@ -32,14 +31,14 @@ impl LoadMeter {
             sample_every: sample_every.max(1),
             random: SplitMix64::new(first ^ second),
             sequence: 0,
-            costs: BTreeMap::new(),
+            costs: GroupMap::new(),
             keys: new_key_statistics(),
         }
     }
 
     /// Records a request. Calls `key` only if the key is sampled.
     pub fn record<K: AsRef<[u8]>>(&mut self, group: GroupId, cost: u64, key: impl FnOnce() -> K) {
-        let sum = self.costs.entry(group).or_default();
+        let sum = self.costs.get_or_default(group);
         *sum = sum.saturating_add(cost);
         let weight = cost.saturating_add(self.random.below(self.sample_every)) / self.sample_every;
         if weight > 0 {
@@ -56,7 +55,7 @@ impl LoadMeter {
                 node: self.node.clone(),
                 window,
                 sequence: self.sequence,
-                costs: costs.into_iter().collect(),
+                costs: costs.iter().map(|(group, cost)| (*group, *cost)).collect(),
             },
             keys: std::mem::replace(&mut self.keys, new_key_statistics()),
         }

@@ -13,12 +13,12 @@
 //! and offered too, but they are granted again if they start before the end of a lease that may be lost. So fencing
 //! tokens still grow. docs/OPERATIONS.md lists what this assumes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeName;
 use crate::model::lease::AppliedLeases;
+use crate::model::sorted::SortedSet;
 use crate::model::timings::Timings;
 use crate::placement::messages::DriverEvent;
 
@@ -70,7 +70,7 @@ struct Wait {
     ends_at: u64,
     /// Times of the batches that the driver has written since.
     batches: Vec<HybridTimestamp>,
-    confirmed: BTreeSet<NodeName>,
+    confirmed: SortedSet<NodeName>,
     /// Whether [`LostLeases::take_warning`] has returned its event.
     is_reported: bool,
 }
@@ -93,7 +93,7 @@ impl LostLeases {
             since_on_all_clocks: time.plus_millis(timings.max_skew_ms + 1),
             ends_at: now + Members::wait_ms(timings).max(members.min_wait_ms),
             batches: Vec::new(),
-            confirmed: BTreeSet::new(),
+            confirmed: SortedSet::new(),
             is_reported: false,
         });
     }

@@ -1,6 +1,5 @@
 //! Inputs and outputs of a placement driver, with its store requests and their replies.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use crate::model::lease::{
     LeaderReport, LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready,
     StopProlongation, StopProlongationResponse,
 };
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::topology::{Assignment, ReaderVersion, Topology};
 use crate::placement::outages::{OutageProgress, OutageRecord, StoredOutages};
 use crate::placement::storage_policy::StorageFormat;
@@ -27,7 +27,7 @@ pub struct ClockReadings {
     pub monotonic: u64,
 }
 
-/// Input of a driver.
+/// Input of a driver. Large and rare ones are boxed, because queues move each input several times.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The driver's process has started. The driver reads the store.
@@ -35,7 +35,7 @@ pub enum Input {
     /// A tick, every `tick_ms`. The driver plans and writes the next batch.
     Tick,
     /// The nodes that are up have changed.
-    Topology(Topology),
+    Topology(Box<Topology>),
     /// Assignments have changed. `None` for a removed group.
     Assignments(Vec<(GroupId, Option<Assignment>)>),
     /// The store's reply to an [`Output::Store`] request.
@@ -52,7 +52,7 @@ pub enum Input {
     /// The store's watch has delivered the deletion of keys of the leases.
     KeysDeleted,
     /// The nodes that are draining have changed. They keep only the leases that no other node can take.
-    Draining(BTreeSet<NodeName>),
+    Draining(SortedSet<NodeName>),
     /// A node's answers to offered leases.
     Answers(Vec<LeaseGrantedResponse>),
     /// A node's answer to [`Output::Prepare`].
@@ -172,7 +172,7 @@ pub struct BatchWrite {
     /// Groups whose lease changes in more than the common expiration, ascending.
     pub changed: Vec<GroupId>,
     /// The Done of each node whose leases are replaced before they have expired on every clock.
-    pub done_until: BTreeMap<NodeId, HybridTimestamp>,
+    pub done_until: SortedMap<NodeId, HybridTimestamp>,
     /// Whether to store the whole batch or a delta.
     pub record_kind: RecordKind,
     /// Format of a whole batch.
@@ -283,11 +283,11 @@ pub enum StoreReply {
         required_version: ReaderVersion,
     },
     /// A condition did not hold, and nothing was changed. Contains the store's contents.
-    Conflict(StoreContents),
+    Conflict(Box<StoreContents>),
     /// Result of [`StoreRequest::FindExpired`]: the revision before that batch, if there is one.
     Expired(Option<Revision>),
     /// Result of a read.
-    Read(StoreContents),
+    Read(Box<StoreContents>),
     /// The change may or may not have been committed. Contains the reason.
     Unknown(String),
     /// Nothing was changed, for a reason that may pass: the store is full or can't be reached.

@@ -6,13 +6,14 @@
 //! node that leads the group. Both messages have their names from Ignite. A **reply** is always one
 //! of the store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
+use crate::model::sorted::SortedSet;
 use crate::model::topology::{Assignment, Assignments, Replica, Topology};
 use crate::model::workload::SplitMix64;
 use crate::placement::health::NodeHealth;
@@ -90,7 +91,7 @@ pub(crate) struct ClusterView {
     /// Wrong clocks, recent absences and reachability of the nodes.
     pub health: NodeHealth,
     /// Nodes that get only the leases that no other node can take.
-    pub draining: BTreeSet<NodeName>,
+    pub draining: SortedSet<NodeName>,
 }
 
 impl ClusterView {
@@ -154,13 +155,9 @@ fn is_voter_up(replica: &Replica, topology: &Topology) -> bool {
     replica.is_voter && topology.id_of(&replica.name).is_some()
 }
 
-/// Whether a node is one of the [`candidates`].
+/// Whether a node that is up is one of the [`candidates`].
 pub fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
-    let is_named = |replica: &Replica| replica.is_voter && *replica.name == *name;
-    match assignment.stable.iter().any(is_named) {
-        true => topology.id_of(name).is_some(),
-        false => candidates(assignment, topology).any(|candidate| **candidate == *name),
-    }
+    candidate_replicas(assignment, topology).any(|it| it.is_voter && *it.name == *name)
 }
 
 /// A node proposed for a new lease.

@@ -5,8 +5,6 @@
 //! is left, and all prolongable leases are renewed together. `PlacementDriver::renew` stores the
 //! result.
 
-use std::collections::BTreeMap;
-
 use crate::codec::naive_row_size;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
@@ -15,6 +13,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, StopProlongation};
 use crate::model::row::Row;
+use crate::model::sorted::SortedMap;
 use crate::model::timings::Timings;
 use crate::placement::handover::Handovers;
 use crate::placement::leases::LeaseTable;
@@ -63,7 +62,7 @@ pub(crate) struct RenewalPlan {
     /// Requests to stop prolongation that this batch fulfils, each with the lease's expiration.
     pub stopped: Vec<(StopProlongation, HybridTimestamp)>,
     /// The Done of each node whose leases are replaced before they have expired on every clock.
-    pub done_until: BTreeMap<NodeId, HybridTimestamp>,
+    pub done_until: SortedMap<NodeId, HybridTimestamp>,
     /// The shares of the nodes with these changes. They are counted for the first grant.
     shares: Option<Shares>,
     /// Reasons for writing the batch.
@@ -215,7 +214,7 @@ impl RenewalPlanner<'_> {
             plan.changes.insert(row.group(), Some(lease));
             return;
         }
-        if !has_expired || self.must_wait_for_grant(plan, row.group()) {
+        if !has_expired || self.must_wait_for_grant(plan, row) {
             return;
         }
         let lease = self.leases.batch().lease(row);
@@ -306,10 +305,16 @@ impl RenewalPlanner<'_> {
         self.plan_grant(plan, group, predecessor);
     }
 
-    /// Whether a group has a candidate, but the batch has no room for another grant.
-    fn must_wait_for_grant(&self, plan: &RenewalPlan, group: GroupId) -> bool {
-        let has_candidate = |assignment| eligible_holders(assignment, self.view).next().is_some();
-        plan.is_full && self.view.assignments.get(&group).is_some_and(has_candidate)
+    /// Whether the group of an accepted lease has a candidate, but the batch has no room for another grant.
+    fn must_wait_for_grant(&self, plan: &RenewalPlan, row: &Row) -> bool {
+        let (group, view) = (row.group(), self.view);
+        let is_holder_eligible = || {
+            !self.leases.ending.contains(&group)
+                && !view.health.has_wrong_clock(self.leases.holder(row))
+        };
+        let has_candidate = |assignment| eligible_holders(assignment, view).next().is_some();
+        plan.is_full
+            && (is_holder_eligible() || view.assignments.get(&group).is_some_and(has_candidate))
     }
 
     /// Grants a new lease to the best candidate. Without a candidate, removes the previous lease.

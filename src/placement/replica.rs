@@ -6,12 +6,11 @@
 //!
 //! When a lease has expired and no request runs under it, the node is **done** with it: see [`Replica::finish_expired`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::{HolderExpirations, LeaseBatch};
-use crate::model::diff::{LeaseChange, LeaseChanges, LeaseUpdate, diff};
+use crate::model::diff::{HeldLease, LeaseChanges, LeaseUpdate, diff};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, Incarnation, NodeName};
@@ -21,6 +20,7 @@ use crate::model::lease::{
 };
 use crate::model::row::Row;
 use crate::model::rows::near_partition_point;
+use crate::model::sorted::SortedMap;
 use crate::model::timings::MICROS_PER_MILLI;
 
 /// Input of a replica.
@@ -79,7 +79,7 @@ pub enum Output {
 pub struct DelayedInputs {
     caught_up: Vec<Input>,
     /// By delay in milliseconds.
-    waits: BTreeMap<u64, Vec<Input>>,
+    waits: SortedMap<u64, Vec<Input>>,
 }
 
 impl DelayedInputs {
@@ -89,7 +89,7 @@ impl DelayedInputs {
             Output::CatchUp(group, start) => self.caught_up.push(Input::CaughtUp(group, start)),
             Output::Prepare(leases) => self.caught_up.push(Input::Prepared(leases)),
             Output::Wait(group, start, delay_ms) => {
-                (self.waits.entry(delay_ms).or_default()).push(Input::CaughtUp(group, start))
+                (self.waits.get_or_default(delay_ms)).push(Input::CaughtUp(group, start))
             }
             _ => {}
         }
@@ -491,21 +491,15 @@ impl Replica {
             false => diff(&self.batch, &update.batch).into(),
         };
         let id = self.incarnation.id;
-        let held_until =
-            match is_next && update.batch.common_expiration() >= self.batch.common_expiration() {
-                true => self.latest_lost(
-                    changes.of_holder(id).filter_map(|it| it.old.clone()),
-                    update,
-                ),
-                false => {
-                    let own = self
-                        .batch
-                        .rows()
-                        .iter()
-                        .filter(|row| self.batch.holder_id(row) == id);
-                    self.latest_lost(own.map(|row| self.batch.lease(row)), update)
-                }
-            };
+        let is_continued =
+            is_next && update.batch.common_expiration() >= self.batch.common_expiration();
+        let held_until = if is_continued {
+            self.latest_lost(changes.of_holder(id).old.iter().copied(), update)
+        } else {
+            let rows = self.batch.rows().iter();
+            let held = rows.filter(|row| row.is_accepted() && self.batch.holder_id(row) == id);
+            self.latest_lost(held.map(|row| HeldLease::of_row(row, &self.batch)), update)
+        };
         self.held_until = self.held_until.max(held_until);
         self.forget_ended_offers(&changes);
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
@@ -521,10 +515,11 @@ impl Replica {
     }
 
     /// Forgets the offers whose lease was published, replaced or removed.
-    fn forget_ended_offers(&mut self, mut changes: &[LeaseChange]) {
-        if changes.is_empty() {
+    fn forget_ended_offers(&mut self, changes: &LeaseChanges) {
+        if self.offers.is_empty() || changes.is_empty() {
             return;
         }
+        let mut changes = &changes[..];
         self.offers.retain(|group, PendingOffer { offer, .. }| {
             // The next change is often near, because both ascend.
             let before = near_partition_point(changes, |change| change.group() < Some(*group));
@@ -542,9 +537,7 @@ impl Replica {
     fn read_own_leases(&mut self, changes: &LeaseChanges) {
         let id = self.incarnation.id;
         self.expirations = self.batch.expirations_of(id);
-        let new = changes.of_holder(id).filter_map(|it| it.new.as_ref());
-        let held = new.filter(|lease| lease.accepted && lease.holder_id == id);
-        let latest_start = held.map(|lease| lease.start).max();
+        let latest_start = changes.of_holder(id).new.iter().map(|it| it.start).max();
         if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
             self.clock.restore(start);
         }
@@ -554,20 +547,19 @@ impl Replica {
     /// does that.
     fn latest_lost(
         &self,
-        leases: impl Iterator<Item = Lease>,
+        held: impl Iterator<Item = HeldLease>,
         update: &LeaseUpdate,
     ) -> Option<HybridTimestamp> {
-        let is_kept = |lease: &Lease| {
-            update.batch.get(lease.group).is_some_and(|row| {
+        // After Done a lease can be replaced before it has expired on the driver's clock.
+        let ended_at = self.done_until.max(Some(update.time));
+        let lost = held.filter(|lease| {
+            let is_kept = |row: &Row| {
                 row.is_accepted()
                     && row.start() == lease.start
                     && row.expiration(update.batch.common_expiration()) >= lease.expiration
-            })
-        };
-        let held = leases.filter(|lease| lease.accepted && lease.holder_id == self.incarnation.id);
-        // After Done a lease can be replaced before it has expired on the driver's clock.
-        let ended_at = self.done_until.max(Some(update.time));
-        let lost = held.filter(|lease| Some(lease.expiration) > ended_at && !is_kept(lease));
+            };
+            Some(lease.expiration) > ended_at && !update.batch.get(lease.group).is_some_and(is_kept)
+        });
         lost.map(|lease| lease.expiration).max()
     }
 }

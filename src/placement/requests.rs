@@ -4,16 +4,15 @@
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
 
-use std::collections::BTreeMap;
-
 use crate::model::hlc::HybridTimestamp;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::{Output, RequestId, StoreRequest};
 
 /// The pending store requests of one driver.
 #[derive(Debug, Default)]
 pub(crate) struct PendingRequests {
     last_id: RequestId,
-    pending: BTreeMap<RequestId, PendingRequest>,
+    pending: SortedMap<RequestId, PendingRequest>,
     /// When the newest request that has succeeded was first sent.
     last_success_sent_at: Option<u64>,
 }

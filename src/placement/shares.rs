@@ -6,14 +6,13 @@
 //! trusted node that has at least two leases less, so the waves end. With few replicas they can end before the shares are
 //! even.
 
-use std::collections::BTreeMap;
-
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::LeaseId;
 use crate::model::row::Row;
+use crate::model::sorted::SortedMap;
 use crate::placement::handover::Handovers;
 use crate::placement::leases::LeaseTable;
 use crate::placement::negotiation::{ClusterView, Preference, Shares, candidates, choose_holder};
@@ -34,7 +33,7 @@ pub(crate) struct ShareBalancer {
     /// The leases, the nodes that could take leases, and the trusted ones, for which nothing was left to move.
     settled: Option<(LeaseBatch, [Vec<NodeId>; 2])>,
     /// For each draining node, the groups whose lease no other node could take then.
-    kept: BTreeMap<NodeName, Vec<GroupId>>,
+    kept: SortedMap<NodeName, Vec<GroupId>>,
 }
 
 /// What a wave is planned from.
@@ -105,7 +104,7 @@ impl ShareBalancer {
                     !view.draining.contains(&it.name) && view.health.can_take_leases(it.id)
                 });
             match successor {
-                None => self.kept.entry(name.clone()).or_default().push(row.group()),
+                None => self.kept.get_or_default(name.clone()).push(row.group()),
                 Some(_) if moves.len() == MAX_WAVE => {}
                 Some(successor) => {
                     shares.transfer(Some(holder), Some(successor.id));

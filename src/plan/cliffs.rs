@@ -149,10 +149,12 @@ fn lapses_with_loss(mut trial: Trial, percent: u32) -> Result<bool, SimulationEr
         duration: Some(HOUR),
         ..operation(trial.steady_from(), Action::Drop)
     };
-    let mut lapses = 0;
-    for seed in 0..LOSS_SEEDS {
+    let (mut lapses, mut seed) = (0, 0);
+    // Ends as soon as the majority is certain.
+    while 2 * lapses.max(seed - lapses) <= LOSS_SEEDS {
         trial.scenario.seed = seed;
         lapses += u64::from(trial.lapses(vec![loss.clone()], micros(HOUR))?);
+        seed += 1;
     }
     Ok(2 * lapses > LOSS_SEEDS)
 }

@@ -1,15 +1,14 @@
 //! [`Failure`]: a crash or a planned stop, and for how long partitions are not served after it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::{Action, Operation};
-use crate::model::group_map::GroupMap;
-use crate::model::ids::{GroupKind, NodeName};
+use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::model::sorted::SortedMap;
 use crate::model::topology::Assignment;
 use crate::placement::rules::StoreMajority;
 use crate::plan::trial::{EndedOutages, Trial, operation};
@@ -180,7 +179,8 @@ impl Failure {
             term
         };
         // A lease that was prolonged too late has no expiration to wait for.
-        let expiration = outages.expirations.get(&group).copied();
+        let replaced = outages.expirations.iter().rfind(|(it, _)| *it == group);
+        let expiration = replaced.map(|(_, expiration)| *expiration);
         let skew = scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         let is_holder_down = from <= at;
         // A handover does not wait for the skew.
@@ -247,40 +247,34 @@ impl Failure {
             simulation.run_for(recovery, &mut outages)?;
         }
 
-        let back = outages
-            .groups
-            .iter()
-            .map(|(group, time)| (*group, Some(time.saturating_sub(at))));
         let unserved = simulation.cluster().serving().unserved();
-        let lost = unserved
-            .filter(|(_, it)| it.was_served)
-            .map(|(group, _)| (group, None));
-        let groups: GroupMap<_> = back.chain(lost).collect();
+        let lost: Vec<_> = unserved.filter(|(_, it)| it.was_served).collect();
+        for (group, _) in &lost {
+            outages.groups.remove(group);
+        }
+        let last_back = |is_selected: &dyn Fn(GroupId) -> bool| {
+            let back = outages.groups.iter().filter(|(it, _)| is_selected(**it));
+            let last = back.map(|(_, time)| time.saturating_sub(at)).max();
+            (!lost.iter().any(|(it, _)| is_selected(*it))).then_some(last.unwrap_or(0))
+        };
         let largest = largest_object(&trial);
-        let mut of_largest = groups
-            .iter()
-            .filter(|(group, _)| Some((group.kind(), group.object())) == largest);
         Ok(Impact {
             after_renewal_us,
-            affected: groups.len(),
-            lost: groups.values().filter(|back| back.is_none()).count(),
+            affected: outages.groups.len() + lost.len(),
+            lost: lost.len(),
             unserved_us: outages.longest,
             terms_us: self.split_outage(&trial, at, &outages),
-            all_back_us: groups
-                .values()
-                .try_fold(0, |last, back| Some((*back)?.max(last))),
-            largest_back_us: of_largest.try_fold(0, |last, (_, back)| Some((*back)?.max(last))),
+            all_back_us: last_back(&|_| true),
+            largest_back_us: last_back(&|group| Some((group.kind(), group.object())) == largest),
         })
     }
 }
 
 /// The node with the most leases, as a list for a [`Failure`].
 pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
-    let (leases, mut counts) = (&trial.state.leases, BTreeMap::new());
+    let (leases, mut counts) = (&trial.state.leases, SortedMap::<_, usize>::new());
     for (node, count) in leases.lease_counts() {
-        *counts
-            .entry(leases.dictionary().name(node.name))
-            .or_insert(0) += count;
+        *counts.get_or_default(leases.dictionary().name(node.name)) += count;
     }
     let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
     busiest.map(|(name, _)| name.clone()).into_iter().collect()

@@ -269,9 +269,8 @@ struct RecordSizes {
 }
 
 impl RecordSizes {
-    /// The sizes after the leases have been renewed for some days.
+    /// The sizes after the leases have been renewed for some days. They must be [normalized](LeaseBatch::normalized).
     fn of(leases: &LeaseBatch, storage: StorageFormat, days: f64) -> Option<Self> {
-        let leases = leases.clone().normalized();
         let after = |ms| {
             let mut renewed = leases.clone();
             renewed.set_common_expiration(leases.common_expiration().plus_millis(ms));
@@ -280,13 +279,13 @@ impl RecordSizes {
         let age_ms = (days * DAY_MS) as u64;
         // Encoding a million leases in the naive format would take 177 MB. It can't store zones.
         let payload = match storage.format {
-            Format::Naive if leases.first_zone().is_none() => codec::naive_size(&leases),
+            Format::Naive if leases.first_zone().is_none() => codec::naive_size(leases),
             format => codec::encode(format, &after(age_ms)).ok()?.len(),
         };
         let snapshot = (payload + record::header_size(storage.format)) as f64;
         let mean = match storage.snapshot_every {
             1 => snapshot,
-            _ => renewal_delta_bytes(&leases)? as f64,
+            _ => renewal_delta_bytes(leases)? as f64,
         };
         Some(Self { snapshot, mean })
     }
@@ -344,5 +343,5 @@ fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
         *row = row.with_expiration(expiration, HybridTimestamp::MIN);
     }
     let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown);
-    (grown.unwrap_or_default(), added as u64)
+    (grown.unwrap_or_default().normalized(), added as u64)
 }

@@ -1,6 +1,5 @@
 //! [`Trial`]: a cluster in its steady state, and simulated runs of it with faults.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::model::workload::SplitMix64;
 use crate::placement::balance::{BalanceConfig, BalancePolicy};
 use crate::placement::messages::DriverEvent;
@@ -38,7 +38,7 @@ const REDUCED_PARTITIONS: u32 = 24;
 pub struct Trial {
     /// The settings. They have no operations or clients.
     pub scenario: Scenario,
-    /// Tables, replicas and leases.
+    /// Tables, replicas and leases. The batch is in the form that is stored.
     pub state: Arc<InitialState>,
     /// Whether the replicas are those of a stored cluster. Otherwise they are drawn.
     pub has_known_replicas: bool,
@@ -209,8 +209,8 @@ pub(super) struct EndedOutages {
     pub longest: Micros,
     /// The group of that time, and when the time began, microseconds since the start.
     pub longest_from: Option<(GroupId, Micros)>,
-    /// Expirations of the accepted leases that were replaced, microseconds since the start.
-    pub expirations: GroupMap<Micros>,
+    /// Expirations of the accepted leases that were replaced, in that order, microseconds since the start.
+    pub expirations: Vec<(GroupId, Micros)>,
     /// When a driver last became active, microseconds since the start.
     pub driver_active_at: Micros,
 }
@@ -225,7 +225,7 @@ impl Observer for EndedOutages {
             {
                 let expiration = old.expiration.physical() * MICROS_PER_MILLI;
                 (self.expirations)
-                    .insert(old.group, expiration.saturating_sub(cluster.started_at()));
+                    .push((old.group, expiration.saturating_sub(cluster.started_at())));
             }
         }
     }
@@ -268,7 +268,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
             leases: LeaseBatch::default(),
             time: HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI),
         });
-    let ids: BTreeMap<_, _> = names.iter().zip(&state.node_ids).collect();
+    let ids: SortedMap<_, _> = names.iter().zip(&state.node_ids).collect();
     let mut catalog = Catalog::new(
         scenario.seed,
         names.clone(),
@@ -280,7 +280,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
 
     let now = state.time.physical();
     let max_age_ms = age.as_millis().min(now.into()) as u64;
-    let starts: BTreeMap<_, _> = state
+    let starts: SortedMap<_, _> = state
         .objects
         .keys()
         .map(|object| (object, now - random.below(max_age_ms + 1)))

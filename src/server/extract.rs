@@ -122,7 +122,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         match extract::Query::try_from_uri(&parts.uri) {
             Ok(extract::Query(parameters)) => Ok(Self(parameters)),
-            Err(error) => Err(ApiError::new(error.status(), error.body_text())),
+            Err(error) => {
+                let reason = (error.body_text()).replace("a nonzero usize", "a number above 0");
+                Err(ApiError::new(error.status(), reason))
+            }
         }
     }
 }

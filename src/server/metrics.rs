@@ -1,7 +1,7 @@
 //! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Extension;
 use axum::extract::State;
@@ -15,7 +15,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
-use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::daemon::node::handle::NodeSummary;
 use crate::daemon::recovery::store_path;
@@ -38,8 +37,8 @@ const STATES: [LeaseState; 4] = [
     LeaseState::Expired,
 ];
 
-/// Counts the lines that the queue of standard error has dropped. Unset if there is no such queue.
-pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
+/// Number of lines that the queue of standard error has dropped.
+pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// `GET /metrics`
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
@@ -111,11 +110,9 @@ fn respond(register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
     let leasehold = registry.sub_registry_with_prefix("leasehold");
     let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     leasehold.register("build", "Version of leasehold", version);
-    let lines = DROPPED_LOG_LINES
-        .get()
-        .map_or(0, ErrorCounter::dropped_lines);
+    let lines = DROPPED_LOG_LINES.load(Ordering::Relaxed);
     let help = "Log lines that were dropped because standard error was not read";
-    leasehold.register("log_lines_dropped", help, ConstCounter::new(lines as u64));
+    leasehold.register("log_lines_dropped", help, ConstCounter::new(lines));
     register(leasehold);
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;

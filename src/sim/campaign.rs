@@ -1,7 +1,6 @@
 //! [`run`]: one checked run of a scenario. [`Campaign`]: runs of many seeds on several threads.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use std::time::Duration;
 use crate::cluster::context::Micros;
 use crate::cluster::scenario::{Action, Scenario};
 use crate::metastorage::store::{CrashableStore, StoreError};
+use crate::model::sorted::SortedMap;
 use crate::sim::check::{Checker, Invariant, Violation, max_recovery_time};
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::observer::Observer;
@@ -65,9 +65,9 @@ pub struct RunResult {
     /// Simulated time, microseconds.
     pub elapsed_us: Micros,
     /// Number of times that each operation was executed.
-    pub operations: BTreeMap<Action, u64>,
+    pub operations: SortedMap<Action, u64>,
     /// Number of checks of each invariant that could have failed.
-    pub checks: BTreeMap<Invariant, u64>,
+    pub checks: SortedMap<Invariant, u64>,
     /// Measured values.
     pub measures: RunMetrics,
     /// The first violation, which ended the run.
@@ -129,7 +129,7 @@ pub fn run(
         events,
         elapsed_us,
         operations: std::mem::take(&mut metrics.operations),
-        checks: checker.checks(),
+        checks: checker.checks().collect(),
         measures: metrics.finish(cluster),
         is_stopped_early: !has_ended(&simulation) && checker.violation().is_none(),
         violation: checker.into_violation(),
@@ -227,14 +227,14 @@ pub struct Summary {
     /// Combined hash of all traces. It does not depend on the order of the runs.
     pub trace_hash: u64,
     /// For each operation: the number of executions, and the number of runs with at least one.
-    pub operations: BTreeMap<Action, (u64, u64)>,
+    pub operations: SortedMap<Action, (u64, u64)>,
     /// For each invariant: the number of checks that could have failed, and the number of runs with
     /// at least one.
-    pub checks: BTreeMap<Invariant, (u64, u64)>,
+    pub checks: SortedMap<Invariant, (u64, u64)>,
     /// Measured values.
     pub measures: RunMetrics,
     /// The totals of each run, by seed.
-    pub totals: BTreeMap<u64, RunTotals>,
+    pub totals: SortedMap<u64, RunTotals>,
     /// Of the runs with a violation, the one with the lowest seed.
     pub failed: Option<RunResult>,
 }
@@ -258,13 +258,13 @@ impl Summary {
         self.elapsed_us += result.elapsed_us;
         let rotated = result.trace_hash.rotate_left((result.seed % 64) as u32);
         self.trace_hash = self.trace_hash.wrapping_add(rotated);
-        for (action, count) in &result.operations {
-            let (times, runs) = self.operations.entry(*action).or_default();
+        for (action, count) in result.operations.iter() {
+            let (times, runs) = self.operations.get_or_default(*action);
             *times += count;
             *runs += 1;
         }
-        for (invariant, count) in &result.checks {
-            let (times, runs) = self.checks.entry(*invariant).or_default();
+        for (invariant, count) in result.checks.iter() {
+            let (times, runs) = self.checks.get_or_default(*invariant);
             *times += count;
             *runs += u64::from(*count > 0);
         }

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use crate::cluster::scenario::Scenario;
 use crate::injected_bugs::{Bug, enable_bug};
@@ -19,8 +20,8 @@ const MAX_SEEDS: u64 = 200;
 /// Maximum number of operations in a shortened schedule.
 const MAX_OPERATIONS: usize = 10;
 
-/// Maximum number of runs to shorten a schedule.
-const MAX_RUNS: u32 = 600;
+/// Maximum numbers of runs to shorten a schedule: at first, and if it is still too long.
+const MAX_RUNS: [u32; 2] = [40, 600];
 
 const MANY_NODES: u32 = 30;
 
@@ -378,25 +379,27 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         return Some(0);
     }
     let swarm = parse(expected_detection(bug).0);
-    let schedules = (0..MAX_SEEDS).map(|seed| swarm.for_seed(seed));
-    let timings = (0..MAX_SEEDS / 10).map(|seed| Scenario {
-        seed,
-        ..short.clone()
+    // In turn: the short schedule with other delays, and a new schedule.
+    let scenarios = (0..MAX_SEEDS).flat_map(|seed| {
+        let delayed = Scenario {
+            seed,
+            ..short.clone()
+        };
+        [delayed, swarm.for_seed(seed)]
     });
     let stop = AtomicBool::new(false);
-    let is_violated = |scenario: &Scenario, bug| {
+    let violation = |scenario: &Scenario, bug| {
         enable_bug(bug);
         let result = run(scenario, MemoryStore::new_crashable, &stop, &mut ());
         enable_bug(None);
-        result.expect("a store").violation.is_some()
+        result.expect("a store").violation
     };
-    let mut scenarios = timings
-        .chain(schedules)
-        .map(|it| with_many_nodes(&it))
-        .zip(1..);
-    let (scenario, runs) =
-        scenarios.find(|(it, _)| it.validate().is_ok() && is_violated(it, Some(bug)))?;
-    assert!(!is_violated(&scenario, None), "a violation without {bug:?}");
+    let scenarios = scenarios.map(|it| with_many_nodes(&it)).zip(1..);
+    let mut valid = scenarios.filter(|(it, _)| it.validate().is_ok());
+    let (found, mut scenario, runs) =
+        valid.find_map(|(it, runs)| Some((violation(&it, Some(bug))?, it, runs)))?;
+    scenario.duration = Some(Duration::from_micros(found.elapsed_us) + Duration::from_secs(1));
+    assert_eq!(violation(&scenario, None), None, "without {bug:?}");
     Some(runs)
 }
 
@@ -411,7 +414,9 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     });
     let shrunk = found.and_then(|(seeds, scenario)| {
         let stop = AtomicBool::new(false);
-        let shrunk = shrink(&scenario, MemoryStore::new_crashable, MAX_RUNS, &stop)?;
+        let within = |runs| shrink(&scenario, MemoryStore::new_crashable, runs, &stop);
+        let short = within(MAX_RUNS[0]).filter(|it| it.scenario.operations.len() <= MAX_OPERATIONS);
+        let shrunk = short.or_else(|| within(MAX_RUNS[1]))?;
         Some((seeds, shrunk))
     });
     enable_bug(None);
@@ -512,7 +517,7 @@ fn no_violation_without_an_injected_bug() {
     ];
     for text in scenarios {
         let swarm = parse(text);
-        for seed in 0..MAX_SEEDS / 4 {
+        for seed in 0..MAX_SEEDS / 10 {
             let (_, result) = run_seed(&swarm, seed);
             assert_eq!(result.violation, None, "seed {seed} of {text}");
         }

@@ -18,6 +18,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::outages::Outage;
 use crate::placement::record::{BATCH_KEY, delta_key};
@@ -160,7 +161,7 @@ impl RunMetrics {
 pub struct MetricsCollector {
     metrics: RunMetrics,
     /// Number of times that each operation was executed.
-    pub operations: BTreeMap<Action, u64>,
+    pub(crate) operations: SortedMap<Action, u64>,
     /// Total time without a server of each group that was not served all the time, microseconds.
     unserved_per_group: GroupMap<Micros>,
     lease_gaps: LeaseGaps,
@@ -372,7 +373,7 @@ impl Observer for MetricsCollector {
                 metrics.first_refusal.get_or_insert_with(|| reason.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
-                *self.operations.entry(operation.action).or_default() += 1;
+                *self.operations.get_or_default(operation.action) += 1;
             }
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
@@ -442,7 +443,7 @@ fn to_micros(time: HybridTimestamp) -> Micros {
 #[derive(Debug, Default)]
 struct LoadWindow {
     window: u64,
-    loads: BTreeMap<NodeName, u64>,
+    loads: SortedMap<NodeName, u64>,
 }
 
 impl LoadWindow {

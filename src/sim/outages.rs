@@ -3,13 +3,12 @@
 //! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both, so it can judge
 //! whether an outage was recorded and, in a run with a single fault, whether its cause fits that fault.
 
-use std::collections::BTreeMap;
-
 use crate::cluster::Cluster;
 use crate::cluster::context::MICROS_PER_MILLI;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::scenario::Action;
 use crate::cluster::serving::UnservedPeriod;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::DriverEvent;
 use crate::placement::outages::{Outage, OutageCause, OutageDetector};
 
@@ -31,7 +30,7 @@ pub struct OutageScore {
     pub without_operation: u64,
     /// For runs with a single operation: the number of long periods by that operation and by the recorded cause. The cause is
     /// `None` if the period is not listed.
-    pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
+    pub causes: SortedMap<(Action, Option<OutageCause>), u64>,
 }
 
 impl OutageScore {
@@ -42,8 +41,8 @@ impl OutageScore {
         self.recorded += other.recorded;
         self.spurious += other.spurious;
         self.without_operation += other.without_operation;
-        for (key, count) in &other.causes {
-            *self.causes.entry(*key).or_default() += count;
+        for (key, count) in other.causes.iter() {
+            *self.causes.get_or_default(*key) += count;
         }
     }
 
@@ -103,7 +102,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
 /// Collects the recorded and the true outages of a run.
 #[derive(Debug, Default)]
 pub(super) struct OutageLog {
-    recorded: BTreeMap<u64, Outage>,
+    recorded: SortedMap<u64, Outage>,
     periods: Vec<UnservedPeriod>,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
@@ -190,7 +189,7 @@ impl OutageLog {
             score.long_periods += 1;
             score.listed += u64::from(cause.is_some());
             if let Some((action, _, 1)) = self.operations {
-                *score.causes.entry((action, cause)).or_default() += 1;
+                *score.causes.get_or_default((action, cause)) += 1;
             }
         }
         // A process can crash when the faults end, without an operation.

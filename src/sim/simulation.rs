@@ -1,6 +1,5 @@
 //! [`Simulation`]: a cluster in simulated time and its store.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::metastorage::store::{
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
+use crate::model::sorted::SortedMap;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::placement::record::watch::WatchDecoder;
@@ -86,7 +86,7 @@ impl Simulation {
             delta_log: DeltaLog::default(),
             batch,
             changed: Vec::new(),
-            done_until: BTreeMap::new(),
+            done_until: SortedMap::new(),
             record_kind: RecordKind::Full,
             format: storage.format,
             substitute: storage.substitute(reader),
@@ -347,7 +347,7 @@ impl Simulation {
             delta_log: state.delta_log,
             batch,
             changed,
-            done_until: BTreeMap::new(),
+            done_until: SortedMap::new(),
             record_kind,
             format: storage.format,
             substitute: storage.substitute(state.required_version),
@@ -399,7 +399,8 @@ fn deny_one_lease(batch: &LeaseBatch, random: u64) -> (LeaseBatch, Vec<GroupId>)
     let group = row.group();
     let mut lease = batch.lease(row);
     lease.prolongable = false;
-    batch.apply(&BTreeMap::from([(group, Some(lease))]));
+    batch.edit(std::iter::once((&group, &Some(lease))));
+    batch.normalize_dictionary();
     (batch, vec![group])
 }
 

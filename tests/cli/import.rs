@@ -230,7 +230,8 @@ fn imported_lease_interval_is_the_default_of_the_flag() {
         (" --model leasehold", 4000, 400),
         (" --lease-interval 9s", 9000, 500),
     ] {
-        let plan = json_of(folder.path(), &format!("plan --data mine{flags}"));
+        let command = format!("plan --data mine --sweep store-latency=1ms..2ms:2{flags}");
+        let plan = json_of(folder.path(), &command);
         assert_eq!(plan["settings"]["timings"]["lease_interval_ms"], interval);
         assert_eq!(plan["settings"]["timings"]["tick_ms"], tick);
     }

@@ -184,7 +184,7 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
     assert_eq!(denied(&harness), vec![]);
     // Node 2 has left.
     advance(&mut harness, 10_000);
-    harness.input(Input::Topology(Topology::new([node(1), node(3)])));
+    harness.input(Input::Topology(Box::new(Topology::new([node(1), node(3)]))));
     report_all(&mut harness, hot_node1);
     advance(&mut harness, 3_000);
     let moving = denied(&harness);

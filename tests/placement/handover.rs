@@ -1,6 +1,6 @@
 //! The driver's side of a handover: Prepare, Ready and Done.
 
-use leasehold::internals::model::lease::{Lease, StopProlongation};
+use leasehold::internals::model::lease::{AppliedLeases, Lease, NodeReport, StopProlongation};
 use leasehold::internals::model::topology::Topology;
 use leasehold::internals::placement::messages::Input;
 
@@ -54,7 +54,12 @@ fn done_and_ready_give_the_successor_the_lease_in_one_write_in_either_order() {
         let [write] = &harness.store.writes[writes..] else {
             panic!("not one write");
         };
-        assert_eq!(write.done_until, [(old.holder_id, old.expiration)].into());
+        assert!(
+            write
+                .done_until
+                .iter()
+                .eq([(&old.holder_id, &old.expiration)])
+        );
     }
 }
 
@@ -80,7 +85,7 @@ fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
             let successor = harness.prepares[0].0;
             harness.get_ready();
             let others = (1..=3).map(node).filter(|it| it.id != successor);
-            harness.input(Input::Topology(Topology::new(others)));
+            harness.input(Input::Topology(Box::new(Topology::new(others))));
         }
         harness.report(old.holder_id, Some(old.expiration));
         advance(&mut harness, 500);
@@ -88,6 +93,30 @@ fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
         advance(&mut harness, 500);
         assert!(!harness.lease(0).accepted && harness.offers.len() == 1);
     }
+}
+
+/// A slow clock changes neither the leases nor the topology.
+#[test]
+fn a_successor_whose_clock_becomes_slow_is_replaced() {
+    let (mut harness, old) = denied();
+    let first = harness.prepares[0].0;
+    harness.prepares.clear();
+    harness.input(Input::NodeReport(NodeReport {
+        node: first,
+        sent: at(harness.time - 2_000),
+        last_driver_time: Some(at(harness.time)),
+        last_offer_time: None,
+        is_leaving: false,
+        pause: None,
+        done_until: None,
+        leases: AppliedLeases {
+            expiration: Some(old.expiration),
+            ..AppliedLeases::default()
+        },
+    }));
+    harness.advance(500);
+    let successors: Vec<_> = harness.prepares.iter().map(|(node, _)| *node).collect();
+    assert!(matches!(successors[..], [next] if next != first));
 }
 
 #[test]
@@ -110,7 +139,7 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     harness.input(Input::Draining((1..=3).map(|it| node(it).name).collect()));
     advance(&mut harness, 10_000);
     assert_eq!(harness.driver.kept_by(&holder), [group(0)]);
-    harness.input(Input::Draining([holder.clone()].into()));
+    harness.input(Input::Draining([holder.clone()].into_iter().collect()));
     advance(&mut harness, 2_000);
     assert!(harness.lease(0).prolongable && harness.driver.kept_by(&holder).is_empty());
     harness.get_ready();

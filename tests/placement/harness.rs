@@ -103,7 +103,7 @@ impl Harness {
             events: Vec::new(),
             held_requests: None,
         };
-        harness.input(Input::Topology(Topology::new((1..=3).map(node))));
+        harness.input(Input::Topology(Box::new(Topology::new((1..=3).map(node)))));
         harness
     }
 
@@ -262,7 +262,7 @@ impl Harness {
 impl FakeStore {
     pub fn execute(&mut self, request: StoreRequest) -> StoreReply {
         let (succeeds, time) = match &request {
-            StoreRequest::Read => return StoreReply::Read(self.stored.clone()),
+            StoreRequest::Read => return StoreReply::Read(self.stored.clone().into()),
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
             | StoreRequest::WriteOutage { .. }
@@ -291,7 +291,7 @@ impl FakeStore {
             ),
         };
         if !succeeds {
-            return StoreReply::Conflict(self.stored.clone());
+            return StoreReply::Conflict(self.stored.clone().into());
         }
         self.revision += 1;
         self.stored.time = Some(time);

@@ -46,7 +46,7 @@ fn lease_count(harness: &Harness, number: u64) -> usize {
 
 fn set_topology(harness: &mut Harness, numbers: &[u64]) {
     let nodes = numbers.iter().map(|number| node(*number));
-    harness.input(Input::Topology(Topology::new(nodes)));
+    harness.input(Input::Topology(Box::new(Topology::new(nodes))));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Exactly one driver is active: takeovers, conflicts and heartbeats.
 
-use leasehold::internals::model::topology::Topology;
 use leasehold::internals::placement::leadership::Role;
 use leasehold::internals::placement::messages::{DriverEvent, Input, StoreReply, StoreRequest};
 
@@ -158,7 +157,7 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
 #[test]
 fn replaced_driver_reports_no_groups_without_candidate() {
     let mut harness = Harness::with_leases(1);
-    harness.input(Input::Topology(Topology::default()));
+    harness.input(Input::Topology(Box::default()));
     harness.advance(15_000);
     assert_eq!(harness.driver.groups_without_candidate(), 1);
     harness.input(Input::Observed {

@@ -157,7 +157,7 @@ fn restarted_holder_gets_a_new_lease_after_its_old_one_expired() {
         .unwrap();
     let again = restarted(number, 1);
     let nodes = (1..=3).map(|n| if n == number { again.clone() } else { node(n) });
-    harness.input(Input::Topology(Topology::new(nodes)));
+    harness.input(Input::Topology(Box::new(Topology::new(nodes))));
     harness.advance(4500);
     assert_eq!(harness.lease(0), before, "neither prolonged nor replaced");
     harness.advance(500);
@@ -171,7 +171,7 @@ fn lease_of_a_node_that_left_moves_to_another_replica_after_expiration() {
     let mut harness = Harness::with_leases(1);
     let before = harness.lease(0);
     let others = (1..=3).map(node).filter(|n| n.id != before.holder_id);
-    harness.input(Input::Topology(Topology::new(others)));
+    harness.input(Input::Topology(Box::new(Topology::new(others))));
     harness.advance(6000);
     let next = harness.lease(0);
     assert_ne!(next.holder_id, before.holder_id);
@@ -192,7 +192,7 @@ fn lease_of_a_dropped_group_is_removed_when_it_expires() {
 #[test]
 fn groups_without_candidates_are_counted_and_lose_their_leases() {
     let mut harness = Harness::with_leases(3);
-    harness.input(Input::Topology(Topology::default()));
+    harness.input(Input::Topology(Box::default()));
     harness.advance(6000);
     assert!(harness.leases().is_empty());
     harness.advance(500);
@@ -216,7 +216,7 @@ fn leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders(
 #[test]
 fn naive_size_is_updated_with_each_write() {
     let mut harness = Harness::with_leases(40);
-    harness.input(Input::Topology(Topology::new([node(1), node(2)])));
+    harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
     harness.input(Input::Assignments(vec![(group(3), None)]));
     harness.advance(10_000);
     for write in &harness.store.writes {

@@ -44,7 +44,7 @@ fn first_offer_goes_to_the_reported_leader_if_it_is_a_candidate() {
 
     harness.accept_offers();
     harness.advance(500);
-    harness.input(Input::Topology(Topology::new([node(1), node(2)])));
+    harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
     harness.input(report(node(2).id, 0..20));
     harness.advance(8_000);
     assert_eq!(held(&harness, 2, 0..20), 20, "also when the holder is lost");
@@ -107,7 +107,7 @@ fn negotiation_is_cancelled_when_the_candidate_leaves() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
     let others = (1..=3).map(node).filter(|n| n.id != before.holder_id);
-    harness.input(Input::Topology(Topology::new(others)));
+    harness.input(Input::Topology(Box::new(Topology::new(others))));
     harness.advance(500);
     let next = harness.lease(0);
     assert_ne!(next.holder_id, before.holder_id);

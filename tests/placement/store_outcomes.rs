@@ -63,7 +63,7 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
     // Another writer has stored a batch under the same epoch.
     harness.store.revision += 1;
     harness.store.stored.revision = harness.store.revision;
-    let conflict = StoreReply::Conflict(harness.store.stored.clone());
+    let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     assert!(
         harness.offers.is_empty(),
@@ -121,7 +121,7 @@ fn stop_request_is_rejected_if_its_write_conflicts() {
     }));
     harness.advance(500);
     let (id, _) = take_held_write(&mut harness);
-    let conflict = StoreReply::Conflict(harness.store.stored.clone());
+    let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     assert_eq!(harness.stop_answers, [(lease.holder_id, None)]);
 }
@@ -201,7 +201,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     harness.store.revision += 1;
     harness.store.stored.revision = harness.store.revision;
     harness.store.stored.delta_log = leasehold::internals::codec::delta::DeltaLog::default();
-    let conflict = StoreReply::Conflict(harness.store.stored.clone());
+    let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     assert!(harness.driver.negotiations().is_empty());
     harness.advance(500);

@@ -99,11 +99,16 @@ fn killed_process_loses_no_acknowledged_revision() {
     let kills = std::env::var(KILLS).map_or(DEFAULT_KILLS, |kills| kills.parse().unwrap());
     let mut random = SplitMix64::new(kills);
     let mut before = Progress::default();
-    let mut without_progress = 0;
+    // On a busy machine the child needs longer for its first write, so the time adapts.
+    let (mut without_progress, mut max_us) = (0, 150_000);
     for kill in 0..kills {
-        let (after, is_deferred) = (Duration::from_micros(random.below(150_000)), kill % 2 == 1);
+        let (after, is_deferred) = (Duration::from_micros(random.below(max_us)), kill % 2 == 1);
         let seen = run_and_kill(&path, after, is_deferred, before);
         without_progress += u64::from(seen == before);
+        max_us = match seen == before {
+            true => (max_us + max_us / 4).min(5_000_000),
+            false => (max_us - max_us / 16).max(150_000),
+        };
         let store = if kill % 4 < 2 {
             open(&path)
         } else {

@@ -1,11 +1,12 @@
-//! The etcd store: outages, latency, limits, access, and servers with other clients. Each test starts its own
-//! servers.
+//! The etcd store: outages, latency, limits, access, and servers with other clients. Each test that needs
+//! servers starts its own.
 
 mod connections;
 mod latency;
 mod limits;
 mod outages;
 mod restore;
+mod rules;
 mod shared_server;
 
 use leasehold::internals::metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};

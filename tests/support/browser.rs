@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use super::{RunningProcess, eventually};
 
@@ -17,12 +18,16 @@ pub struct Browser {
     /// `chromedriver`. It outlives the session.
     _driver: RunningProcess,
     session: String,
+    /// Chromium does not remove its temporary files.
+    _folder: TempDir,
 }
 
 impl Browser {
     /// Opens a window.
     pub fn open() -> Self {
+        let folder = TempDir::new().unwrap();
         let mut driver = Command::new("chromedriver")
+            .env("TMPDIR", folder.path())
             .arg("--port=0")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -33,6 +38,7 @@ impl Browser {
         let mut browser = Self {
             _driver: RunningProcess(driver),
             session: String::new(),
+            _folder: folder,
         };
         let port = output.lines().map_while(Result::ok).find_map(|line| {
             let (_, port) = line.split_once("successfully on port ")?;

@@ -3,7 +3,6 @@
 pub(crate) mod compare;
 pub(crate) mod inspect;
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -17,6 +16,7 @@ use crate::cli::output::{CommandError, Context, print_with, write_file, write_js
 use crate::cli::query::records::print_leases;
 use crate::codec::{self, Format, record};
 use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
@@ -116,7 +116,7 @@ fn read_leases(input: &Input) -> Result<LeaseBatch, CommandError> {
         CommandError::Failed(format!("{}: line {}, {why}", input.name(), line + 1))
     };
     let mut leases = Vec::new();
-    let mut lines = BTreeMap::new();
+    let mut lines = GroupMap::new();
     for (line, text) in bytes.split(|byte| *byte == b'\n').enumerate() {
         if text.iter().all(u8::is_ascii_whitespace) {
             continue;

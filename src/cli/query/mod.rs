@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper::{Method, StatusCode};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::cli::args::read_token;
@@ -32,7 +33,6 @@ use crate::daemon::http_client::{BlockingHttpClient, BodyReader, HttpError, Serv
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::recovery::{Instance, check_readable, store_path};
 use crate::daemon::tls::Tls;
-use crate::daemon::view::Status;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
@@ -100,7 +100,7 @@ impl Source {
     /// Cluster time; without an instance, the last stored one. Milliseconds since the Unix epoch.
     pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
         match self {
-            Self::Instance(client) => Ok(client.get::<Status>("/v1/status", &[])?.time),
+            Self::Instance(client) => Ok(client.status()?.time),
             Self::Store(store) => store_time(&**store, None),
         }
     }
@@ -367,6 +367,21 @@ pub(crate) struct Client {
     http: BlockingHttpClient,
 }
 
+/// The fields of `/v1/status` that commands read.
+#[derive(Deserialize)]
+pub(crate) struct StatusSummary {
+    /// Cluster time, milliseconds since the Unix epoch.
+    time: u64,
+    /// Number of partitions.
+    groups: u64,
+    nodes: Vec<NamedNode>,
+}
+
+#[derive(Deserialize)]
+struct NamedNode {
+    name: NodeName,
+}
+
 impl Client {
     /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if the instance requires a token.
     pub(crate) fn new(
@@ -409,8 +424,12 @@ impl Client {
     }
 
     pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
-        let status: Status = self.get("/v1/status", &[])?;
-        Ok(status.nodes.into_iter().map(|node| node.name).collect())
+        let nodes = self.status()?.nodes.into_iter();
+        Ok(nodes.map(|node| node.name).collect())
+    }
+
+    pub(crate) fn status(&self) -> Result<StatusSummary, CommandError> {
+        self.get("/v1/status", &[])
     }
 
     /// Gets a JSON document.

@@ -10,14 +10,14 @@ use hyper::Method;
 use crate::cli::args::parse_name;
 use crate::cli::live::{self, progress_bar};
 use crate::cli::output::{
-    CommandError, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
+    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
 };
 use crate::cli::query::traffic::Traffic;
 use crate::cli::query::{Client, InstanceArgs, percent_encode};
 use crate::cluster::members::{MemberState, NodeCommand, list_groups};
 use crate::cluster::scenario::Scenario;
 use crate::daemon::clock::monotonic;
-use crate::daemon::view::{NodeStatus, Status};
+use crate::daemon::view::NodeStatus;
 use crate::placement::balance::BalancePolicy;
 use crate::server::api;
 
@@ -148,7 +148,9 @@ impl Change {
         client: &Client,
         command: NodeCommand,
     ) -> Result<(String, api::Nodes), CommandError> {
-        let scenario: Scenario = client.get("/v1/scenario", &[])?;
+        // The program has the code to read a scenario from a `Value` already.
+        let scenario = serde_json::from_value(client.get("/v1/scenario", &[])?);
+        let scenario: Scenario = scenario.context(client.url())?;
         let mut wait = Wait {
             command,
             name: &self.name,
@@ -168,7 +170,7 @@ impl Change {
             match wait.progress(&nodes) {
                 // The successors may not serve yet, for example if the node is down.
                 Progress::Complete(text) => {
-                    let status: Status = client.get("/v1/status", &[]).map_err(add_hint)?;
+                    let status = client.status().map_err(add_hint)?;
                     let held: u64 = nodes.nodes.iter().map(|node| node.leases).sum();
                     let missing = status.groups.saturating_sub(held);
                     let waited_ms = complete_since

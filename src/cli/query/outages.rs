@@ -1,6 +1,5 @@
 //! `leasehold outages`: lists the recorded outages, or explains one.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
@@ -15,6 +14,7 @@ use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs, read_error};
 use crate::cluster::scenario::ProcessNames;
 use crate::model::ids::GroupSelection;
+use crate::model::sorted::SortedMap;
 use crate::placement::outages::Outage;
 use crate::placement::record::outages::{self, OutageFilter, OutageList};
 use crate::server::api::OutageDetails;
@@ -177,9 +177,9 @@ fn summarize(outages: &[Outage], now: u64) -> String {
         longest.number,
         marked_duration(longest, now),
     );
-    let mut causes = BTreeMap::<_, u64>::new();
+    let mut causes = SortedMap::<_, u64>::new();
     for outage in outages {
-        *causes.entry(outage.cause).or_default() += 1;
+        *causes.get_or_default(outage.cause) += 1;
     }
     if causes.len() < outages.len() {
         let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));

@@ -1,6 +1,5 @@
 //! A placement driver as a process: its clock, its requests to the store, and its crashes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
@@ -10,6 +9,7 @@ use crate::cluster::process::{Mailbox, NodeProcess, ProcessClock};
 use crate::cluster::scenario::{CrashPoint, Process};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
+use crate::model::sorted::SortedSet;
 use crate::model::topology::{Assignments, ReaderVersion, Topology};
 use crate::placement::leadership::Role;
 use crate::placement::lost_leases::Members;
@@ -152,12 +152,12 @@ impl DriverProcess {
         &mut self,
         ctx: &mut Context,
         topology: &Topology,
-        draining: BTreeSet<NodeName>,
+        draining: SortedSet<NodeName>,
     ) {
         let draining = (!draining.is_empty()).then_some(Input::Draining(draining));
         for input in draining
             .into_iter()
-            .chain([Input::Topology(topology.clone()), Input::Start])
+            .chain([Input::Topology(topology.clone().into()), Input::Start])
         {
             ctx.schedule(ctx.now, self.event(input));
         }

@@ -344,7 +344,7 @@ impl NodeProcess {
         changes: &LeaseChanges,
     ) {
         let Some(id) = self.id() else { return };
-        ctx.trace.add_word(changes.len() as u64);
+        ctx.trace.add_word(changes.count() as u64);
         let event = ClusterEvent::LeasesApplied(self.index, id, update, changes.clone());
         ctx.emit(event);
     }

@@ -30,11 +30,11 @@ pub use crate::cluster::scenario::expectation::{Expectation, Limit, Measure, Uni
 pub use crate::cluster::scenario::initial_state::InitialState;
 pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm};
 pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
-pub(crate) use crate::cluster::scenario::settings::nearest_name_hint;
 pub use crate::cluster::scenario::settings::{
     Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
     ScenarioError, StoreSettings, nearest_name,
 };
+pub(crate) use crate::cluster::scenario::settings::{TableError, from_table};
 
 /// Shortest detection time of a driver process, milliseconds.
 const MIN_PROCESS_DETECTION_MS: u64 = 100;

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::NodeCommand;
 use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
-use crate::cluster::scenario::settings::{self, ScenarioError, check_range, check_time};
+use crate::cluster::scenario::settings::{
+    self, ScenarioError, TableError, check_range, check_time, from_table,
+};
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::model::duration::millis_text;
 use crate::model::topology::ReaderVersion;
@@ -317,7 +319,7 @@ impl FromStr for Operation {
             words.insert(1, name);
         }
         words.splice(..0, ["do"]);
-        let mut table = toml::Table::new();
+        let mut table = serde_json::Map::new();
         for pair in words.chunks(2) {
             let [name, value] = *pair else {
                 let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
@@ -339,7 +341,14 @@ impl FromStr for Operation {
             }
         }
         table.entry("at").or_insert("0s".into());
-        table.try_into().map_err(ScenarioError::from)
+        from_table(&table).map_err(|TableError { key, reason }| {
+            ScenarioError(
+                match key.filter(|key| key != "do" && !reason.starts_with("unknown field")) {
+                    Some(key) => format!("{key}: {reason}"),
+                    None => reason,
+                },
+            )
+        })
     }
 }
 

@@ -74,7 +74,8 @@ pub struct ProcessNames {
 impl ProcessNames {
     /// The first nodes have the `given` names. The others are numbered, such as `node4`.
     pub(super) fn new(given: &[NodeName], nodes: u32, drivers: u32) -> Self {
-        let taken: BTreeSet<_> = given.iter().collect();
+        let mut taken = BTreeSet::new();
+        taken.extend(given);
         let numbered = (given.len()..).map(|index| Process::Node(index).to_string().into());
         let numbered = numbered.filter(|name| !taken.contains(name));
         Self {

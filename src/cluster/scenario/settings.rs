@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
+use serde::de::DeserializeOwned;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
 use thiserror::Error;
 
 use crate::cluster::catalog::Objects;
@@ -56,11 +58,28 @@ impl ScenarioError {
     }
 }
 
-impl From<toml::de::Error> for ScenarioError {
-    fn from(error: toml::de::Error) -> Self {
-        let hint = nearest_name_hint(error.message());
-        Self(format!("{}{hint}", error.to_string().trim_end()))
-    }
+/// Why a table, such as that of an operation, can't be deserialized.
+pub(crate) struct TableError {
+    /// The key whose name or value is wrong. `None` if a key is missing.
+    pub key: Option<String>,
+    pub reason: String,
+}
+
+/// Deserializes a table. Unlike serde, it also finds the key of an error.
+pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Result<T, TableError> {
+    let parse =
+        |table: Map<_, _>| serde_json::from_value::<T>(table.into()).map_err(|it| it.to_string());
+    parse(table.clone()).map_err(|reason| {
+        let fails_alone = |(key, value): &(&String, &Value)| {
+            let mut alone = Map::new();
+            alone.insert((*key).clone(), (*value).clone());
+            !reason.starts_with("missing field") && parse(alone).is_err_and(|it| it == reason)
+        };
+        TableError {
+            key: table.iter().find(fails_alone).map(|(key, _)| key.clone()),
+            reason: format!("{reason}{}", nearest_name_hint(&reason)),
+        }
+    })
 }
 
 /// The valid name that is most like the given one. A name that begins with the given one is a better hint than one with
@@ -73,7 +92,7 @@ pub fn nearest_name<T: AsRef<str>>(given: &str, valid: impl Iterator<Item = T>) 
 }
 
 /// Extends serde's message about an unknown name: returns a hint at the nearest valid one.
-pub(crate) fn nearest_name_hint(message: &str) -> String {
+fn nearest_name_hint(message: &str) -> String {
     let mut quoted = message.split('`').skip(1).step_by(2);
     let is_unknown = message.starts_with("unknown field") || message.starts_with("unknown variant");
     let (true, Some(given)) = (is_unknown, quoted.next()) else {

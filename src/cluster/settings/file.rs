@@ -11,7 +11,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::cluster::scenario::{
-    Expectation, Operation, Scenario, ScenarioError, nearest_name, nearest_name_hint,
+    Expectation, Operation, Scenario, ScenarioError, TableError, from_table, nearest_name,
 };
 use crate::cluster::settings::key::{KEYS, Key};
 use crate::cluster::settings::layers::{Origin, Settings};
@@ -139,13 +139,13 @@ impl<'a> Parser<'a> {
         for table in item.get_ref().as_array().into_iter().flatten() {
             match (key.name, table.get_ref().get("step_ms")) {
                 ("operation", Some(step)) => {
-                    let value: i64 = self.deserialize(step)?;
+                    let value: Value = self.deserialize(step)?;
                     let reason = format!("`step_ms` was replaced: write step = \"{value}ms\"");
                     return Err(self.error(step.span(), reason));
                 }
-                ("operation", None) => drop(self.deserialize::<Operation>(table)?),
+                ("operation", None) => drop(self.read_table::<Operation>(table)?),
                 ("expect", _) => {
-                    let limits = self.deserialize::<Expectation>(table)?.limits();
+                    let limits = self.read_table::<Expectation>(table)?.limits();
                     limits.map_err(|reason| {
                         self.error(table.span(), format!("[[expect]]: {reason}"))
                     })?;
@@ -154,6 +154,17 @@ impl<'a> Parser<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Deserializes a table. An error has the line of its key.
+    fn read_table<T: DeserializeOwned>(&self, item: &Item<'_>) -> Result<T, FileError> {
+        let Value::Object(table) = self.deserialize(item)? else {
+            return Err(self.error(item.span(), "expected a table".to_owned()));
+        };
+        from_table(&table).map_err(|TableError { key, reason }| {
+            let value = key.and_then(|key| item.get_ref().get(key.as_str()));
+            self.error(value.unwrap_or(item).span(), reason)
+        })
     }
 
     /// The new key and value for a key of an earlier build.
@@ -192,7 +203,7 @@ impl<'a> Parser<'a> {
     }
 
     fn toml_error(&self, error: &toml::de::Error, within: Range<usize>) -> FileError {
-        let reason = error.message().to_owned() + &nearest_name_hint(error.message());
+        let reason = error.message().to_owned();
         self.error(error.span().unwrap_or(within), reason)
     }
 
@@ -322,6 +333,15 @@ mod tests {
             ("[balance]\ncooldown_ms = 0", "write cooldown = \"0s\""),
             ("[[operation]]\nstep_ms = -5", "write step = \"-5ms\""),
             ("[[operation]]\nat = 'x'", "not a duration"),
+            (
+                "[[operation]]\ndo = 'clg'\nat = '1s'",
+                "did you mean `clog`?",
+            ),
+            (
+                "[[operation]]\nnod = 'a'\nat = '1s'",
+                "did you mean `node`?",
+            ),
+            ("\n[[operation]]\nat = '1s'", "missing field `do`"),
             ("tick = '1s'\ntimings.tick = '1s'", "set twice"),
             ("[store]\ntick = '1s'", "above the first section"),
             ("\ntick = 500", "not a duration"),

@@ -1,11 +1,10 @@
 //! [`Settings`]: values with their origins, in layers over the defaults of a model.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use crate::cluster::scenario::{Scenario, ScenarioError};
 use crate::cluster::settings::key::{KEYS, Key};
+use crate::model::sorted::SortedMap;
 use crate::model::timings::SHORT_LEASE_MS;
 
 /// Where the value of a setting comes from. A later origin overrides an earlier one.
@@ -29,7 +28,7 @@ pub enum Origin {
 
 /// Values of settings by the name of their [`Key`], each with its origin.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Settings(BTreeMap<&'static str, (Value, Origin)>);
+pub struct Settings(SortedMap<&'static str, (Value, Origin)>);
 
 impl Settings {
     /// Sets a value, as it is written in a file or on the command line.

@@ -121,7 +121,7 @@ pub(crate) fn write_leases(bits: &mut BitWriter, leases: &[&DeltaLease]) {
 pub(crate) fn read_leases(
     bits: &mut BitReader<'_>,
     count: usize,
-) -> Result<Vec<DeltaLease>, DecodeError> {
+) -> Result<impl Iterator<Item = DeltaLease> + use<>, DecodeError> {
     let offset = bits.offset();
     let flags: Vec<u8> = integers::read(bits, count, "flags")?;
     let mut invalid_flags = flags.iter().filter(|flags| {
@@ -148,7 +148,7 @@ pub(crate) fn read_leases(
     let candidate_count = count_of(HAS_CANDIDATE, HAS_CANDIDATE);
     let candidates: Vec<u32> = integers::read(bits, candidate_count, "candidate")?;
     let mut candidates = candidates.into_iter();
-    let lease = |flags: &u8| {
+    let lease = move |flags: u8| {
         let has = |flag| flags & flag != 0;
         let grant = if has(SAME_GRANT) { None } else { grants.next() };
         let explicit = match has(EXPLICIT_EXPIRATION) {
@@ -174,7 +174,7 @@ pub(crate) fn read_leases(
             },
         }
     };
-    Ok(flags.iter().map(lease).collect())
+    Ok(flags.into_iter().map(lease))
 }
 
 /// Reads the milliseconds of [`OwnExpiration::AfterStart`].

@@ -185,9 +185,8 @@ impl DeltaFrame {
         let count = replaced.len() + added.len();
         if count > 0 {
             let mut leases = columns::read_leases(bits, count)?;
-            let added_leases = leases.split_off(replaced.len());
-            self.replaced = replaced.into_iter().zip(leases).collect();
-            self.added = added.into_iter().zip(added_leases).collect();
+            self.replaced = replaced.into_iter().zip(&mut leases).collect();
+            self.added = added.into_iter().zip(leases).collect();
         }
         Ok(())
     }

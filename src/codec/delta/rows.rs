@@ -242,7 +242,8 @@ impl RowEdit {
                 invalid(offsets.leases, "start or own expiration", what)
             })
         };
-        let (mut old_hash, mut edits) = (0u64, Vec::new());
+        let count = delta.removed.len() + delta.replaced.len() + delta.added.len();
+        let (mut old_hash, mut edits) = (0u64, Vec::with_capacity(count));
         for position in &delta.removed {
             let old = row_at(*position, offsets.removed, "removed position")?;
             old_hash = old_hash.wrapping_add(dictionary.hashes.hash_row(old));

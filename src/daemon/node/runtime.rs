@@ -1,6 +1,5 @@
 //! `NodeRuntime`: runs a node with its sockets, its timers and its log.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::daemon::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, Sock
 use crate::exchange::connection::CloseReason;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::GrantDecision;
+use crate::model::sorted::SortedSet;
 use crate::node::{Node, NodeConfig, NodeOutput};
 
 /// Maximum time between two turns of the loop, microseconds.
@@ -113,7 +113,7 @@ struct Link {
     /// Whether the driver has refused the last attempt.
     is_refused: bool,
     /// Errors since the node last had the driver's time. Each is logged once.
-    logged_errors: BTreeSet<String>,
+    logged_errors: SortedSet<String>,
 }
 
 enum LinkEvent {
@@ -140,7 +140,7 @@ impl NodeRuntime {
             socket: None,
             had_time_at: None,
             is_refused: false,
-            logged_errors: BTreeSet::new(),
+            logged_errors: SortedSet::new(),
         };
         let handle = NodeHandle::new(new_incarnation(name, &config));
         let (sender, events) = unbounded_channel();

@@ -1,6 +1,5 @@
 //! `StatisticsPoller`: fetches the load of all connected nodes after each window.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,8 +13,10 @@ use crate::daemon::http_client::HttpError;
 use crate::daemon::node::statistics::{KEY_STATISTICS, TableSummary, Windows};
 use crate::daemon::node_client::client::{NodeClientError, NodeDirectory, content_type, read_json};
 use crate::daemon::view::NodeLoad;
+use crate::model::group_map::GroupMap;
 use crate::model::ids::{Incarnation, NodeName};
 use crate::model::lease::{LoadReport, WINDOW_MS, window_at};
+use crate::model::sorted::SortedMap;
 use crate::retry::Backoff;
 use crate::sketch::encoding::{Decoder, Encoding};
 use crate::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
@@ -81,7 +82,7 @@ struct PollerContext {
     commands: CommandQueue,
     config: PollingConfig,
     /// The latest logged error of each node whose load is not available.
-    errors: Mutex<BTreeMap<NodeName, String>>,
+    errors: Mutex<SortedMap<NodeName, String>>,
 }
 
 impl StatisticsPoller {
@@ -202,7 +203,7 @@ impl PollerContext {
         }
     }
 
-    fn errors(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
+    fn errors(&self) -> MutexGuard<'_, SortedMap<NodeName, String>> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -241,7 +242,7 @@ impl StatisticsRequest {
             return self.fetch(directory, &[]).await;
         }
         let mut keys = KeyStatistics::new(StatisticsMode::default(), self.max_memory);
-        let mut costs = BTreeMap::new();
+        let mut costs = GroupMap::new();
         for tables in table_chunks(&window.tables, self.max_memory as u64) {
             let part = self.fetch(directory, tables).await?;
             keys.merge(&part.keys);
@@ -251,7 +252,7 @@ impl StatisticsRequest {
             node: self.node.clone(),
             window: self.window,
             sequence: window.sequence,
-            costs: costs.into_iter().collect(),
+            costs: costs.iter().map(|(group, cost)| (*group, *cost)).collect(),
         };
         Ok(KeySnapshot { load, keys })
     }

@@ -123,31 +123,3 @@ pub fn parse_request_limit(text: &str) -> Option<u64> {
     let limit: u64 = limit.trim_end_matches(')').parse().ok()?;
     limit.checked_sub(GRPC_OVERHEAD)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn classifies_errors_by_outcome() {
-        let classify = |code, text| RequestError::from(Error::GRpcStatus(Status::new(code, text)));
-        let text = "grpc: received message larger than max (4712658 vs. 2097152)";
-        let error = classify(Code::ResourceExhausted, text);
-        assert_eq!(error, RequestError::TooLarge(Some(1_572_864)));
-        let text = "grpc: received message larger than max";
-        let error = classify(Code::ResourceExhausted, text);
-        assert_eq!(error, RequestError::TooLarge(None));
-        let text = "etcdserver: mvcc: database space exceeded";
-        let error = classify(Code::ResourceExhausted, text);
-        assert_eq!(error, RequestError::NoSpace);
-        for text in [
-            "etcdserver: request timed out",
-            "etcdserver: leader changed",
-        ] {
-            let error = classify(Code::Unavailable, text);
-            assert!(matches!(error, RequestError::UnknownOutcome(_)));
-        }
-        let error = classify(Code::Unavailable, "etcdserver: no leader");
-        assert!(matches!(error, RequestError::NotReady(_)));
-    }
-}

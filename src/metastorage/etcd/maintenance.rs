@@ -145,19 +145,6 @@ impl EtcdClient {
 }
 
 /// Whether a file is large and less than half in use. Old releases of etcd report 0 bytes in use.
-const fn should_defragment(size: u64, in_use: u64, min_file_bytes: u64) -> bool {
+pub const fn should_defragment(size: u64, in_use: u64, min_file_bytes: u64) -> bool {
     size > min_file_bytes && in_use > 0 && in_use < size / 2
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn defragments_only_large_files_with_free_space() {
-        assert!(should_defragment(1 << 30, 1 << 20, 1 << 20));
-        assert!(!should_defragment(1 << 30, 1 << 29, 1 << 20));
-        assert!(!should_defragment(1 << 30, 0, 1 << 20));
-        assert!(!should_defragment(1 << 20, 1, 1 << 20));
-    }
 }

@@ -17,6 +17,8 @@ use std::sync::atomic::Ordering;
 use crate::metastorage::etcd::client::EtcdClient;
 use crate::metastorage::etcd::transport::{block_on, runtime};
 use crate::metastorage::etcd::watch::EtcdWatch;
+#[cfg(feature = "internals")]
+pub use crate::metastorage::etcd::{error::RequestError, maintenance::should_defragment};
 use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::store::{
     Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,

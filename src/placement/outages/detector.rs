@@ -15,6 +15,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::NodeReport;
 use crate::model::row::Row;
+use crate::model::sorted::SortedMap;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignments, Topology};
 use crate::placement::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting};
@@ -102,7 +103,7 @@ pub struct OutageDetector {
     /// The latest end of an outage that another driver has recorded.
     recorded_until: u64,
     /// The outages that have changed, by number.
-    unstored: BTreeMap<u64, Arc<OutageRecord>>,
+    unstored: SortedMap<u64, Arc<OutageRecord>>,
     /// Outages that have begun or changed since [`take_open_changes`](Self::take_open_changes).
     open_changes: Vec<Arc<OutageRecord>>,
 }
@@ -121,7 +122,7 @@ impl OutageDetector {
             last_number: 0,
             last_end_ms: 0,
             recorded_until: 0,
-            unstored: BTreeMap::new(),
+            unstored: SortedMap::new(),
             open_changes: Vec::new(),
         }
     }
@@ -495,10 +496,11 @@ impl OutageDetector {
         let on_common = batch
             .holders_on_common()
             .map(|(holder, _)| (holder, common.physical()));
-        let mut latest: BTreeMap<_, _> = on_common.collect();
-        for row in batch.accepted_with_own_expiration() {
-            let known = latest.entry(batch.holder_id(row)).or_default();
-            *known = (*known).max(row.expiration(common).physical());
+        let own = batch.own_expirations();
+        let mut latest = BTreeMap::<_, u64>::new();
+        for (holder, expiration) in on_common.chain(own.map(|(id, it, _)| (id, it.physical()))) {
+            let known = latest.entry(holder).or_default();
+            *known = expiration.max(*known);
         }
         latest
     }
@@ -759,7 +761,7 @@ impl OpenOutage {
 
     fn from_record(record: OutageRecord) -> Self {
         Self {
-            waiting: record.groups.iter().copied().collect(),
+            waiting: GroupSet::clone(&record.groups),
             holders: BTreeSet::new(),
             last_lapse: (record.time_of(StepKind::LeaseExpired)).unwrap_or(record.outage.from_ms),
             obstacle: None,
@@ -786,7 +788,7 @@ impl OpenOutage {
     }
 
     fn add_groups(&mut self, groups: Vec<GroupId>) {
-        Arc::make_mut(&mut self.record.groups).append(&mut groups.iter().copied().collect());
+        Arc::make_mut(&mut self.record.groups).extend(groups.iter().copied());
         self.record.outage.partitions = self.record.groups.len() as u64;
         self.waiting.extend(groups);
         (self.is_idle, self.is_changed) = (false, true);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::model::duration::millis_text;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::NodeReport;
+use crate::model::sorted::SortedMap;
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
 use crate::placement::outages::outage::{OutageCause, OutageRecord, Step, StepKind};
@@ -118,7 +119,7 @@ pub(super) struct Evidence {
     pub activated_at: Option<u64>,
     nodes: BTreeMap<NodeId, NodeEvidence>,
     /// The last id of each name that has left the topology.
-    absent: BTreeMap<NodeName, NodeId>,
+    absent: SortedMap<NodeName, NodeId>,
     /// Each state lasts from its time until that of the next one.
     states: VecDeque<(u64, DriverState)>,
 }
@@ -132,7 +133,7 @@ impl Evidence {
             writes_lost_at: None,
             activated_at: None,
             nodes: BTreeMap::new(),
-            absent: BTreeMap::new(),
+            absent: SortedMap::new(),
             states: VecDeque::from([(0, DriverState::Inactive)]),
         }
     }

@@ -1,12 +1,12 @@
 //! [`Outage`] and [`OutageRecord`]: one incident, with its cause, its partitions and its timeline.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::ids::{GroupId, NodeName};
+use crate::model::group_map::GroupSet;
+use crate::model::ids::NodeName;
 
 /// A period in which partitions that had been served were not served, for one cause. Times are cluster time in
 /// milliseconds since the Unix epoch.
@@ -160,7 +160,7 @@ pub struct OutageRecord {
     pub is_preview: bool,
     /// The partitions. They are stored in a format of their own.
     #[serde(skip)]
-    pub groups: Arc<BTreeSet<GroupId>>,
+    pub groups: Arc<GroupSet>,
 }
 
 impl OutageRecord {

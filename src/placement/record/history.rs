@@ -2,21 +2,21 @@
 //!
 //! The rules also hold if batches between are missing, so unreadable ones can be skipped.
 
-use std::collections::BTreeMap;
-
 use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeId};
+use crate::model::ids::NodeId;
 use crate::model::row::Row;
+use crate::model::sorted::SortedMap;
 
 /// Checks stored batches in the order of their revisions.
 #[derive(Debug)]
 pub(crate) struct HistoryChecker {
     max_skew: u64,
     last: LeaseBatch,
-    ended_leases: BTreeMap<GroupId, EndedLeases>,
+    ended_leases: GroupMap<EndedLeases>,
     /// The latest stored Done of each node.
-    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    done_until: SortedMap<NodeId, HybridTimestamp>,
 }
 
 /// The leases of a group that were replaced or removed.
@@ -33,13 +33,13 @@ impl HistoryChecker {
         Self {
             max_skew,
             last: LeaseBatch::default(),
-            ended_leases: BTreeMap::new(),
-            done_until: BTreeMap::new(),
+            ended_leases: GroupMap::new(),
+            done_until: SortedMap::new(),
         }
     }
 
     /// Records the Done that is stored with the next batch.
-    pub fn record_done(&mut self, done_until: BTreeMap<NodeId, HybridTimestamp>) {
+    pub fn record_done(&mut self, done_until: SortedMap<NodeId, HybridTimestamp>) {
         self.done_until.extend(done_until);
     }
 
@@ -94,8 +94,7 @@ impl HistoryChecker {
     /// Records a lease of `batch` that was replaced or removed.
     fn record_ended(&mut self, batch: &LeaseBatch, row: &Row) {
         let expiration = row.expiration(batch.common_expiration());
-        let ended = self.ended_leases.entry(row.group());
-        let ended = ended.or_insert(EndedLeases {
+        let ended = (self.ended_leases).get_or_insert_with(row.group(), || EndedLeases {
             latest_start: row.start(),
             expiration: None,
         });

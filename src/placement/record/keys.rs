@@ -1,7 +1,5 @@
 //! Keys of the stored leases, the values of the small ones, and errors of stored values.
 
-use std::collections::BTreeMap;
-
 use thiserror::Error;
 
 use crate::codec::format::EncodeError;
@@ -9,6 +7,7 @@ use crate::codec::record::RecordFormatError;
 use crate::metastorage::store::{Bytes, Entry, Range, Revision};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::NodeId;
+use crate::model::sorted::SortedMap;
 
 /// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -114,7 +113,7 @@ pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
 }
 
 /// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
-pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
+pub fn encode_done(done_until: &SortedMap<NodeId, HybridTimestamp>) -> Bytes {
     let words = done_until.iter().flat_map(|(node, until)| {
         let (high, low) = node.halves();
         [high, low, until.packed()]
@@ -126,19 +125,23 @@ pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
 ///
 /// # Errors
 /// If the value is no such list.
-pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
+pub fn decode_done(entry: &Entry) -> Result<SortedMap<NodeId, HybridTimestamp>, RecordError> {
     let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
     let size = entry.value.len();
     if !size.is_multiple_of(24) {
         return Err(invalid(format!("{size} bytes are no multiple of 24")));
     }
     let (words, _) = entry.value.as_chunks::<8>();
+    let (nodes, _) = words.as_chunks::<3>();
+    if !nodes.is_sorted() {
+        return Err(invalid("the nodes are not in ascending order".to_owned()));
+    }
     let node = |words: &[[u8; 8]; 3]| {
         let [high, low, until] = words.map(u64::from_be_bytes);
         let until = HybridTimestamp::from_packed(until).map_err(|it| invalid(it.to_string()))?;
         Ok((NodeId::from_halves(high, low), until))
     };
-    words.as_chunks().0.iter().map(node).collect()
+    nodes.iter().map(node).collect()
 }
 
 /// Why leases can't be stored, or stored values can't be read.
@@ -192,5 +195,32 @@ impl RecordError {
             revision,
             reason: reason.to_string(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn done_round_trips_and_needs_ascending_nodes() {
+        let ids = [(1, u64::MAX), (2, 0)].map(|(high, low)| NodeId::from_halves(high, low));
+        let done = ids
+            .map(|id| (id, HybridTimestamp::MIN))
+            .into_iter()
+            .collect();
+        let decode = |value: Vec<u8>| {
+            decode_done(&Entry {
+                key: DONE_KEY.into(),
+                value: value.into(),
+                create_revision: 1,
+                mod_revision: 1,
+                version: 1,
+            })
+        };
+        let mut value = encode_done(&done).to_vec();
+        assert_eq!(decode(value.clone()), Ok(done));
+        value.rotate_left(24);
+        assert!(decode(value).is_err());
     }
 }

@@ -4,7 +4,6 @@
 //! and these bitmaps as an LZ4 block. A bitmap has one bit for each of up to 256 consecutive packed group ids. Before it
 //! are the difference of its first id from that of the previous bitmap, and its length. All numbers are varints.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::codec::DecodeError;
@@ -12,8 +11,10 @@ use crate::codec::reader::{Reader, invalid, put};
 use crate::metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, StoreError, Transaction,
 };
+use crate::model::group_map::GroupSet;
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
+use crate::model::sorted::SortedMap;
 use crate::placement::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
 use crate::placement::record::keys::RecordError;
 use crate::placement::record::read::ReadError;
@@ -89,24 +90,24 @@ fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError>
     decode().map_err(|error| RecordError::invalid("outage", entry.mod_revision, error))
 }
 
-fn decode_groups(reader: &mut Reader<'_>) -> Result<BTreeSet<GroupId>, DecodeError> {
+fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
     let max_length = (reader.rest().len() * MAX_LZ4_RATIO).min(MAX_BYTES) as i64;
     let length = reader.ranged("bitmap length", 0..=max_length)? as usize;
     let offset = reader.offset();
     let bitmaps = lz4_flex::block::decompress(reader.rest(), length)
         .map_err(|error| invalid(offset, "bitmaps", error.to_string()))?;
-    let (mut reader, mut groups, mut first) = (Reader::new(&bitmaps), Vec::new(), 0u64);
+    let (mut reader, mut groups, mut first) = (Reader::new(&bitmaps), GroupSet::default(), 0u64);
     while !reader.rest().is_empty() {
         first = first.wrapping_add_signed(reader.varint("first group")?);
         let length = reader.count("bitmap", 0..=i64::MAX, 1)?;
         for (byte, index) in reader.take(length, "bitmap")?.iter().zip(0u64..) {
             for bit in (0..8).filter(|bit| byte >> bit & 1 == 1) {
                 let group = GroupId::from_packed(first.wrapping_add(8 * index + bit));
-                groups.push(group.ok_or_else(|| invalid(offset, "bitmaps", "invalid group"))?);
+                groups.insert(group.ok_or_else(|| invalid(offset, "bitmaps", "invalid group"))?);
             }
         }
     }
-    Ok(groups.into_iter().collect())
+    Ok(groups)
 }
 
 fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
@@ -276,7 +277,10 @@ impl OutageFilter {
     /// Whether it selects an outage.
     pub fn matches(&self, record: &OutageRecord) -> bool {
         let outage = &record.outage;
-        let has_group = |it: GroupSelection| record.groups.range(it.range()).next().is_some();
+        let has_group = |it: GroupSelection| {
+            let first = record.groups.iter_from(*it.range().start()).next();
+            first.is_some_and(|group| it.range().contains(&group))
+        };
         outage.to_ms.is_none_or(|to| to >= self.since)
             && self.until.is_none_or(|until| outage.from_ms < until)
             && (self.node.as_ref()).is_none_or(|node| outage.nodes.contains(node))
@@ -307,7 +311,7 @@ pub fn list(
     unstored: &[Arc<OutageRecord>],
 ) -> Result<OutageList, ReadError> {
     // Open ones first: an outage that ends in between is then read twice instead of never.
-    let mut found = BTreeMap::new();
+    let mut found = SortedMap::new();
     let mut add = |record: &OutageRecord| {
         let outage = filter.matches(record).then(|| record.outage.clone());
         found.insert(record.outage.number, outage);
@@ -321,7 +325,7 @@ pub fn list(
         add(&decode(entry, with_groups)?);
         Ok(())
     })?;
-    let last = found.last_key_value().map_or(0, |(number, _)| *number);
+    let last = found.keys().next_back().copied().unwrap_or(0);
     let deleted = last.saturating_sub(found.len() as u64);
     let mut outages: Vec<_> = found.into_values().flatten().collect();
     outages.sort_by_key(|outage| outage.from_ms);
@@ -360,7 +364,7 @@ mod tests {
     use crate::model::ids::GroupKind;
     use crate::placement::outages::OutageCause;
 
-    fn record(number: u64, to_ms: Option<u64>, groups: BTreeSet<GroupId>) -> OutageRecord {
+    fn record(number: u64, to_ms: Option<u64>, groups: GroupSet) -> OutageRecord {
         OutageRecord {
             outage: Outage {
                 number,
@@ -400,7 +404,7 @@ mod tests {
             groups in btree_set(group(), 0..40),
             damage in vec(any::<(prop::sample::Index, u8)>(), 1..4),
         ) {
-            let record = record(7, None, groups);
+            let record = record(7, None, groups.into_iter().collect());
             let mut value = encode(&record).to_vec();
             prop_assert_eq!(decode(&entry(value.clone().into()), true).unwrap(), record);
             for (index, byte) in damage {
@@ -413,7 +417,7 @@ mod tests {
     #[test]
     fn delayed_write_does_not_open_an_outage_again() {
         let store = MemoryStore::new();
-        let [open, ended] = [None, Some(2_000)].map(|to| record(1, to, BTreeSet::new()));
+        let [open, ended] = [None, Some(2_000)].map(|to| record(1, to, GroupSet::default()));
         for record in [&open, &ended, &open] {
             assert!(
                 write(
@@ -434,7 +438,7 @@ mod tests {
     #[test]
     fn only_the_newest_outages_are_kept() {
         let (store, count) = (MemoryStore::new(), MAX_OUTAGES as u64 + 200);
-        let records = (1..=count).map(|it| Arc::new(record(it, Some(2_000), BTreeSet::new())));
+        let records = (1..=count).map(|it| Arc::new(record(it, Some(2_000), GroupSet::default())));
         write_all(
             &store,
             &records.collect::<Vec<_>>(),

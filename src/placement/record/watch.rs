@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
-use crate::model::diff::{LeaseChange, LeaseUpdate};
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::Input;
@@ -147,13 +147,13 @@ impl WatchDecoder {
         Ok(())
     }
 
-    fn advance(&mut self, event: &mut LeaseEvent, state: StoredState, changes: Vec<LeaseChange>) {
+    fn advance(&mut self, event: &mut LeaseEvent, state: StoredState, changes: LeaseChanges) {
         event.update = Some(Arc::new(LeaseUpdate {
             revision: state.revision,
             previous_revision: self.state.revision,
             time: event.heartbeat.unwrap_or(HybridTimestamp::MIN),
             batch: state.delta_log.batch().clone(),
-            changes: changes.into(),
+            changes,
         }));
         event.required_version = state.required_version;
         self.state = state;
@@ -162,7 +162,7 @@ impl WatchDecoder {
     fn decode_snapshot(
         &self,
         snapshot: &Entry,
-    ) -> Result<(StoredState, Vec<LeaseChange>), RecordError> {
+    ) -> Result<(StoredState, LeaseChanges), RecordError> {
         Ok(self.compare(StoredState::from_snapshot(snapshot)?))
     }
 
@@ -170,7 +170,7 @@ impl WatchDecoder {
     fn decode_delta(
         &self,
         event: &WatchEvent,
-    ) -> Result<Option<(StoredState, Vec<LeaseChange>)>, RecordError> {
+    ) -> Result<Option<(StoredState, LeaseChanges)>, RecordError> {
         let entries = event
             .changes
             .iter()
@@ -184,14 +184,18 @@ impl WatchDecoder {
         }
         let mut state = self.state.clone();
         let changes = state.apply_delta(delta)?;
-        Ok(Some((state, changes)))
+        Ok(Some((state, changes.into())))
     }
 
     /// Compares a state with the last known one. Equal rows are shared in memory.
-    fn compare(&self, mut state: StoredState) -> (StoredState, Vec<LeaseChange>) {
+    fn compare(&self, mut state: StoredState) -> (StoredState, LeaseChanges) {
+        if self.state.delta_log.batch().is_empty() {
+            let changes = LeaseChanges::all_of(state.delta_log.batch().clone());
+            return (state, changes);
+        }
         let changes;
         (state.delta_log, changes) = state.delta_log.compare_with(&self.state.delta_log);
-        (state, changes)
+        (state, changes.into())
     }
 }
 

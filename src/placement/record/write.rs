@@ -114,7 +114,7 @@ fn read_contents() -> Vec<Op> {
 fn contents_reply(
     entries: &[Option<Entry>],
     reader: ReaderVersion,
-    reply: fn(StoreContents) -> StoreReply,
+    reply: fn(Box<StoreContents>) -> StoreReply,
 ) -> StoreReply {
     match decode_contents(entries) {
         Ok(contents) => match contents.required_version {
@@ -122,7 +122,7 @@ fn contents_reply(
                 epoch: contents.epoch.revision,
                 required_version,
             },
-            _ => reply(contents),
+            _ => reply(contents.into()),
         },
         Err(error) => StoreReply::Unreadable(error.to_string()),
     }

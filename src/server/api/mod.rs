@@ -26,6 +26,7 @@ use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
+use crate::model::sorted::SortedMap;
 use crate::placement::outages::{Outage, OutageRecord, Step};
 use crate::placement::record::SizeRow;
 use crate::placement::record::sizes::SizeSummary;
@@ -75,9 +76,9 @@ impl OutageDetails {
 
 impl From<OutageRecord> for OutageDetails {
     fn from(record: OutageRecord) -> Self {
-        let mut tables = BTreeMap::<ObjectId, u64>::new();
+        let mut tables = SortedMap::<ObjectId, u64>::new();
         for group in record.groups.iter() {
-            *tables.entry((*group).into()).or_default() += 1;
+            *tables.get_or_default((*group).into()) += 1;
         }
         let tables = tables.into_iter();
         Self {

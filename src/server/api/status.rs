@@ -10,11 +10,11 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError::Lagged as LaggedError;
 
-use crate::cluster::scenario::Scenario;
 use crate::daemon::view::Status;
 use crate::server::api::{ExchangeStatus, Health, Lagged, Nodes, RenewalList, TimelineResponse};
 use crate::server::app::App;
@@ -67,8 +67,8 @@ pub async fn peers(State(app): State<App>) -> Json<ExchangeStatus> {
 }
 
 /// `GET /v1/scenario`
-pub async fn scenario(State(app): State<App>) -> Json<Arc<Scenario>> {
-    Json(app.view.scenario())
+pub async fn scenario(State(app): State<App>) -> Json<Value> {
+    Json(json!(*app.view.scenario()))
 }
 
 #[derive(Deserialize, JsonSchema)]

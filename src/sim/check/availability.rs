@@ -4,7 +4,7 @@
 //! waits only until the drivers have had enough time since the last fault that does prevent
 //! renewals.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
 
 use crate::cluster::Cluster;
@@ -17,6 +17,7 @@ use crate::cluster::scenario::{Action, Process, Scenario};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::topology::Topology;
 use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::negotiation::{candidates, is_candidate};
@@ -131,7 +132,7 @@ pub(crate) struct AvailabilityCheck {
     nodes: Vec<NodeHistory>,
     /// For each driver: its last topology, and the nodes that it has lost or not reached since its start. A fault of one
     /// link is not in the cluster's topology, but that driver rightly counts it against the node.
-    lost_by_driver: BTreeMap<usize, (Topology, BTreeSet<NodeName>)>,
+    lost_by_driver: SortedMap<usize, (Topology, SortedSet<NodeName>)>,
     /// The earliest expiration of the leases that are to be prolonged in the latest batch that watchers
     /// were sent, milliseconds.
     earliest_expiration: Option<u64>,
@@ -233,13 +234,13 @@ impl AvailabilityCheck {
     pub fn on_cluster_event(&mut self, event: &ClusterEvent) {
         match event {
             ClusterEvent::Topology(driver, new) => {
-                let (old, lost) = self.lost_by_driver.entry(*driver).or_default();
+                let (old, lost) = self.lost_by_driver.get_or_default(*driver);
                 let is_lost = |it: &Incarnation| !new.is_leaving(it) && !new.is_alive(it.id);
                 lost.extend(old.nodes().filter(is_lost).map(|node| node.name));
                 old.clone_from(new);
             }
             ClusterEvent::Driver(driver, DriverEvent::Unreachable(node)) => {
-                let (_, lost) = self.lost_by_driver.entry(*driver).or_default();
+                let (_, lost) = self.lost_by_driver.get_or_default(*driver);
                 lost.insert(node.clone());
             }
             _ => {}
@@ -339,6 +340,7 @@ impl AvailabilityCheck {
                 row.is_prolongable()
                     && is_healthy((id, name))
                     && cluster.catalog().contains(group)
+                    && cluster.topology().id_of(name).is_some()
                     && is_candidate(
                         name,
                         &cluster.catalog().assignment(group),

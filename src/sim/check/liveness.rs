@@ -1,12 +1,11 @@
 //! Checks that the cluster recovers within a bound after the end of all faults.
 
-use std::collections::BTreeSet;
-
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::scenario::Scenario;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
+use crate::model::group_map::GroupSet;
 use crate::model::ids::GroupId;
 use crate::placement::balance::BalancePolicy;
 use crate::placement::negotiation::candidates;
@@ -63,10 +62,10 @@ fn first_check_time(scenario: &Scenario) -> Micros {
 pub(crate) struct LivenessCheck {
     is_bound_reached: bool,
     /// Groups that have had no accepted lease since the bound was reached.
-    unheld: BTreeSet<GroupId>,
+    unheld: GroupSet,
     /// Groups whose lease was denied after the end of all faults. They may be between two holders at the bound, and get the
     /// same time again.
-    moved: BTreeSet<GroupId>,
+    moved: GroupSet,
 }
 
 impl LivenessCheck {

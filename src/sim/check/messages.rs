@@ -11,6 +11,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
+use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::topology::{ReaderVersion, Topology};
 use crate::placement::replica;
 use crate::sim::check::violation::{
@@ -33,18 +34,18 @@ const MAX_READY: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
     /// For each driver, its latest topologies and their times of arrival.
-    topologies: BTreeMap<usize, VecDeque<(Micros, Topology)>>,
+    topologies: SortedMap<usize, VecDeque<(Micros, Topology)>>,
     /// For each node and group, the offers that the node can still accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
     accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     /// For each group, the starts of the latest leases whose successors were ready, and these nodes. Ascending.
     ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
-    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    done_until: SortedMap<NodeId, HybridTimestamp>,
     /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
     /// The nodes that have ever been draining.
-    drained: BTreeSet<NodeName>,
+    drained: SortedSet<NodeName>,
 }
 
 impl MessageLog {
@@ -61,7 +62,7 @@ impl MessageLog {
     pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         match event {
             ClusterEvent::Topology(index, topology) => {
-                let received = self.topologies.entry(*index).or_default();
+                let received = self.topologies.get_or_default(*index);
                 received.push_back((cluster.now(), topology.clone()));
                 let oldest = cluster.now().saturating_sub(TOPOLOGY_RETENTION);
                 while received.get(1).is_some_and(|(at, _)| *at < oldest) {

@@ -22,8 +22,6 @@ mod tracker;
 mod transitions;
 mod violation;
 
-use std::collections::BTreeMap;
-
 use crate::cluster::Cluster;
 use crate::cluster::context::Micros;
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
@@ -83,10 +81,8 @@ impl Checker {
     }
 
     /// For each invariant that the model keeps, the number of checks that could have failed.
-    pub fn checks(&self) -> BTreeMap<Invariant, u64> {
-        let mut counts = self.counts.counts();
-        counts.retain(|invariant, _| invariant.exemption(self.rules).is_none());
-        counts
+    pub fn checks(&self) -> impl Iterator<Item = (Invariant, u64)> {
+        (self.counts.counts()).filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
     }
 
     /// Records an error or a panic of the code under test.

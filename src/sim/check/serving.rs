@@ -3,9 +3,7 @@
 //! An event of one node changes only what that node serves. So in a large cluster that node is asked first, and the others
 //! only about the groups that it serves.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::ops::Bound;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::MICROS_PER_MILLI;
@@ -14,9 +12,10 @@ use crate::cluster::scenario::{Action, Process};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
-use crate::model::group_map::GroupMap;
+use crate::model::group_map::{GroupMap, GroupSet};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
+use crate::model::sorted::SortedMap;
 use crate::placement::replica::{self, Replica};
 use crate::placement::tracker::route;
 use crate::sim::check::violation::{
@@ -32,9 +31,9 @@ const MAX_EXHAUSTIVE_NODES: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct ServingCheck {
-    node_views: BTreeMap<usize, NodeView>,
+    node_views: SortedMap<usize, NodeView>,
     /// All groups that have ever had a lease.
-    groups: BTreeSet<GroupId>,
+    groups: GroupSet,
     /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
     added_changes: LeaseChanges,
     added_batch: LeaseBatch,
@@ -98,7 +97,7 @@ impl ServingCheck {
         id: NodeId,
         update: &LeaseUpdate,
     ) {
-        let view = self.node_views.entry(index).or_default();
+        let view = self.node_views.get_or_default(index);
         if view.id != Some(id) {
             *view = NodeView {
                 id: Some(id),
@@ -165,9 +164,11 @@ impl ServingCheck {
 
     /// A few groups that no event concerns, others each time.
     fn next_sample(&mut self) -> Vec<GroupId> {
-        let start = self.last_sampled.map_or(Bound::Unbounded, Bound::Excluded);
-        let groups = self.groups.range((start, Bound::Unbounded));
-        let sample: Vec<_> = groups.take(GROUPS_PER_SAMPLE).copied().collect();
+        let groups: &mut dyn Iterator<Item = GroupId> = match self.last_sampled {
+            Some(last) => &mut self.groups.iter_from(last).filter(move |it| *it != last),
+            None => &mut self.groups.iter().copied(),
+        };
+        let sample: Vec<_> = groups.take(GROUPS_PER_SAMPLE).collect();
         self.last_sampled = sample.last().copied();
         sample
     }

@@ -1,7 +1,7 @@
 //! [`StoreModel`]: checks each stored batch against the previous one and against the driver's
 //! request, and the leases that drivers send to nodes against the stored ones.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
 
 use crate::cluster::Cluster;
@@ -16,6 +16,7 @@ use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::{RecordKind, StoreReply, StoreRequest};
 use crate::placement::record::{
@@ -152,7 +153,7 @@ impl StoreModel {
                 driver: call.driver,
                 sent_at: call.sent_at,
                 write: write.clone(),
-                stored_done: BTreeMap::new(),
+                stored_done: SortedMap::new(),
             });
         }
     }
@@ -517,7 +518,7 @@ fn is_exhaustive(writes: u64, leases: usize) -> bool {
         || writes.is_multiple_of(leases as u64 / LEASES_PER_WRITE)
 }
 
-fn leases_of(batch: &LeaseBatch, holder: NodeId) -> BTreeMap<GroupId, Lease> {
+fn leases_of(batch: &LeaseBatch, holder: NodeId) -> GroupMap<Lease> {
     let rows = (batch.rows().iter()).filter(|row| batch.holder_id(row) == holder);
     rows.map(|row| (row.group(), batch.lease(row))).collect()
 }

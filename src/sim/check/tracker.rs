@@ -2,7 +2,7 @@
 //!
 //! Nodes that have applied the same changes have the same history. They share it, and it is checked once for all of them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::MICROS_PER_MILLI;
@@ -14,6 +14,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::placement::tracker::{TrackerEvent, tracker_events};
 use crate::sim::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant};
 use crate::sim::transcript::format_time;
@@ -29,7 +30,7 @@ type EventKind = (bool, HybridTimestamp);
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackerLog {
-    nodes: BTreeMap<usize, TrackerState>,
+    nodes: SortedMap<usize, TrackerState>,
     /// The history of a node that has just started.
     empty: History,
     /// The latest changes that were checked, each with the history before and after. Newest first.

@@ -1,7 +1,5 @@
 //! Checks the change of each lease from one stored batch to the next.
 
-use std::collections::BTreeMap;
-
 use crate::cluster::context::Micros;
 use crate::cluster::scenario::Process;
 use crate::model::batch::LeaseBatch;
@@ -9,6 +7,7 @@ use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
+use crate::model::sorted::SortedMap;
 use crate::placement::messages::BatchWrite;
 use crate::placement::rules::Rules;
 use crate::sim::check::messages::MessageLog;
@@ -25,7 +24,7 @@ pub(crate) struct DriverWrite {
     pub sent_at: Micros,
     pub write: Box<BatchWrite>,
     /// The Done that the store has for the revision of this write.
-    pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
+    pub stored_done: SortedMap<NodeId, HybridTimestamp>,
 }
 
 /// The previous leases of a group.

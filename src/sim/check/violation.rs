@@ -1,7 +1,6 @@
 //! The invariants, and how the checks report a violation.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Serialize, Serializer};
@@ -214,9 +213,9 @@ impl CheckCounts {
     }
 
     /// The counts of all invariants.
-    pub fn counts(&self) -> BTreeMap<Invariant, u64> {
+    pub fn counts(&self) -> impl Iterator<Item = (Invariant, u64)> {
         let counts = self.0.iter().map(Cell::get);
-        Invariant::ALL.iter().copied().zip(counts).collect()
+        Invariant::ALL.iter().copied().zip(counts)
     }
 }
 

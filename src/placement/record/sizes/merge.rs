@@ -1,8 +1,7 @@
 //! Merging of old size rows into stored buckets.
 
-use std::collections::BTreeMap;
-
 use crate::metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
+use crate::model::sorted::SortedMap;
 use crate::placement::record::keys::{
     RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, size_bucket_key, time_in_key, time_range,
 };
@@ -56,14 +55,14 @@ pub(crate) fn merge_transaction(
         conditions: vec![Condition::Value(first.key.clone(), first.value.clone())],
         ..Transaction::default()
     };
-    let mut buckets = BTreeMap::<u64, SizeSums>::new();
+    let mut buckets = SortedMap::<u64, SizeSums>::new();
     for entry in &entries {
         if let Ok(row) = SizeRow::from_entry(entry) {
             let start = bucket_start(row.time);
             if buckets.len() == MAX_WRITTEN_BUCKETS && !buckets.contains_key(&start) {
                 break;
             }
-            buckets.entry(start).or_default().append(&(&row).into());
+            buckets.get_or_default(start).append(&(&row).into());
         }
         transaction.success.push(Op::Delete(entry.key.clone()));
     }
