@@ -207,7 +207,11 @@ impl KnownLeases {
             let is_same = |a: &Row, b: &Row| {
                 a.own_expiration() == b.own_expiration() || a.start() != b.start()
             };
-            let rows = old.rows().differences(node.batch.rows(), is_same);
+            let rows_of = match has_expired(common.physical()) {
+                true => LeaseBatch::rows,
+                false => LeaseBatch::accepted_with_own_expiration,
+            };
+            let rows = rows_of(old).differences(rows_of(node.batch), is_same);
             rows.filter_map(|(row, _)| row)
                 .filter(|row| self.holds(row) && has_expired(row.expiration(common).physical()))
                 .map(Row::group)

@@ -76,18 +76,21 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     out.reserve(naive_size(batch));
     out.extend_from_slice(&encode_len("a number of leases", batch.len())?);
     batch.rows_in_arrival_order().for_each(|row| {
-        out.extend_from_slice(&[row.is_accepted().into(), row.is_prolongable().into()]);
-        out.extend_from_slice(&row.packed_start().to_le_bytes());
         let expiration = row.expiration(batch.common_expiration());
-        out.extend_from_slice(&expiration.packed().to_le_bytes());
+        // Each append checks the capacity, so fields of a fixed size are joined first.
+        let mut head = [0; 18];
+        head[..2].copy_from_slice(&[row.is_accepted().into(), row.is_prolongable().into()]);
+        head[2..10].copy_from_slice(&row.packed_start().to_le_bytes());
+        head[10..].copy_from_slice(&expiration.packed().to_le_bytes());
+        out.extend_from_slice(&head);
         out.extend_from_slice(&middles[row.holder() as usize]);
         if let Some(candidate) = row.candidate() {
             out.truncate(out.len() - NO_TEXT.len() - before_group.len());
             out.extend_from_slice(&names[candidate as usize]);
             out.extend_from_slice(&before_group);
         }
-        out.extend_from_slice(&row.group().partition().to_be_bytes());
-        out.extend_from_slice(&row.group().object().to_be_bytes());
+        let (partition, table) = (row.group().partition(), row.group().object());
+        out.extend_from_slice([partition.to_be_bytes(), table.to_be_bytes()].as_flattened());
     });
     Ok(())
 }

@@ -127,6 +127,7 @@ impl Rows {
     }
 
     /// The row at a position.
+    #[inline]
     pub fn get(&self, position: usize) -> Option<&Row> {
         match self.as_slice() {
             Some(rows) => rows.get(position),
