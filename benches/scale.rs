@@ -1,6 +1,6 @@
-//! How CPU time and memory grow with the numbers of leases and nodes. Runs the program once for each figure. Only for Linux.
+//! How CPU time and memory grow with the numbers of leases and nodes. Runs the program for each figure. Only for Linux.
 //!
-//! `cargo bench --bench scale` takes about a minute. `-- --baseline PROGRAM` also runs another build of `leasehold`, and
+//! `cargo bench --bench scale` takes about two minutes. `-- --baseline PROGRAM` also runs another build of `leasehold`, and
 //! compares. The figures are drawn into `target/scale.svg`, the source of `docs/scale.svg`.
 
 #![allow(
@@ -30,6 +30,9 @@ const CHECK: &str = "check steady --jobs 1 --for 10m";
 
 /// Operations of the scenario `table-churn` in an hour. Each changes at most 25 leases.
 const OPERATIONS_PER_HOUR: f64 = 300.0;
+
+/// The time of an operation is the difference of two runs, and varies much more than they do. So it is a median.
+const OPERATION_ROUNDS: usize = 5;
 
 /// The baseline is not checked with more nodes: its time grows with their square.
 const MAX_BASELINE_NODES: u32 = 100;
@@ -115,6 +118,9 @@ fn main() {
         };
         1e3 * (run("table-churn") - run("steady")) / (OPERATIONS_PER_HOUR * f64::from(hours))
     };
+    let rounds = 0..if options.test { 1 } else { OPERATION_ROUNDS };
+    let rounds = rounds.map(|_| (operation_ms(40_000, 8), operation_ms(1_000, 24)));
+    let operations: (Vec<_>, Vec<_>) = rounds.unzip();
     let crash = |nodes| check(PROGRAM, nodes, &["--do", "crash-node node2"]);
 
     let (nodes, leases) = (by_nodes(PROGRAM, u32::MAX), by_leases(PROGRAM));
@@ -126,7 +132,7 @@ fn main() {
         Comparison {
             name: "operation, 1,000,000 leases / 25,000",
             unit: "ms",
-            values: [operation_ms(40_000, 8), operation_ms(1_000, 24)],
+            values: [operations.0, operations.1].map(|mut it| median(&mut it)),
             megabytes: None,
         },
     ];

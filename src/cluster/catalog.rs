@@ -1,7 +1,7 @@
 //! Tables and zones of the simulated cluster, the replicas of their groups, and the group leaders.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::cluster::queue::Micros;
 use crate::model::batch::LeaseBatch;
@@ -20,11 +20,16 @@ const MIN_SLOTS: usize = 16_384;
 /// Tables and zones by kind and id, each with its number of partitions.
 pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 
+/// The entries of [`Objects`], ascending. A list is much faster to read than the map.
+pub type ObjectList = Arc<Vec<((GroupKind, i32), u32)>>;
+
 /// The existing tables and zones. Each partition is a replication group.
 #[derive(Clone, Debug)]
 pub struct Catalog {
     seed: u64,
     objects: Objects,
+    /// Made on first use after a change.
+    object_list: OnceLock<ObjectList>,
     /// Sum of the partitions of all objects.
     group_count: u64,
     last_table: i32,
@@ -79,6 +84,7 @@ impl Catalog {
         Self {
             seed,
             objects: BTreeMap::new(),
+            object_list: OnceLock::new(),
             group_count: 0,
             last_table: 0,
             slots: (0..sets.len()).collect(),
@@ -92,6 +98,7 @@ impl Catalog {
 
     /// Creates a table or zone. Returns its groups.
     pub fn create(&mut self, kind: GroupKind, object: i32, partitions: u32) -> Vec<GroupId> {
+        self.object_list.take();
         let replaced = self.objects.insert((kind, object), partitions).unwrap_or(0);
         self.group_count = self.group_count + u64::from(partitions) - u64::from(replaced);
         if kind == GroupKind::Table {
@@ -169,6 +176,7 @@ impl Catalog {
 
     /// Drops a table or zone. Returns its groups, or none if it does not exist.
     pub fn drop(&mut self, kind: GroupKind, object: i32) -> Vec<GroupId> {
+        self.object_list.take();
         let partitions = self.objects.remove(&(kind, object)).unwrap_or(0);
         self.group_count -= u64::from(partitions);
         let dropped: Vec<_> = groups(kind, object, partitions).collect();
@@ -191,6 +199,12 @@ impl Catalog {
     /// All tables and zones.
     pub const fn objects(&self) -> &Objects {
         &self.objects
+    }
+
+    /// The same as a list.
+    pub fn object_list(&self) -> &ObjectList {
+        let entries = self.objects.iter().map(|(object, count)| (*object, *count));
+        self.object_list.get_or_init(|| Arc::new(entries.collect()))
     }
 
     /// Id of the last table that was created; 0 if there was none.

@@ -213,7 +213,9 @@ impl ClusterMetadata {
     }
 
     pub(super) fn set_tables(&mut self, catalog: &Catalog) {
-        self.tables = Some(ObjectRange::from_objects(catalog.objects()));
+        self.tables = Some(ObjectRange::from_objects(
+            catalog.object_list().iter().copied(),
+        ));
         self.last_table = catalog.last_table();
     }
 
@@ -336,9 +338,11 @@ pub struct ObjectRange {
 
 impl ObjectRange {
     /// The smallest number of ranges for these tables and zones.
-    pub(crate) fn from_objects(objects: &Objects) -> Vec<Self> {
+    pub(crate) fn from_objects(
+        objects: impl IntoIterator<Item = ((GroupKind, i32), u32)>,
+    ) -> Vec<Self> {
         let mut ranges: Vec<Self> = Vec::new();
-        for (&(kind, id), &partitions) in objects {
+        for ((kind, id), partitions) in objects {
             match ranges.last_mut() {
                 Some(range)
                     if (range.kind, range.partitions) == (kind, partitions)
@@ -374,7 +378,7 @@ mod tests {
         let equal = (1..=1000).map(|id| table(id, 25)).collect::<Objects>();
         let mixed = [table(1, 25), table(2, 25), table(4, 25), table(5, 7), zone];
         for (objects, ranges) in [(equal, 1), (mixed.into(), 4), (Objects::new(), 0)] {
-            let tables = ObjectRange::from_objects(&objects);
+            let tables = ObjectRange::from_objects(objects.clone());
             assert_eq!(tables.len(), ranges);
             let metadata = ClusterMetadata {
                 tables: Some(tables),

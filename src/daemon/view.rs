@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
 
-use crate::cluster::catalog::Objects;
+use crate::cluster::catalog::ObjectList;
 use crate::cluster::context::MICROS_PER_MILLI;
 use crate::cluster::members::MemberState;
 use crate::cluster::scenario::{Scenario, StoreSettings};
@@ -21,7 +21,6 @@ use crate::metastorage::store::{Metastorage, Revision, StoreError};
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupKind;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::model::sorted::SortedMap;
@@ -58,7 +57,7 @@ pub struct View {
     turn_due_at: AtomicU64,
     update: watch::Sender<Option<Arc<LeaseUpdate>>>,
     change_revisions: watch::Sender<ChangeRevisions>,
-    objects: watch::Sender<Arc<ObjectList>>,
+    objects: watch::Sender<ObjectList>,
     scenario: watch::Sender<Arc<Scenario>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
     timeline: watch::Sender<Timeline>,
@@ -73,9 +72,6 @@ pub struct View {
     history_pins: HistoryPins,
     store: Arc<dyn Metastorage>,
 }
-
-/// The entries of [`Objects`], ascending. A list is much faster to copy after each change.
-type ObjectList = Vec<((GroupKind, i32), u32)>;
 
 /// The revisions at which leases changed last, other than by a prolongation.
 #[derive(Debug, Default)]
@@ -193,7 +189,7 @@ impl View {
     }
 
     /// The tables and zones.
-    pub fn objects(&self) -> Arc<ObjectList> {
+    pub fn objects(&self) -> ObjectList {
         self.objects.borrow().clone()
     }
 
@@ -206,11 +202,8 @@ impl View {
     }
 
     /// Sets the tables and zones.
-    pub fn set_objects(&self, objects: &Objects) {
-        let list = objects
-            .iter()
-            .map(|(object, partitions)| (*object, *partitions));
-        self.objects.send_replace(Arc::new(list.collect()));
+    pub fn set_objects(&self, objects: &ObjectList) {
+        self.objects.send_replace(objects.clone());
     }
 
     /// The scenario, with the present settings.

@@ -84,7 +84,7 @@ impl ViewUpdater {
         stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         speed: Speed,
     ) -> Self {
-        view.set_objects(cluster.catalog().objects());
+        view.set_objects(cluster.catalog().object_list());
         view.metrics().speed.set(match speed {
             Speed::Times(factor) => factor,
             Speed::Max => 0.0,
@@ -217,7 +217,7 @@ impl ViewUpdater {
                 view.update_status(|status| status.outage = Some(UnservedPeriod::from(period)));
             }
             ClusterEvent::TablesCreated(_) | ClusterEvent::TablesDropped(_) => {
-                view.set_objects(cluster.catalog().objects());
+                view.set_objects(cluster.catalog().object_list());
             }
             _ => {}
         }

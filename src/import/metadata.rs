@@ -21,7 +21,7 @@ pub(crate) fn derive(batch: &LeaseBatch, assignments: &Assignments) -> (ClusterM
     let replicas = most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()));
     let metadata = ClusterMetadata {
         nodes,
-        tables: Some(ObjectRange::from_objects(&objects)),
+        tables: Some(ObjectRange::from_objects(objects.clone())),
         last_table: tables.map(|(_, id)| *id).fold(0, i32::max),
         replicas: Some(replicas as u32),
         ..ClusterMetadata::new(SEED, None)

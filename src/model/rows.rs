@@ -293,10 +293,25 @@ impl Rows {
     pub(crate) fn summary(&self) -> &Summary {
         self.summary.get_or_init(|| {
             let (mut summary, mut listed) = (Summary::default(), Vec::new());
+            // Most leases are steady. They are counted with a single number for each holder.
+            let mut steady = Vec::new();
             self.iter().for_each(|row| {
-                summary.count(row, 1);
-                listed.extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
+                let is_steady =
+                    row.is_accepted() && row.is_prolongable() && row.own_expiration().is_none();
+                match steady.get_mut(row.holder() as usize) {
+                    Some(count) if is_steady => *count += 1,
+                    _ => {
+                        summary.count(row, 1);
+                        steady.resize(summary.holders.len(), 0);
+                        listed.extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
+                    }
+                }
             });
+            for (counts, steady) in summary.holders.iter_mut().zip(steady) {
+                counts.leases += steady;
+                counts.on_common += steady;
+                counts.prolongable_on_common += steady;
+            }
             summary.with_own_expiration = Arc::new(listed.into());
             summary
         })
@@ -367,10 +382,17 @@ impl<'a> Iterator for Iter<'a> {
         (len, Some(len))
     }
 
-    fn fold<B, F: FnMut(B, &'a Row) -> B>(self, start: B, fold: F) -> B {
-        self.rows
-            .chain(self.chunks.flat_map(Chunk::rows))
-            .fold(start, fold)
+    /// Calls `fold` in one place only, so that the compiler inlines it.
+    fn fold<B, F: FnMut(B, &'a Row) -> B>(mut self, mut value: B, mut fold: F) -> B {
+        loop {
+            for row in self.rows {
+                value = fold(value, row);
+            }
+            match self.chunks.next() {
+                Some(chunk) => self.rows = chunk.rows().iter(),
+                None => return value,
+            }
+        }
     }
 }
 
