@@ -349,6 +349,7 @@ fn input_without_an_effect_is_refused() {
         ("--do pause-driver+node1", "needs one driver"),
         ("--do crash-driver+drivers", "needs one driver"),
         ("--do crash-node+do+resign", "one action"),
+        ("--do pause-node+node1+3s", "settings with their values"),
         ("--do pause-driver+for+x", "for: `x` is not a duration"),
         ("--do crash-node+node1+node+node2", "`node` is given twice"),
         ("--do step-clock+store", "needs nodes or drivers"),

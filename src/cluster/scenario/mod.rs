@@ -289,8 +289,12 @@ impl Scenario {
         }
         let names = self.all_process_names();
         for operation in &self.operations {
-            operation.validate(&names)?;
-            self.check_effect(operation, &names)?;
+            let result = operation.validate(&names);
+            let result = result.and_then(|()| self.check_effect(operation, &names));
+            result.map_err(|error| match self.operations.len() {
+                1 => error,
+                _ => ScenarioError(format!("{error} (in `{operation}`)")),
+            })?;
         }
         Ok(())
     }
@@ -381,6 +385,10 @@ mod tests {
     #[test]
     fn invalid_settings_are_errors() {
         for (text, reason) in [
+            (
+                "operation = [{at = '1s', do = 'crash-node'}, {at = '2s', do = 'crash-node', node = 'n9'}]",
+                "node3 (in `",
+            ),
             (
                 "[cluster]\nnodes = 2\nreplicas = 3",
                 "replicas = 3 is more than nodes = 2",

@@ -321,9 +321,13 @@ impl FromStr for Operation {
         words.splice(..0, ["do"]);
         let mut table = serde_json::Map::new();
         for pair in words.chunks(2) {
-            let [name, value] = *pair else {
-                let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
-                return Err(ScenarioError(reason.to_owned()));
+            let (name, value) = match *pair {
+                // No setting has a digit in its name, so such a word is a value.
+                [name, value] if !name.contains(|it: char| it.is_ascii_digit()) => (name, value),
+                _ => {
+                    let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
+                    return Err(ScenarioError(reason.to_owned()));
+                }
             };
             if name == "step_ms" {
                 return Err(ScenarioError(format!(

@@ -198,8 +198,25 @@ impl<'a> Parser<'a> {
     }
 
     fn deserialize<T: DeserializeOwned>(&self, item: &Item<'_>) -> Result<T, FileError> {
+        self.check_types(item)?;
         T::deserialize(item.clone().into_deserializer())
             .map_err(|error| self.toml_error(&error, item.span()))
+    }
+
+    /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is not given.
+    fn check_types(&self, item: &Item<'_>) -> Result<(), FileError> {
+        let reason = match item.get_ref() {
+            DeValue::Array(items) => return items.iter().try_for_each(|it| self.check_types(it)),
+            DeValue::Table(items) => return items.values().try_for_each(|it| self.check_types(it)),
+            DeValue::Float(number) if !number.as_str().parse().is_ok_and(f64::is_finite) => {
+                format!("`{number}` is not a finite number")
+            }
+            DeValue::Datetime(time) => {
+                format!("`{time}` is a date or a time of day: write a duration, such as \"90s\"")
+            }
+            _ => return Ok(()),
+        };
+        Err(self.error(item.span(), reason))
     }
 
     fn toml_error(&self, error: &toml::de::Error, within: Range<usize>) -> FileError {
@@ -342,6 +359,10 @@ mod tests {
                 "did you mean `node`?",
             ),
             ("\n[[operation]]\nat = '1s'", "missing field `do`"),
+            ("[[operation]]\nnode = nan", "not a finite number"),
+            ("[[expect]]\nat_most = -inf", "not a finite number"),
+            ("\nload-skew = 1e999", "not a finite number"),
+            ("[[operation]]\nat = 07:32:00", "write a duration"),
             ("tick = '1s'\ntimings.tick = '1s'", "set twice"),
             ("[store]\ntick = '1s'", "above the first section"),
             ("\ntick = 500", "not a duration"),
