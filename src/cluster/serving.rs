@@ -544,6 +544,21 @@ mod tests {
     }
 
     #[test]
+    fn a_lease_that_alone_is_renewed_too_late_is_served_again() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        let mut lease = nodes.batch.leases().next().unwrap();
+        // At first it has the common expiration, then an own one.
+        for seconds in [6, 11] {
+            assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));
+            lease.expiration = lease.expiration.plus_millis(5_000);
+            (nodes.batch).apply(&BTreeMap::from([(lease.group, Some(lease.clone()))]));
+            nodes.applied += 2;
+            assert_eq!(nodes.update(seconds + 1, [true; 2]), (1, 2.0));
+        }
+    }
+
+    #[test]
     fn groups_can_be_unserved_since_before_the_start() {
         let mut nodes = Nodes::new();
         for row in nodes.batch.rows() {
