@@ -5,7 +5,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use crate::cluster::scenario::Scenario;
 use crate::injected_bugs::{Bug, enable_bug};
@@ -396,9 +395,7 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     };
     let scenarios = scenarios.map(|it| with_many_nodes(&it)).zip(1..);
     let mut valid = scenarios.filter(|(it, _)| it.validate().is_ok());
-    let (found, mut scenario, runs) =
-        valid.find_map(|(it, runs)| Some((violation(&it, Some(bug))?, it, runs)))?;
-    scenario.duration = Some(Duration::from_micros(found.elapsed_us) + Duration::from_secs(1));
+    let (scenario, runs) = valid.find(|(it, _)| violation(it, Some(bug)).is_some())?;
     assert_eq!(violation(&scenario, None), None, "without {bug:?}");
     Some(runs)
 }
@@ -517,7 +514,7 @@ fn no_violation_without_an_injected_bug() {
     ];
     for text in scenarios {
         let swarm = parse(text);
-        for seed in 0..MAX_SEEDS / 10 {
+        for seed in 0..MAX_SEEDS / 4 {
             let (_, result) = run_seed(&swarm, seed);
             assert_eq!(result.violation, None, "seed {seed} of {text}");
         }

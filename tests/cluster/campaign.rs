@@ -27,7 +27,7 @@ fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> Summary {
 #[test]
 fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     let seeds = std::env::var("LEASEHOLD_TEST_SEEDS");
-    let seeds = seeds.map_or(20, |seeds| seeds.parse().unwrap());
+    let seeds = seeds.map_or(60, |seeds| seeds.parse().unwrap());
     let swarm = swarm();
     let summary = run_campaign(&swarm, seeds, 1);
     assert_eq!(summary.failed, None);

@@ -51,9 +51,9 @@ fn single_faults_are_listed_with_a_cause_that_fits() {
     let mut scenario = Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap();
     // `leasehold check` fixes the settings that the file has.
     scenario.swarm.as_mut().unwrap().fixed = vec!["network-delay", "store-latency"];
-    let score = score_of(&scenario, 500);
+    let score = score_of(&scenario, 1_000);
     let (listed, fitting) = score.fitting();
-    assert!(score.long_periods > 75, "{score:#?}");
+    assert!(score.long_periods > 150, "{score:#?}");
     assert!(100 * score.listed >= 99 * score.long_periods, "{score:#?}");
     assert_eq!(fitting, listed, "{score:#?}");
     assert_eq!((score.without_operation, score.spurious), (0, 0));
