@@ -132,12 +132,7 @@ impl FromStr for Sweep {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut axes: Vec<Axis> = text.split(',').map(str::parse).collect::<Result<_, _>>()?;
-        if let Some(index) = axes
-            .iter()
-            .position(|it| it.setting == Setting::LeaseInterval)
-        {
-            axes[..=index].rotate_right(1);
-        }
+        axes.sort_by_key(|axis| axis.setting != Setting::LeaseInterval);
         let mut axes = axes.into_iter();
         match (axes.next(), axes.next(), axes.next()) {
             (Some(rows), columns, None)

@@ -1,5 +1,6 @@
 //! [`Simulation`]: a cluster in simulated time and its store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -399,8 +400,7 @@ fn deny_one_lease(batch: &LeaseBatch, random: u64) -> (LeaseBatch, Vec<GroupId>)
     let group = row.group();
     let mut lease = batch.lease(row);
     lease.prolongable = false;
-    batch.edit(std::iter::once((&group, &Some(lease))));
-    batch.normalize_dictionary();
+    batch.apply(&BTreeMap::from([(group, Some(lease))]));
     (batch, vec![group])
 }
 
