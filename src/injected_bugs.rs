@@ -75,6 +75,11 @@ bugs! {
     StopWithoutStart "a late request not to prolong a lease ends the holder's next lease",
     ClockNotMovedToStart "a successor serves while its clock shows less than the start of its lease",
     SuccessorNotChecked "a prepared successor gets the lease although it has left the topology",
+    StaleLeaseServed "a node serves a lapsed lease again although the term has changed",
+    FailedWriteNotRepeated "a driver whose last write has failed waits for a reason to write again",
+    ShortenedLeaseNotReported "a node does not report a lease whose renewal the store has lost",
+    RemovedTooEarly "a lease is removed 1 ms before it has expired on every clock",
+    WallClockIgnored "a node trusts its monotonic clock after its machine was frozen",
 }
 
 impl Bug {

@@ -9,7 +9,7 @@ use crate::cli::live;
 use crate::cli::output::{CommandError, warn, wrapped_list};
 use crate::cli::query::{LOCK_TIMEOUT, open_directory};
 use crate::cluster::scenario::Scenario;
-use crate::cluster::settings::{KEYS, Key, Origin, Persistence, Settings};
+use crate::cluster::settings::{Key, Origin, Persistence, Settings};
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::recovery::load_initial_state;
 
@@ -115,10 +115,7 @@ impl Basis {
             scenario.exchange.nodes = scenario.exchange.nodes.min(scenario.cluster.nodes);
         }
         scenario.initial_state = state;
-        if let Some(swarm) = &mut scenario.swarm {
-            let names = KEYS.iter().map(|key| key.name);
-            swarm.fixed = names.filter(|name| !settings.is_assumed(name)).collect();
-        }
+
         Ok(Self { scenario, settings })
     }
 

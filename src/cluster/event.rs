@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::cluster::members::MemberState;
 use crate::cluster::queue::{Micros, TraceHash};
 use crate::cluster::scenario::{Operation, Process};
-use crate::cluster::serving::{ServingStart, UnservedPeriod};
+use crate::cluster::serving::{Guard, ServingStart, UnservedPeriod};
 use crate::driver::clock::ClockState;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::endpoint::ConnectionId;
@@ -553,6 +553,8 @@ pub enum ClusterEvent {
     Done(usize, NodeId, HybridTimestamp),
     /// A holder requests that its lease is not prolonged.
     StopRequested(StopProlongation),
+    /// The node with this index has given guards that clients keep until a time.
+    LongRequests(usize, Vec<(GroupId, Guard)>, Micros),
     /// A node has a new state.
     MemberState(NodeName, MemberState),
     /// An operation of the scenario was refused, for this reason.

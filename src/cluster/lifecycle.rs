@@ -38,6 +38,12 @@ impl Cluster {
         self.step_connected_node(index, |_, _| {});
     }
 
+    /// Stops a node as an injected fault.
+    pub(super) fn crash_node(&mut self, index: usize) {
+        self.nodes[index].stops += u64::from(self.nodes[index].id().is_some());
+        self.stop_node(index);
+    }
+
     pub(super) fn stop_node(&mut self, index: usize) {
         let Some(id) = self.nodes[index].id() else {
             return;
@@ -116,7 +122,7 @@ impl Cluster {
         self.on_node_left(index, id);
         self.step_connected_node(index, |node, now| node.leave(now));
         if !self.ctx.scenario.rules().hands_over_leases {
-            self.stop_node(index);
+            self.crash_node(index);
         } else if let Some((replica, physical)) = self.nodes[index].watching(now) {
             replica.leave(physical, self.ctx.scenario.timings.lease_interval_ms);
             self.finish_expired(index);
@@ -160,7 +166,7 @@ impl Cluster {
     }
 
     /// Whether a node is part of the cluster.
-    pub(super) fn is_member(&self, index: usize) -> bool {
+    pub(crate) fn is_member(&self, index: usize) -> bool {
         self.member_states.of(&self.nodes[index].name) != MemberState::Removed
     }
 
@@ -383,7 +389,7 @@ impl Cluster {
         }
         match process {
             Process::Node(index) => {
-                self.stop_node(index);
+                self.crash_node(index);
                 self.nodes[index].reader_version = reader_version;
             }
             Process::Driver(index) => {

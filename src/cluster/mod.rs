@@ -53,12 +53,12 @@ use crate::cluster::connections::Connections;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::members::{MemberState, MemberStates};
-use crate::cluster::network::{LinkState, MessageCounts, Network};
+use crate::cluster::network::{MessageCounts, Network};
 use crate::cluster::process::{
     DriverProcess, Mailbox, NodeProcess, ProcessClock, StoreProcess, node_index,
 };
-use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario};
-use crate::cluster::serving::ServingState;
+use crate::cluster::scenario::{Process, ProcessNames, ProcessSelector, Scenario, Trigger};
+use crate::cluster::serving::{Guard, ServingState};
 use crate::driver::{Driver, DriverInput};
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
@@ -103,6 +103,8 @@ pub struct Cluster {
     healed_at: Option<Micros>,
     /// Whether any driver has become active since the start.
     had_active_driver: bool,
+    /// Operations of the scenario that wait from a time on for their trigger, each with its index.
+    waiting_operations: Vec<(Micros, Trigger, usize)>,
 }
 
 /// State of an earlier run that a cluster continues.
@@ -192,6 +194,7 @@ impl Cluster {
             next_node_index: state.next_node_index,
             healed_at: None,
             had_active_driver: false,
+            waiting_operations: Vec::new(),
             ctx,
         };
         cluster.start(state);
@@ -225,7 +228,7 @@ impl Cluster {
         let earliest = Micros::from(self.ctx.scenario.initial_state.is_some());
         for index in 0..self.ctx.scenario.operations.len() {
             let at = micros(self.ctx.scenario.operations[index].at).max(earliest);
-            self.ctx.schedule(now + at, Event::Operation(index));
+            self.schedule_operation(now + at, index);
         }
         if let Some(heal) = self.ctx.scenario.heal {
             self.ctx.schedule(now + micros(heal), Event::Heal);
@@ -355,6 +358,7 @@ impl Cluster {
 
     fn on_event(&mut self, event: Event) {
         let may_change_serving = event.may_change_serving();
+        let first_output = self.ctx.outputs.len();
         match event {
             Event::Driver { index, input, .. } => {
                 self.step_driver(index, DriverInput::Placement(input))
@@ -407,7 +411,7 @@ impl Cluster {
             Event::NodeUp(index) => self.start_node(index),
             Event::NodeDown(index) => {
                 if self.healed_at.is_none() {
-                    self.stop_node(index);
+                    self.crash_node(index);
                 }
             }
             Event::NodeLeaves {
@@ -442,6 +446,7 @@ impl Cluster {
             Event::ReplicasMoved(groups) => self.finish_moves(&groups),
             Event::Heal => self.heal(),
         }
+        self.trigger_operations(first_output);
         let has_changes = !self.changed_nodes.is_empty();
         if may_change_serving || (has_changes && self.serving.may_have_expired(self.now())) {
             self.update_serving();
@@ -530,6 +535,12 @@ impl Cluster {
     fn resume(&mut self, process: Process) -> Option<Event> {
         let now = self.ctx.now;
         let event = self.mailbox(process)?.resume(now);
+        if let Process::Node(index) = process
+            && (event.is_some() || !self.nodes[index].is_paused())
+        {
+            self.nodes[index].monotonic.resume(now);
+            self.nodes[index].connected(now);
+        }
         match event {
             Some(_) => self.ctx.schedule(now, Event::Resumed(process)),
             None => self.update_serving(),
@@ -706,90 +717,16 @@ impl Cluster {
             || holder.is_some_and(|it| !it.expects_renewal(lease.group, &self.catalog))
     }
 
-    /// Whether any link has a fault.
-    pub fn has_link_faults(&self) -> bool {
-        self.network.has_faults()
+    /// The drivers, the network and the store process, with the faults that were injected into them.
+    pub(crate) fn environment(&self) -> (&[DriverProcess], &Network, &StoreProcess) {
+        (&self.drivers, &self.network, &self.store)
     }
 
-    /// Whether at least one driver can renew leases and no fault affects any driver that can. Then they run,
-    /// their clocks are right, and the store answers with an extra delay of at most `store_delay`
-    /// microseconds. The batches of one of them reach the store, but that may be a standby: see
-    /// [`is_active_driver_blocked`](Self::is_active_driver_blocked). A standby that may reach no node does not count,
-    /// because it does not take over.
-    pub fn can_renew(&self, store_delay: Micros) -> bool {
-        let stored = self.store.latest().map(|batch| batch.required_version);
-        let required_version = stored.unwrap_or_default();
-        let can_read = |driver: &&DriverProcess| {
-            let is_working = driver
-                .role()
-                .is_some_and(|role| !matches!(role, Role::Halted(_)));
-            is_working && driver.reader_version >= required_version
-        };
-        let mut drivers = self.drivers.iter().filter(can_read);
-        let is_too_slow = |driver: &DriverProcess| driver.is_too_slow(&self.ctx, &self.network);
-        let has_slow_driver = drivers.clone().any(is_too_slow);
-        let can_write = |driver: &DriverProcess| {
-            self.now() >= driver.blocked_until
-                && (driver.is_active() || driver.reaches_any(&self.nodes, &self.network))
-                && !is_too_slow(driver)
-                && (!has_slow_driver || driver.reaches_all(self.nodes.len(), &self.network))
-        };
-        drivers.clone().any(can_write)
-            && drivers.all(|driver| driver.is_undisturbed(&self.ctx, &self.network))
-            && self.store.is_healthy(self.now(), store_delay)
-    }
-
-    /// Index of the active driver, and the state of the link between it and a node. `None` if no driver is up.
-    pub fn link_to_active_driver(&self, node: usize) -> Option<(usize, LinkState)> {
-        let active = self.active_or_first_driver()?;
-        let is_paused = self.nodes.get(node)?.is_paused();
-        let (driver, node) = (Process::Driver(active), Process::Node(node));
-        if is_paused || self.network.is_cut(driver, node) || self.network.is_cut(node, driver) {
-            return Some((active, LinkState::Down));
-        }
-        match self.network.has_faults_between(driver, node) {
-            true => Some((active, LinkState::Impaired)),
-            false => Some((active, LinkState::Up)),
-        }
-    }
-
-    /// Whether a node runs and can hold leases, and no fault affects its way to the store, if it needs one.
-    pub fn is_node_undisturbed(&self, index: usize) -> bool {
-        self.nodes.get(index).is_some_and(|node| {
-            let has_store = node.uses_push()
-                || (self.now() >= node.silent_until
-                    && !self
-                        .network
-                        .has_faults_between(Process::Node(index), Process::Store));
-            let can_read = self
-                .store
-                .latest()
-                .is_none_or(|batch| batch.required_version <= node.reader_version());
-            node.away_since().is_none() && !node.is_paused() && has_store && can_read
-        })
-    }
-
-    /// Whether the active driver has no message of a node because of a cut, while a standby has no fault on its link to
-    /// any node.
-    pub fn has_better_driver(&self, node: usize) -> bool {
-        let is_better = |driver: &DriverProcess| {
-            matches!(driver.role(), Some(Role::Standby { .. }))
-                && driver.reaches_all(self.nodes.len(), &self.network)
-                && !driver.is_too_slow(&self.ctx, &self.network)
-        };
-        let is_cut = |active| {
-            self.network
-                .is_cut(Process::Node(node), Process::Driver(active))
-        };
-        self.active_or_first_driver().is_some_and(is_cut) && self.drivers.iter().any(is_better)
-    }
-
-    /// Whether a fault keeps the batch writes of the active driver from the store, or makes them too slow.
-    pub fn is_active_driver_blocked(&self) -> bool {
-        let active = (self.active_or_first_driver()).and_then(|index| self.drivers.get(index));
-        active.is_some_and(|driver| {
-            self.now() < driver.blocked_until || driver.is_too_slow(&self.ctx, &self.network)
-        })
+    /// Sends a short request for a group to the node with this index. It has no effect on later events.
+    pub(crate) fn request(&mut self, node: usize, group: GroupId) -> Option<Guard> {
+        self.nodes
+            .get_mut(node)?
+            .request(self.ctx.now, group, false)
     }
 
     fn main_driver(&self) -> Option<&Driver> {

@@ -15,6 +15,9 @@ use crate::placement::messages::Input;
 /// Time until a lost part of a stream is sent again.
 pub(crate) const RETRANSMIT_DELAY: Micros = 200_000;
 
+/// A part of a stream is lost at most this often.
+const MAX_RETRANSMITS: u64 = 10;
+
 /// Number of messages sent at the same time on one link that each draw a delay of their own.
 const MAX_INDIVIDUAL_DELAYS: usize = 64;
 
@@ -25,6 +28,8 @@ const MESSAGES_PER_DELAY: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     faults: Vec<LinkFault>,
+    /// Faults that have ended. `until` is when the last message that they have delayed arrives.
+    ended: Vec<LinkFault>,
     /// By sender and receiver.
     bursts: SortedMap<(Process, Process), Burst>,
     /// Streams from the store, by receiver.
@@ -39,17 +44,6 @@ pub(crate) struct LinkFault {
     pub to: ProcessSelector,
     pub kind: FaultKind,
     pub until: Micros,
-}
-
-/// State of the link between two processes, in both directions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LinkState {
-    /// All messages arrive.
-    Up,
-    /// Some messages are lost, late or duplicated.
-    Impaired,
-    /// No message arrives in at least one direction.
-    Down,
 }
 
 /// Effect of a link fault. Percentages are of messages, or of packets.
@@ -73,6 +67,17 @@ pub(crate) enum FaultKind {
     CutWatch,
     /// Streams from the store have this extra delay.
     LagWatch(Micros),
+}
+
+impl FaultKind {
+    /// The longest delay that it adds to a message.
+    pub fn max_delay(self) -> Micros {
+        match self {
+            Self::Slow(delay) | Self::Reorder(delay) | Self::LagWatch(delay) => delay,
+            Self::Lose(_) => MAX_RETRANSMITS * RETRANSMIT_DELAY,
+            _ => 0,
+        }
+    }
 }
 
 /// The last messages that were sent on a link at the same time.
@@ -146,32 +151,36 @@ impl Network {
 
     /// Removes faults that have ended.
     pub fn expire_faults(&mut self, now: Micros) {
-        self.faults.retain(|fault| fault.until > now);
+        self.ended.retain(|fault| fault.until > now);
+        let delay: Micros = self.faults.iter().map(|it| it.kind.max_delay()).sum();
+        let ended = self
+            .faults
+            .extract_if(.., |fault| fault.until <= now)
+            .filter(|it| it.kind.max_delay() > 0);
+        self.ended.extend(ended.map(|fault| LinkFault {
+            until: now + delay,
+            ..fault
+        }));
     }
 
     /// Removes all faults.
-    pub fn heal(&mut self) {
-        self.faults.clear();
+    pub fn heal(&mut self, now: Micros) {
+        self.faults.iter_mut().for_each(|it| it.until = now);
+        self.expire_faults(now);
     }
 
-    pub fn has_faults(&self) -> bool {
-        !self.faults.is_empty()
-    }
-
-    /// Whether a fault affects the link between two processes, in either direction.
-    pub fn has_faults_between(&self, one: Process, other: Process) -> bool {
-        let mut faults = self.faults_on(one, other).chain(self.faults_on(other, one));
-        faults.next().is_some()
-    }
-
-    /// The delay that faults add to a round trip between two processes. `None` if they do more than that.
-    pub fn added_round_trip(&self, one: Process, other: Process) -> Option<Micros> {
-        let faults = self.faults_on(one, other).chain(self.faults_on(other, one));
-        let delay = |kind| match kind {
-            FaultKind::Slow(delay) => Some(delay),
-            _ => None,
-        };
-        faults.map(|fault| delay(fault.kind)).sum()
+    /// The faults of a link, and those whose delayed messages may still be on their way.
+    pub fn effects_on(
+        &self,
+        from: Process,
+        to: Process,
+        now: Micros,
+    ) -> impl Iterator<Item = FaultKind> {
+        let ended = self
+            .ended
+            .iter()
+            .filter(move |it| it.until > now && it.from.covers(from) && it.to.covers(to));
+        self.faults_on(from, to).chain(ended).map(|it| it.kind)
     }
 
     /// Whether no message gets from one process to another.
@@ -288,6 +297,15 @@ impl Network {
         }
     }
 
+    /// Drops the watch events that have not arrived: a restored store sends nothing of what it has lost.
+    pub fn drop_watch_events(&mut self, ctx: &mut Context) {
+        ctx.queue.remove(is_watch_event);
+        for stream in self.streams.values_mut() {
+            stream.waiting.retain(|event| !is_watch_event(event));
+            stream.first_revision = None;
+        }
+    }
+
     /// Drops the waiting events of a process that restarts.
     pub fn reset_stream(&mut self, to: Process) {
         if let Some(stream) = self.streams.get_mut(&to) {
@@ -325,7 +343,7 @@ impl Network {
             match fault.kind {
                 FaultKind::Cut | FaultKind::Clog | FaultKind::CutWatch => return None,
                 FaultKind::Lose(percent) => {
-                    for _ in 0..10 {
+                    for _ in 0..MAX_RETRANSMITS {
                         if rng.random_range(0..100) >= percent {
                             break;
                         }
@@ -429,7 +447,7 @@ mod tests {
         network.expire_faults(999_999);
         assert!(network.is_cut(NODE, DRIVER));
         network.expire_faults(1_000_000);
-        assert!(!network.has_faults());
+        assert!(network.faults.is_empty());
     }
 
     #[test]

@@ -14,18 +14,45 @@ use crate::cluster::context::{Micros, micros};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::members::{NodeCommand, NodeCommandError};
 use crate::cluster::network::{FaultKind, LinkFault};
-use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess, local_time};
+use crate::cluster::process::{ActiveFaults, CrashTrigger, DriverProcess};
 use crate::cluster::scenario::{
-    Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, StoreSettings,
+    ACTIVE, Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, STANDBY,
+    StoreSettings, Trigger,
 };
 use crate::model::ids::{GroupId, GroupKind, NodeName};
 use crate::model::row::Row;
-use crate::placement::leadership::Role;
-use crate::placement::messages::Input;
+
+use crate::placement::messages::{DriverEvent, Input, StoreRequest};
 use crate::placement::replica;
 
 /// Operations of the scenario.
 impl Cluster {
+    /// Schedules an operation of the scenario for a time, or for its first trigger from then on.
+    pub(super) fn schedule_operation(&mut self, at: Micros, index: usize) {
+        match self.ctx.scenario.operations[index].on {
+            Some(trigger) => self.waiting_operations.push((at, trigger, index)),
+            None => self.ctx.schedule(at, Event::Operation(index)),
+        }
+    }
+
+    /// Schedules the operations that wait for one of the outputs from this position on.
+    pub(super) fn trigger_operations(&mut self, first_output: usize) {
+        let ctx = &mut self.ctx;
+        self.waiting_operations.retain(|&(at, trigger, index)| {
+            let is_due = at <= ctx.now
+                && ctx
+                    .outputs
+                    .iter()
+                    .skip(first_output)
+                    .any(|it| is_trigger(trigger, it));
+            if is_due {
+                let delay = ctx.scenario.operations[index].after.map_or(0, micros);
+                ctx.schedule(ctx.now.saturating_add(delay), Event::Operation(index));
+            }
+            !is_due
+        });
+    }
+
     pub(super) fn run_scheduled_operation(&mut self, index: usize) {
         if self.healed_at.is_some() {
             return;
@@ -33,7 +60,7 @@ impl Cluster {
         let operation = self.ctx.scenario.operations[index].clone();
         if let Some(period) = operation.every {
             let next = self.ctx.now + micros(period);
-            self.ctx.schedule(next, Event::Operation(index));
+            self.schedule_operation(next, index);
         }
         self.run_operation(&operation);
     }
@@ -51,7 +78,7 @@ impl Cluster {
             }
             Action::CrashNode => {
                 let node = self.select_node(operation);
-                self.stop_node(node);
+                self.crash_node(node);
             }
             Action::StopNode => {
                 let node = self.select_node(operation);
@@ -74,8 +101,12 @@ impl Cluster {
                     self.restart_node(node, restart * interval, downtime);
                 }
             }
-            Action::PauseNode => {
+            Action::PauseNode | Action::FreezeNode => {
                 let node = self.select_node(operation);
+                if operation.action == Action::FreezeNode {
+                    self.nodes[node].monotonic.freeze(self.ctx.now);
+                }
+                self.nodes[node].stops += 1;
                 self.pause(Process::Node(node), duration);
             }
             Action::LeaveNode => {
@@ -97,8 +128,15 @@ impl Cluster {
             | Action::LagWatch
             | Action::CutWatch => self.add_link_fault(operation),
             Action::StepClock | Action::DriftClock => self.change_clocks(operation),
+            Action::WrongClock => {
+                self.change_clocks(operation);
+                self.ctx.schedule(end, Event::FaultExpired);
+            }
             Action::CrashStore => self.store.crash(&mut self.ctx, downtime),
             Action::RestoreStore => {
+                if self.store.is_up() {
+                    self.network.drop_watch_events(&mut self.ctx);
+                }
                 self.store
                     .restore(&mut self.ctx, micros(operation.age()), downtime)
             }
@@ -182,7 +220,16 @@ impl Cluster {
 
     /// The processes that a setting of a valid operation names; otherwise all.
     fn select(&self, name: &Option<String>) -> ProcessSelector {
-        self.names.select_or_all(name.as_deref())
+        let driver = |offset| {
+            ProcessSelector::One(Process::Driver(
+                (self.active_or_first_driver().unwrap_or(0) + offset) % self.drivers.len(),
+            ))
+        };
+        match name.as_deref() {
+            Some(ACTIVE) => driver(0),
+            Some(STANDBY) => driver(1),
+            name => self.names.select_or_all(name),
+        }
     }
 
     /// Index of the node that an operation names; otherwise each node in turn.
@@ -209,7 +256,7 @@ impl Cluster {
     pub(super) fn restart_node(&mut self, node: usize, delay: Micros, downtime: Micros) {
         let stopped_at = self.ctx.now + delay;
         if delay == 0 {
-            self.stop_node(node);
+            self.crash_node(node);
         } else {
             self.ctx.schedule(stopped_at, Event::NodeDown(node));
         }
@@ -225,20 +272,20 @@ impl Cluster {
         };
         let id = replica.incarnation().id;
         let groups: Vec<_> = replica.served_rows(physical).map(Row::group).collect();
-        for group in &groups {
-            if let Some((replica, physical)) = node.watching(now) {
-                replica.begin_request(*group, physical);
-            } else if let Some(node) = node.connected() {
-                node.begin_request(local_time(now), *group);
-            }
-        }
+        let guards = groups
+            .iter()
+            .filter_map(|group| Some((*group, node.request(now, *group, true)?)));
+        self.ctx
+            .emit(ClusterEvent::LongRequests(index, guards.collect(), end));
         self.ctx
             .schedule(end, Event::RequestsEnd { index, id, groups });
     }
 
     pub(super) fn end_requests(&mut self, index: usize, groups: &[GroupId]) {
         if let Some((replica, _)) = self.nodes[index].watching(self.ctx.now) {
-            groups.iter().for_each(|group| replica.end_request(*group));
+            for group in groups {
+                replica.end_request(*group);
+            }
         }
         self.finish_expired(index);
         self.step_connected_node(index, |node, now| {
@@ -314,7 +361,16 @@ impl Cluster {
         for (_, clock) in (nodes.chain(drivers)).filter(|(process, _)| target.covers(*process)) {
             match operation.action {
                 Action::StepClock => clock.step(now, operation.step_ms.unwrap_or(100)),
+                Action::WrongClock => clock.set_wrong(
+                    operation.step_ms.unwrap_or(100),
+                    now + micros(operation.duration()),
+                ),
                 _ => clock.drift(now, operation.ppm.unwrap_or(500)),
+            }
+        }
+        for index in 0..self.nodes.len() {
+            if target.covers(Process::Node(index)) && !self.nodes[index].is_paused() {
+                self.step_connected_node(index, |_, _| {});
             }
         }
     }
@@ -398,7 +454,7 @@ impl Cluster {
         let pending_until = (self.network.last_stream_arrival()).max(self.store.busy_until());
         self.healed_at = Some(self.ctx.now.max(pending_until));
         self.ctx.emit(ClusterEvent::Healed);
-        self.network.heal();
+        self.network.heal(self.ctx.now);
         self.store.faults = ActiveFaults::default();
         self.start_store();
         self.resume_all();
@@ -421,12 +477,13 @@ impl Cluster {
         for index in members {
             let node = &mut self.nodes[index];
             (node.silent_until, node.restart) = (0, None);
+            node.clock.set_wrong(0, 0);
             // A node can't take back the announcement of its end.
             if node.leaving_since.is_some() {
-                self.stop_node(index);
+                self.crash_node(index);
             }
             if lost == Some(index) {
-                self.stop_node(index);
+                self.crash_node(index);
             } else {
                 self.start_node(index);
             }
@@ -445,16 +502,41 @@ impl Cluster {
             let driver = &mut self.drivers[index];
             driver.crash_trigger = None;
             driver.blocked_until = 0;
+            driver.clock.set_wrong(0, 0);
             let is_older = driver.reader_version < newest;
-            let is_halted = matches!(driver.role(), Some(Role::Halted(_)));
+
             driver.reader_version = newest;
-            if is_halted || is_older || lost == Some(index) {
+            if is_older || lost == Some(index) {
                 self.stop_driver(index);
             }
             if lost != Some(index) && self.drivers[index].running.is_none() {
                 self.start_driver(index, assignments.clone());
             }
         }
+    }
+}
+
+fn is_trigger(trigger: Trigger, output: &ClusterOutput) -> bool {
+    match output {
+        ClusterOutput::Store(call) => matches!(
+            (trigger, &call.request),
+            (Trigger::Takeover, StoreRequest::TakeEpoch { .. })
+                | (Trigger::Write, StoreRequest::Write(_))
+        ),
+        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. })) => {
+            match trigger {
+                Trigger::Grant => cause.granted > 0,
+                Trigger::Publish => cause.published + cause.handed_over > 0,
+                Trigger::Denial => cause.denied > 0,
+                _ => false,
+            }
+        }
+        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::Active { .. })) => {
+            trigger == Trigger::Active
+        }
+        ClusterOutput::Event(ClusterEvent::Ready(_)) => trigger == Trigger::Ready,
+        ClusterOutput::Event(ClusterEvent::Done(..)) => trigger == Trigger::Done,
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, ConnectionEvent, Event};
-use crate::cluster::process::local_time;
+
 use crate::cluster::scenario::Process;
 use crate::driver::DriverInput;
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
@@ -103,9 +103,9 @@ impl Cluster {
     /// Calls a method of a node with its local time, and carries out what follows. Does nothing for a node that is down or
     /// watches the store.
     pub(super) fn step_connected_node(&mut self, index: usize, call: impl FnOnce(&mut Node, u64)) {
-        let (at, now) = (Process::Node(index), local_time(self.ctx.now));
+        let (at, monotonic) = (Process::Node(index), self.nodes[index].monotonic);
         let wall_clock = self.nodes[index].clock.micros(self.ctx.now);
-        let Some(node) = self.nodes[index].connected() else {
+        let Some((node, now)) = self.nodes[index].connected(self.ctx.now) else {
             return;
         };
         call(node, now);
@@ -154,12 +154,9 @@ impl Cluster {
                 .filter(|_| self.connections.has_room(&self.ctx, id, at));
             next_at = next_at.min(transmit_at.unwrap_or(now + FULL_POLL_INTERVAL));
         }
-        let delay = node
-            .next_tick_at()
-            .map_or(next_at, |at| at.min(next_at))
-            .saturating_sub(now);
+        let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
         let (outputs, has_failed) = (node.take_outputs(), node.failure().is_some());
-        self.set_node_timer(index, self.ctx.now.saturating_add(delay));
+        self.set_node_timer(index, monotonic.time_of(next_at, self.ctx.now));
         for (driver, id) in opened {
             self.step_driver(driver, DriverInput::Connected(id, None));
         }
@@ -169,7 +166,9 @@ impl Cluster {
         if has_left {
             self.stop_node(index);
         } else if has_failed {
-            self.restart_node(index, 0, 0);
+            self.stop_node(index);
+            self.nodes[index].has_failed = true;
+            self.ctx.schedule(self.ctx.now, Event::NodeUp(index));
         }
     }
 
@@ -202,6 +201,7 @@ impl Cluster {
                 }
                 self.ctx.emit(ClusterEvent::OfferAnswered(index, answer));
             }
+            NodeOutput::Stop(stop) => self.ctx.emit(ClusterEvent::StopRequested(stop)),
             NodeOutput::Ready(ready) => self.ctx.emit(ClusterEvent::Ready(ready)),
             NodeOutput::Done(until) => {
                 if let Some(id) = self.nodes[index].id() {

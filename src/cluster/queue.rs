@@ -47,6 +47,15 @@ impl<E> EventQueue<E> {
         self.heap.push(Reverse((at, self.sequence, index)));
     }
 
+    /// Removes the events that match.
+    pub fn remove(&mut self, matches: impl Fn(&E) -> bool) {
+        self.heap.retain(|Reverse((.., index))| {
+            let removed = self.events[*index].take_if(|event| matches(event));
+            self.free.extend(removed.is_some().then_some(*index));
+            removed.is_none()
+        });
+    }
+
     /// Time of the next event.
     pub fn next_at(&self) -> Option<Micros> {
         self.heap.peek().map(|Reverse((at, ..))| *at)

@@ -13,13 +13,17 @@ use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
-use crate::model::lease::{LeaderReport, LeaseGranted, Prepare, StopProlongation};
+use crate::model::lease::{LeaderReport, LeaseGranted, Prepare};
 use crate::model::row::Row;
+use crate::placement::leadership::Role;
 use crate::placement::messages::{DriverEvent, Input, Output};
 use crate::placement::record::watch::LeaseEvent;
 use crate::placement::replica::{self, DelayedInputs};
 use crate::placement::tracker::route;
 use crate::sketch::statistics::KeySnapshot;
+
+/// Time until a service manager starts a driver again that has halted, microseconds. As in docs/OPERATIONS.md.
+const RESTART_DELAY: u64 = 2_000_000;
 
 impl Cluster {
     /// Gives a driver an input, and carries out its outputs.
@@ -48,6 +52,9 @@ impl Cluster {
         }
         if let Some(downtime) = step.crash {
             self.restart_driver(index, downtime);
+        } else if matches!(self.drivers[index].role(), Some(Role::Halted(_))) {
+            self.restart_driver(index, RESTART_DELAY);
+            self.drivers[index].has_failed = true;
         }
     }
 
@@ -147,12 +154,6 @@ impl Cluster {
             match (self.nodes[index].watching(self.ctx.now), input) {
                 (Some((replica, physical)), input) => replica.step(physical, input, &mut outputs),
                 (None, replica::Input::Resign(group, candidate)) => {
-                    self.ctx.emit(ClusterEvent::StopRequested(StopProlongation {
-                        group,
-                        start: None,
-                        holder: id,
-                        candidate: candidate.clone(),
-                    }));
                     self.step_connected_node(index, |node, now| node.resign(now, group, candidate));
                 }
                 (None, _) => {}

@@ -10,6 +10,17 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::row::Row;
 
+/// What a client gets from a node that serves its request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Guard {
+    /// The fencing token.
+    pub token: HybridTimestamp,
+    /// Expiration of the lease.
+    pub expiration: HybridTimestamp,
+    /// The deadline in true time.
+    pub deadline: Micros,
+}
+
 /// The groups that no node serves.
 ///
 /// A node serves a group while its process runs, it has received the accepted lease, and its clock shows less
@@ -45,6 +56,17 @@ pub struct Unserved {
     pub since: Micros,
     /// Whether a node has served the group before.
     pub was_served: bool,
+    /// The node that has served it last, if one has since the cluster was started.
+    pub last_server: Option<LastServer>,
+}
+
+/// A node that has stopped serving a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LastServer {
+    /// Index of the node.
+    pub node: u16,
+    /// Whether it has served until the expiration of a lease that was not to be renewed.
+    pub is_planned: bool,
 }
 
 /// A node begins to serve a group that no node served.
@@ -56,6 +78,8 @@ pub struct ServingStart {
     pub unserved_for: Micros,
     /// Whether a node has served the group before. Otherwise the time begins when the group was created.
     pub was_served: bool,
+    /// As in [`Unserved`].
+    pub last_server: Option<LastServer>,
 }
 
 /// A period in which at least one group was unserved that had been served before. Cluster time, microseconds.
@@ -128,6 +152,34 @@ impl KnownLeases {
         row.is_some_and(|row| row.expiration(common).physical() > self.physical)
     }
 
+    /// Whether a lease of the node has got an earlier expiration.
+    fn is_shortened_in(&self, node: &NodeLeases<'_>) -> bool {
+        if self.batch.shares_rows_with(node.batch) {
+            return false;
+        }
+        let first = node
+            .batch
+            .expirations_of(node.id)
+            .in_batch(node.batch)
+            .min();
+        if first.is_none_or(|first| self.expirations().all(|old| old <= first.physical())) {
+            return false;
+        }
+        let [old, new] = [&self.batch, node.batch].map(LeaseBatch::accepted_with_own_expiration);
+        let changed = old.differences(new, |a, b| a.own_expiration() == b.own_expiration());
+        let expiration = |batch: &LeaseBatch, group| {
+            Some(batch.get(group)?.expiration(batch.common_expiration()))
+        };
+        let own = changed.filter_map(|(old, new)| {
+            old.filter(|it| self.holds(it))
+                .or(new.filter(|it| node.batch.holder_id(it) == node.id))
+        });
+        own.map(Row::group).any(|group| {
+            expiration(node.batch, group)
+                .is_some_and(|new| Some(new) < expiration(&self.batch, group))
+        })
+    }
+
     fn set(&mut self, now: Micros, node: Option<NodeLeases<'_>>) {
         let Some(node) = node else {
             if self.id.is_some() {
@@ -146,25 +198,40 @@ impl KnownLeases {
     }
 
     /// Takes the present leases of the node. Appends the groups that it has stopped serving, each with the cluster time of
-    /// that, and those that it may have begun to serve. Calls `on_expired` for leases that have expired on a running node.
+    /// that, and those that it may have begun to serve. Returns the number of leases that have expired on a running node although
+    /// `expects_renewal`.
     fn update(
         &mut self,
         (last_update, now): (Micros, Micros),
-        node: Option<NodeLeases<'_>>,
-        (stopped, started): (&mut Vec<(GroupId, Micros)>, &mut Vec<GroupId>),
-        mut on_expired: impl FnMut(&Row),
-    ) {
+        max_skew_ms: u64,
+        (index, node): (usize, Option<NodeLeases<'_>>),
+        (stopped, started): (&mut Vec<(GroupId, Micros, LastServer)>, &mut Vec<GroupId>),
+        expects_renewal: impl Fn(GroupId) -> bool,
+    ) -> u64 {
+        let server = |is_planned| LastServer {
+            node: index as u16,
+            is_planned,
+        };
+        let mut expiries = 0;
         let (before, physical) = (self.physical, node.map_or(0, |it| it.physical));
-        // After a restore of the store, the common expiration can go back. That is not among the changes.
+        // After a restore of the store, expirations can go back. That is not among the changes.
         let is_same = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
                 && node.batch.common_expiration() >= self.batch.common_expiration()
+                && !self.is_shortened_in(node)
         };
         let same = node.filter(is_same);
         for (row, expiration) in
             self.expiring(|it| before < it && (same.is_none() || it <= physical))
         {
-            same.inspect(|_| on_expired(row));
+            // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
+            let time = node.map_or(
+                before + (now - self.at) / MICROS_PER_MILLI + max_skew_ms,
+                |it| it.physical,
+            );
+            let is_planned =
+                expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
+            expiries += u64::from(same.is_some() && !is_planned);
             let at = match node {
                 // It served until its lease expired, at the latest.
                 None => now.min(self.at + (expiration - before) * MICROS_PER_MILLI),
@@ -173,19 +240,20 @@ impl KnownLeases {
                     now.saturating_sub(physical.saturating_sub(expiration) * MICROS_PER_MILLI)
                 }
             };
-            stopped.push((row.group(), at.max(last_update)));
+            stopped.push((row.group(), at.max(last_update), server(is_planned)));
         }
         let Some(node) = same else {
             self.set(now, node);
-            return started.extend(
+            started.extend(
                 self.expiring(|it| it > physical)
                     .map(|(row, _)| row.group()),
             );
+            return expiries;
         };
         let (applied, last_changes) = node.applied;
         if applied == self.applied && physical >= before {
             (self.at, self.physical) = (now, physical);
-            return;
+            return expiries;
         }
         let changes = match applied == self.applied + 1 {
             true => last_changes.clone(),
@@ -193,7 +261,11 @@ impl KnownLeases {
         };
         let HolderChanges { old, new } = changes.of_holder(node.id);
         let is_valid = |it: &&HeldLease| it.expiration.physical() > physical;
-        stopped.extend(old.iter().filter(is_valid).map(|it| (it.group, now)));
+        stopped.extend(
+            old.iter()
+                .filter(is_valid)
+                .map(|it| (it.group, now, server(false))),
+        );
         started.extend(new.iter().filter(is_valid).map(|it| it.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
         let has_expired = |expiration: u64| expiration <= before.max(physical);
@@ -221,6 +293,7 @@ impl KnownLeases {
         };
         self.set(now, Some(node));
         started.extend(expired.into_iter().filter(|group| self.serves(*group)));
+        expiries
     }
 }
 
@@ -242,6 +315,7 @@ impl ServingState {
         let unserved = Unserved {
             since: now,
             was_served: false,
+            last_server: None,
         };
         (self.unserved).extend(groups.into_iter().map(|group| (group, unserved)));
     }
@@ -257,6 +331,11 @@ impl ServingState {
     /// The groups that no node serves, ascending.
     pub fn unserved(&self) -> impl Iterator<Item = (GroupId, Unserved)> + '_ {
         self.unserved.iter().map(|(group, since)| (*group, *since))
+    }
+
+    /// Whether no node serves a group that exists.
+    pub fn is_unserved(&self, group: GroupId) -> bool {
+        self.unserved.contains_key(&group)
     }
 
     /// Number of times that a running node has stopped serving a group because no renewal had arrived.
@@ -286,12 +365,13 @@ impl ServingState {
         Some(unserved)
     }
 
-    fn stop_serving(&mut self, group: GroupId, at: Micros) {
+    fn stop_serving(&mut self, group: GroupId, at: Micros, last_server: Option<LastServer>) {
         self.unserved.get_or_insert_with(group, || {
             self.interrupted += 1;
             Unserved {
                 since: at,
                 was_served: true,
+                last_server,
             }
         });
     }
@@ -326,7 +406,7 @@ impl ServingState {
     /// Takes note that no node has served a group since a time before the cluster was started.
     pub(crate) fn interrupt(&mut self, group: GroupId, since: Micros) {
         self.start_serving(group);
-        self.stop_serving(group, since);
+        self.stop_serving(group, since, None);
         self.add_to_outage(group, since, 0);
     }
 
@@ -368,14 +448,12 @@ impl ServingState {
                 self.nodes.resize_with(index + 1, KnownLeases::default);
             }
             let known = &mut self.nodes[index];
-            known.update(
+            self.expiries += known.update(
                 (last_update, now),
-                node,
+                self.max_skew_ms,
+                (index, node),
                 (&mut stopped, &mut started),
-                |row| {
-                    self.expiries +=
-                        u64::from(row.is_prolongable() && expects_renewal(index, row.group()));
-                },
+                |group| expects_renewal(index, group),
             );
             let left = known.expirations().filter(|it| *it > known.physical).min();
             if let Some(left) =
@@ -393,16 +471,21 @@ impl ServingState {
     fn apply(
         &mut self,
         now: Micros,
-        stopped: Vec<(GroupId, Micros)>,
+        stopped: Vec<(GroupId, Micros, LastServer)>,
         started: Vec<GroupId>,
         exists: impl Fn(GroupId) -> bool,
     ) -> Vec<ServingStart> {
-        for (group, at) in &stopped {
-            self.stop_serving(*group, *at);
+        for (group, at, server) in &stopped {
+            self.stop_serving(*group, *at, Some(*server));
         }
         let mut starts = Vec::new();
         for group in started {
-            let Some(Unserved { since, was_served }) = self.start_serving(group) else {
+            let Some(Unserved {
+                since,
+                was_served,
+                last_server,
+            }) = self.start_serving(group)
+            else {
                 continue;
             };
             let unserved_for = now.saturating_sub(since);
@@ -417,9 +500,10 @@ impl ServingState {
                 group,
                 unserved_for,
                 was_served,
+                last_server,
             });
         }
-        for (group, at) in stopped {
+        for (group, at, _) in stopped {
             if !self.unserved.contains_key(&group) {
                 continue;
             }

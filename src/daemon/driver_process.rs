@@ -18,6 +18,7 @@ use crate::daemon::clock::wall_clock;
 use crate::daemon::commands::{AdminReply, CommandQueue, DriverCommand};
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::metadata_sync::{Change, MetadataSync};
+use crate::daemon::node::random_seed;
 use crate::daemon::sockets::{Socket, SocketEvent};
 use crate::daemon::state_machine::{LeasesByHolder, StateMachine, driver_state};
 use crate::daemon::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
@@ -84,9 +85,11 @@ impl DriverProcess {
         };
         let mut config = scenario.driver_config(0, ReaderVersion::default(), members.clone());
         config.connections.host = host;
+        let mut placement = scenario.placement_driver(ReaderVersion::default());
+        placement.set_nonce(random_seed() as u16);
         let now = wall_clock();
         let mut process = Self {
-            driver: Driver::new(scenario.placement_driver(ReaderVersion::default()), config),
+            driver: Driver::new(placement, config),
             next_tick_at: now + scenario.timings.tick_ms * MICROS_PER_MILLI,
             scenario,
             members,
@@ -192,10 +195,7 @@ impl DriverProcess {
 
     fn tick(&mut self) {
         self.next_tick_at = self.now + self.scenario.timings.tick_ms * MICROS_PER_MILLI;
-        if matches!(self.driver.clock_state(), ClockState::Wrong(_))
-            && !self.driver.placement().role().is_active()
-        {
-            // The operator may have set the machine's clock.
+        if self.driver.must_read_wall_clock() {
             self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
         }
         self.step(DriverInput::Placement(Input::Tick));

@@ -32,7 +32,7 @@ pub(super) struct DriverClock {
     /// Milliseconds; negative if cluster time is behind.
     pub added_ms: i64,
     pub state: ClockState,
-    /// The latest time that the driver has read in the store, milliseconds since the Unix epoch.
+    /// The latest time that is known to have been stored, from the store or from a node's report, milliseconds since the Unix epoch.
     pub stored_ms: u64,
 }
 

@@ -162,6 +162,12 @@ impl Driver {
         self.clock.state
     }
 
+    /// Whether the owner must read the machine's clock again, because an operator may have corrected it. Otherwise
+    /// [`DriverClocks::physical`] follows the monotonic clock from the start of the process on.
+    pub fn must_read_wall_clock(&self) -> bool {
+        matches!(self.clock.state, ClockState::Wrong(_)) && !self.placement.role().is_active()
+    }
+
     /// Cluster time when the machine's clock shows `physical`, microseconds since the Unix epoch.
     pub fn cluster_time(&self, physical: u64) -> u64 {
         physical.saturating_add_signed(self.clock.added_ms * MICROS_PER_MILLI.cast_signed())
@@ -257,6 +263,10 @@ impl Driver {
             > self.config.timings.max_skew_ms * MICROS_PER_MILLI
         {
             self.on_clock_set(clocks);
+            // It made up for the error of the old time.
+            if !self.placement.role().is_active() {
+                self.clock.added_ms = 0;
+            }
         }
     }
 
@@ -374,6 +384,12 @@ impl Driver {
             self.reported_node_count = node_count;
             self.update_members();
         }
+        // The store may have lost the batch that the node has.
+        let batch_time = heartbeat.status.and_then(|it| it.leases.batch_time);
+        self.clock.stored_ms = self
+            .clock
+            .stored_ms
+            .max(batch_time.map_or(0, |time| time.physical()));
         let has_time = self
             .membership
             .record_heartbeat(clocks.monotonic, node, heartbeat.status);
@@ -495,9 +511,9 @@ impl Driver {
     fn publish_leases(&mut self) {
         let stored = self.placement.stored_leases();
         let mut is_new = self.endpoint.set_active(stored.is_some());
-        if let Some((epoch, revision, time, batch)) = stored {
+        if let Some((term, revision, time, batch)) = stored {
             is_new |= self.endpoint.publish(StoredLeases {
-                epoch,
+                term,
                 revision,
                 time,
                 batch: batch.clone(),

@@ -249,8 +249,8 @@ fn reject(connection: &mut Connection, reason: &str) {
 /// Leases that are stored, and may therefore be sent to nodes.
 #[derive(Clone, Debug)]
 pub struct StoredLeases {
-    /// Revision at which the driver that stored the leases became active.
-    pub epoch: u64,
+    /// The driver's term. It changes whenever the store may have lost writes.
+    pub term: u64,
     /// Revision at which the leases were stored.
     pub revision: u64,
     /// When the leases were stored, by the driver's clock.
@@ -268,7 +268,7 @@ impl StoredLeases {
     /// An update whose `changes` are still empty. They start from `previous`; without it they are all leases.
     fn to_message(&self, previous: Option<&Self>) -> LeasesMessage {
         LeasesMessage {
-            epoch: self.epoch,
+            term: self.term,
             revision: self.revision,
             previous: previous.map(|previous| previous.revision),
             more: false,

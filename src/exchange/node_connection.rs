@@ -26,8 +26,8 @@ pub enum NodeEvent {
     Welcome(Welcome),
     /// The cluster time, and when the node requested it.
     Time(Heartbeat),
-    /// The node's leases at a stored revision. The node may serve only by these.
-    Leases(LeaseUpdate),
+    /// The node's leases at a stored revision, and their term. The node may serve only by these.
+    Leases(LeaseUpdate, u64),
     /// Leases offered to the node.
     Offers(Vec<Offer>),
     /// Leases whose successor the node is to be.
@@ -96,9 +96,11 @@ impl NodeConnection {
                 }
                 DriverMessage::Offers(offers) => events.push(NodeEvent::Offers(offers)),
                 DriverMessage::Prepare(prepare) => events.push(NodeEvent::Prepare(prepare)),
-                DriverMessage::Leases(message) => match replica.apply(message) {
-                    Ok(update) => events.extend(update.map(NodeEvent::Leases)),
-                    Err(error) => cancel(CloseReason::ProtocolError(error)),
+                DriverMessage::Leases(message) => match (message.term, replica.apply(message)) {
+                    (term, Ok(update)) => {
+                        events.extend(update.map(|it| NodeEvent::Leases(it, term)))
+                    }
+                    (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
                 },
                 DriverMessage::Close(reason) => cancel(CloseReason::ByPeer(reason)),
             }

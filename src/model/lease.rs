@@ -312,6 +312,18 @@ pub struct StopProlongation {
     pub candidate: Option<NodeName>,
 }
 
+impl StopProlongation {
+    /// The request of a holder that does not serve a stale lease. It names itself as the candidate, which no other request does.
+    pub(crate) fn of_stale(lease: LeaseId, holder: &Incarnation) -> Self {
+        Self {
+            group: lease.group,
+            start: Some(lease.start),
+            holder: holder.id,
+            candidate: Some(holder.name.clone()),
+        }
+    }
+}
+
 /// Driver → leaseholder: the answer to [`StopProlongation`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StopProlongationResponse {

@@ -8,6 +8,9 @@ use crate::model::duration::millis_text as text;
 /// Microseconds in a millisecond.
 pub const MICROS_PER_MILLI: u64 = 1_000;
 
+/// Maximum drift between a node's monotonic clock and a driver's clock, parts per million.
+pub const MAX_DRIFT_PPM: u64 = 500;
+
 /// Shortest lease interval, milliseconds.
 pub const MIN_LEASE_INTERVAL_MS: u64 = 500;
 

@@ -8,9 +8,11 @@
 //! [`poll_connect`](Node::poll_connect), sends the bytes of [`poll_transmit`](Node::poll_transmit), closes the
 //! connections that have a [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
 //!
-//! `now` is always local time in microseconds. It never goes back, and advances while the process is stopped.
+//! `now` is always local time in microseconds. It never goes back, and advances while the process is stopped. Before other
+//! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
 
 pub mod clock;
+mod stale;
 
 use std::sync::Arc;
 
@@ -23,13 +25,17 @@ use crate::exchange::connection::CloseReason;
 use crate::exchange::message::{Heartbeat, Hello, NodeStatus, Welcome};
 use crate::exchange::node_connection::{NodeConnection, NodeEvent};
 use crate::exchange::packet::{Version, VersionRange};
+use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
-use crate::model::lease::{Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, window_at};
+use crate::model::lease::{
+    Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
+};
 use crate::model::sorted::SortedMap;
 use crate::model::timings::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
-use crate::node::clock::{ClusterClock, Sample};
+use crate::node::clock::{ClusterClock, Sample, WallClockSteps};
+use crate::node::stale::StaleLeases;
 use crate::placement::load_meter::LoadMeter;
 use crate::placement::outages::PauseDetector;
 use crate::placement::replica::{DelayedInputs, Input, Output, Replica};
@@ -59,7 +65,7 @@ pub struct NodeConfig {
 /// What a node has done. None of these needs an action.
 #[derive(Debug)]
 pub enum NodeOutput {
-    /// It has received newer leases, with these changes.
+    /// It has received newer leases. The changes leave out stale ones.
     Applied(Arc<LeaseUpdate>, LeaseChanges),
     /// It has received an offer.
     Offered(LeaseGranted),
@@ -69,6 +75,8 @@ pub enum NodeOutput {
     Ready(Ready),
     /// It is done with the leases that expire until this time.
     Done(HybridTimestamp),
+    /// It requests that a lease is not prolonged.
+    Stop(StopProlongation),
     /// A load window has ended.
     Window(Box<KeySnapshot>),
 }
@@ -90,6 +98,7 @@ pub struct Node {
     node_count: u64,
     is_leaving: bool,
     pauses: PauseDetector,
+    wall_clock_steps: WallClockSteps,
     failure: Option<String>,
     outputs: Vec<NodeOutput>,
 }
@@ -108,8 +117,8 @@ struct OpenLink {
     connection: NodeConnection,
     /// The driver's settings and clock, once it has accepted the node.
     driver: Option<(Welcome, ClusterClock)>,
-    /// Leases that wait for the driver's time.
-    pending: Option<LeaseUpdate>,
+    /// Leases that wait for the driver's time, and their term.
+    pending: Option<(LeaseUpdate, u64)>,
 }
 
 /// The leases of a node, and the clock on which they expire.
@@ -120,6 +129,9 @@ struct HeldLeases {
     driver: Option<usize>,
     /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
     offered_by: Option<usize>,
+    /// The driver and the term of the last batch.
+    term: (usize, u64),
+    stale: StaleLeases,
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
@@ -144,6 +156,7 @@ impl Node {
             node_count: 0,
             is_leaving: false,
             pauses: PauseDetector::default(),
+            wall_clock_steps: WallClockSteps::default(),
             failure: None,
             outputs: Vec::new(),
         }
@@ -235,7 +248,7 @@ impl Node {
                     ));
                 }
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
-                NodeEvent::Leases(update) => self.on_leases(now, driver, update),
+                NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
                 NodeEvent::Offers(offers) => {
                     let offers = offers.into_iter().map(|offer| Input::Offered {
                         offer: offer.lease,
@@ -252,14 +265,22 @@ impl Node {
     }
 
     fn on_offers(&mut self, now: u64, driver: usize, inputs: Vec<Input>) {
+        let clock = self.link(driver).and_then(|link| link.driver);
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
+            // A clock that is far behind makes the replica ignore all offers, and no batch may follow before it answers.
+            if let Some((welcome, clock)) = clock.filter(|_| held.driver.is_none())
+                && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
+                && offered / MICROS_PER_MILLI >= own.saturating_add(welcome.max_skew_ms)
+            {
+                held.clock = clock;
+            }
         }
         self.step_replica(now, inputs);
     }
 
     /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
-    /// It has no effect on leases: the node only tells the driver how far their clocks differ.
+    /// The node tells the driver how far their clocks differ.
     pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Bytes> {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
             let status = self.status(now, wall_clock, driver).unwrap_or_default();
@@ -327,9 +348,13 @@ impl Node {
             pause: self.pauses.recent(now / MICROS_PER_MILLI),
             ..NodeStatus::default()
         };
-        if let (Some(held), Some((replica, time))) = (&self.held, self.replica(now)) {
-            let report = replica.report(time);
-            status.sent = Some(report.sent);
+        if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
+            let report = held.replica.report(held.time(now)?);
+            // A clock that has stood still must not look like a wrong one.
+            let seen = report
+                .last_driver_time
+                .filter(|_| held.clock.unmeasured() > 0);
+            status.sent = Some(report.sent).max(seen);
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
@@ -344,6 +369,27 @@ impl Node {
 
     // Time and leases
 
+    /// Takes the time of the node's machine, microseconds since the Unix epoch. If it has stepped forwards, the node counts the
+    /// step as time that has passed, until its next heartbeat is answered.
+    pub fn on_wall_clock(&mut self, now: u64, wall_clock: u64) {
+        let Some(step) = self.wall_clock_steps.observe(now, wall_clock) else {
+            return;
+        };
+        for link in &mut self.links {
+            if let Link::Open(link) = link
+                && let Some((welcome, clock)) = &mut link.driver
+            {
+                clock.add_unmeasured(step);
+                if step / MICROS_PER_MILLI > welcome.max_skew_ms {
+                    link.connection.request_heartbeat(now + 1);
+                }
+            }
+        }
+        if let Some(held) = &mut self.held {
+            held.clock.add_unmeasured(step);
+        }
+    }
+
     fn on_time(&mut self, now: u64, driver: usize, heartbeat: &Heartbeat) {
         self.node_count = self.node_count.max(heartbeat.node_count);
         let had_time = self.has_time_of(now, driver);
@@ -353,7 +399,8 @@ impl Node {
         let Some((welcome, clock)) = &mut link.driver else {
             return;
         };
-        let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now);
+        let unmeasured = self.wall_clock_steps.since(heartbeat.requested_at);
+        let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now, unmeasured);
         if sample == Sample::Ignored {
             return;
         }
@@ -366,19 +413,25 @@ impl Node {
                 Sample::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
                     held.driver = None
                 }
+                _ if held.clock.unmeasured() > 0 => {
+                    let before = held.time(now).unwrap_or(u64::MAX);
+                    (held.clock, held.served) = (*clock, (0, 0));
+                    let frozen_ms = held.time(now).unwrap_or(0).saturating_sub(before);
+                    self.pauses.on_frozen(now / MICROS_PER_MILLI, frozen_ms);
+                }
                 _ => held.clock = *clock,
             }
         }
         if !had_time {
             link.connection.request_heartbeat(now);
         }
-        if let Some(update) = link.pending.take() {
-            self.on_leases(now, driver, update);
+        if let Some((update, term)) = link.pending.take() {
+            self.on_leases(now, driver, update, term);
         }
     }
 
     /// Applies leases if they are the newest ones, and follows their driver.
-    fn on_leases(&mut self, now: u64, driver: usize, mut update: LeaseUpdate) {
+    fn on_leases(&mut self, now: u64, driver: usize, update: LeaseUpdate, term: u64) {
         let Some(link) = open_link(&mut self.links, driver) else {
             return;
         };
@@ -386,7 +439,7 @@ impl Node {
             return;
         };
         let Some(start_time) = clock.cluster_time(self.started_at) else {
-            link.pending = Some(update);
+            link.pending = Some((update, term));
             return;
         };
         let held = self.held.get_or_insert_with(|| {
@@ -399,6 +452,8 @@ impl Node {
                 replica,
                 driver: None,
                 offered_by: None,
+                term: (driver, term),
+                stale: StaleLeases::default(),
                 welcome,
                 clock,
                 timers: SortedMap::new(),
@@ -432,13 +487,30 @@ impl Node {
             return;
         }
         let is_new_driver = held.driver.replace(driver) != Some(driver);
-        if is_new_driver {
-            // Its changes are those since the last update on its own connection.
-            update.previous_revision = u64::MAX;
+        let is_new_term = std::mem::replace(&mut held.term, (driver, term)) != (driver, term);
+        let mut usable = update.clone();
+        if is_new_driver
+            || !held.stale.is_empty()
+            || (is_new_term && !bug_enabled(Bug::ShortenedLeaseNotReported))
+        {
+            // The replica must compare all leases: the changes are not those since its last batch, or omit lost renewals.
+            usable.previous_revision = u64::MAX;
+        }
+        if is_new_term {
+            let time = held.serving_time(now).unwrap_or(u64::MAX);
+            held.stale = StaleLeases::find(&update.batch, &held.replica, time);
+        }
+        if !held.stale.is_empty() {
+            usable.previous_revision = u64::MAX;
+            for lease in held.stale.remove_from(&mut usable.batch, update.time) {
+                let stop = StopProlongation::of_stale(lease, &self.incarnation);
+                self.outputs.push(NodeOutput::Stop(stop.clone()));
+                link.connection.stop_prolongation(now, stop);
+            }
         }
         (held.welcome, held.clock, held.served) = (welcome, clock, (0, 0));
-        let changes = held.replica.apply(&update);
-        if is_new_driver || !changes.is_empty() {
+        let changes = held.replica.apply(&usable);
+        if is_new_driver || is_new_term || !changes.is_empty() {
             link.connection.request_heartbeat(now);
         }
         self.outputs
@@ -480,6 +552,7 @@ impl Node {
                     self.outputs.push(NodeOutput::Ready(ready));
                 }
                 Output::Stop(stop) => {
+                    self.outputs.push(NodeOutput::Stop(stop.clone()));
                     if let Some(connection) = connection {
                         connection.stop_prolongation(now, stop);
                     }
@@ -554,7 +627,7 @@ impl Node {
     /// The replica, which decides what the node serves, and cluster time in milliseconds. `None` without leases.
     pub fn replica(&self, now: u64) -> Option<(&Replica, u64)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
-        Some((&held.replica, held.time(now)?))
+        Some((&held.replica, held.serving_time(now)?))
     }
 
     /// Serves a client's request. Returns false if the node may not serve its group.
@@ -574,19 +647,23 @@ impl Node {
     /// is not done with the lease until [`end_request`](Self::end_request).
     pub fn begin_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
         let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
-        let lease = held.replica.begin_request(group, held.time(now)?)?;
+        let lease = held.replica.begin_request(group, held.serving_time(now)?)?;
+        let expiration = lease.expiration.physical() * MICROS_PER_MILLI;
         let deadline = held
             .clock
-            .local_time(lease.expiration.physical() * MICROS_PER_MILLI);
+            .local_time(expiration.saturating_sub(held.clock.unmeasured()));
         Some((lease, deadline.unwrap_or(now)))
     }
 
     /// Ends a request.
     pub fn end_request(&mut self, now: u64, group: GroupId) {
-        if let Some(held) = &mut self.held {
-            held.replica.end_request(group);
+        if self
+            .held
+            .as_mut()
+            .is_some_and(|held| held.replica.end_request(group))
+        {
+            self.finish_expired(now);
         }
-        self.finish_expired(now);
     }
 
     /// The leases under which the node serves, ascending by group: all, or those after a group.
@@ -609,7 +686,7 @@ impl Node {
 
     /// After a long stop, only the window in which it began and the latest one are closed.
     fn close_window(&mut self, now: u64) {
-        let Some((_, time)) = self.replica(now) else {
+        let Some(time) = self.held.as_ref().and_then(|held| held.time(now)) else {
             return;
         };
         let present = window_at(time);
@@ -670,8 +747,21 @@ impl HeldLeases {
         Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)
     }
 
+    /// The same if the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
+    /// nothing that lasts, because the next heartbeat may take it back.
+    fn serving_time(&self, now: u64) -> Option<u64> {
+        Some(
+            self.clock
+                .cluster_time(now)?
+                .saturating_add(self.clock.unmeasured())
+                / MICROS_PER_MILLI,
+        )
+    }
+
     fn served_count(&mut self, now: u64) -> u64 {
-        let Some(time) = self.time(now) else { return 0 };
+        let Some(time) = self.serving_time(now) else {
+            return 0;
+        };
         if self.replica.time(time).physical() >= self.served.1 {
             let common = self.replica.batch().common_expiration();
             let expirations = self

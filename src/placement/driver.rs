@@ -41,10 +41,6 @@ use crate::placement::shares::{Move, ShareBalancer, WaveInput};
 use crate::placement::storage_policy::{Retention, RetentionConfig, StorageFormat};
 use crate::placement::writer::BatchWriter;
 
-/// Maximum number of unanswered heartbeats and probes. A heartbeat does not wait for earlier replies, so that
-/// a slow store causes no takeover.
-const MAX_PENDING_HEARTBEATS: usize = 8;
-
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
 /// The owner passes each input to [`step`](Self::step) and carries out the outputs. tests/placement/harness.rs
@@ -71,6 +67,10 @@ pub struct PlacementDriver {
     lost_leases: LostLeases,
     /// Whether this driver may become active.
     may_take_over: bool,
+    /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
+    are_grants_due: bool,
+    /// See [`set_nonce`](Self::set_nonce).
+    nonce: u16,
     /// See [`Renewals::since`].
     renewed_since: HybridTimestamp,
     /// Requests to stop prolongation, for the next batch.
@@ -145,6 +145,8 @@ impl PlacementDriver {
             grants: GrantWindow::default(),
             lost_leases: LostLeases::default(),
             may_take_over: true,
+            are_grants_due: false,
+            nonce: 0,
             renewed_since: HybridTimestamp::MIN,
             stops: GroupMap::new(),
             leaders: GroupMap::new(),
@@ -195,16 +197,22 @@ impl PlacementDriver {
         self.lost_leases.members = Some(members);
     }
 
+    /// Sets a number in which drivers differ. It is added to the logical part of the time of a takeover: otherwise two takeovers
+    /// in one millisecond could be the same [`Epoch`], one before and one after a restore.
+    pub fn set_nonce(&mut self, nonce: u16) {
+        self.nonce = nonce;
+    }
+
     /// Sets whether the driver may become active. An active driver stays so.
     pub fn set_may_take_over(&mut self, may_take_over: bool) {
         self.may_take_over = may_take_over;
     }
 
-    /// While the driver is active: its epoch, and the stored leases with their revision and their time.
-    pub fn stored_leases(&self) -> Option<(Revision, Revision, HybridTimestamp, &LeaseBatch)> {
-        let epoch = self.leadership.active_epoch()?.revision;
+    /// While the driver is active: its term, and the stored leases with their revision and their time.
+    pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
+        self.leadership.active_epoch()?;
         Some((
-            epoch,
+            self.lost_leases.term,
             self.leases.revision,
             self.writer.batch_time,
             self.leases.batch(),
@@ -320,6 +328,10 @@ impl PlacementDriver {
             }
             Input::Load(_) | Input::Leaders(_) => {}
             Input::StopProlongation(stop) if is_active => {
+                if stop.candidate.is_some() && stop.candidate == self.reported_node(stop.holder) {
+                    self.outages
+                        .record_stale(stop.group, stop.holder, self.time_ms());
+                }
                 self.stops.insert(stop.group, stop);
                 self.write_denials();
             }
@@ -476,20 +488,20 @@ impl PlacementDriver {
         (self.timings).heartbeat_interval_ms(members.is_none_or(|it| it.has_other_drivers))
     }
 
+    /// A heartbeat does not wait for earlier replies, so that a slow store causes no takeover.
     fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
         if self.writer.is_stuck(now, &self.timings)
             || !self
                 .leadership
                 .heartbeat_due(now, self.heartbeat_interval_ms())
-            || self.requests.periodic_count() >= MAX_PENDING_HEARTBEATS
         {
             return;
         }
         self.leadership.heartbeat_sent(now);
         // Readers conclude from a heartbeat that all batches before its time are stored.
         let time = self.requests.batch_time().unwrap_or(time);
-        let timer = ResendTimer::new(now, self.timings.due_within_ms());
+        let timer = ResendTimer::new(now, self.timings.lease_interval_ms);
         let reached_nodes = self.reach_to_report();
         let heartbeat = StoreRequest::Heartbeat {
             epoch,
@@ -509,10 +521,8 @@ impl PlacementDriver {
             if std::mem::replace(&mut self.is_store_slow, is_slow) != is_slow {
                 self.emit(DriverEvent::StoreSlow(is_slow));
             }
-        } else if self.leadership.impaired_driver(now, &timings).is_some()
-            && self.requests.periodic_count() < MAX_PENDING_HEARTBEATS
-        {
-            let timer = ResendTimer::new(now, timings.due_within_ms());
+        } else if self.leadership.impaired_driver(now, &timings).is_some() {
+            let timer = ResendTimer::new(now, self.timings.lease_interval_ms);
             (self.requests).send(StoreRequest::Probe, timer, &mut self.outputs);
         }
     }
@@ -561,6 +571,7 @@ impl PlacementDriver {
         let Some(epoch) = self.leadership.active_epoch() else {
             return false;
         };
+        self.are_grants_due |= self.last_tick.is_none_or(|(_, last)| last == time);
         if !self.writer.may_write(self.now) {
             return false;
         }
@@ -577,6 +588,9 @@ impl PlacementDriver {
         // A process that can't read the stored leases has joined: they are written again.
         let is_fallback = (self.required_version).is_some_and(|required| required > common_version);
         let last_tick = self.last_tick.map_or(time, |(_, last)| last);
+        // Only a stored batch ends the state in which the driver sends no heartbeats.
+        let is_retry = self.writer.is_stuck(self.now, &self.timings)
+            && !bug_enabled(Bug::FailedWriteNotRepeated);
         let mut plan = RenewalPlanner {
             leases: &self.leases,
             view: &self.view,
@@ -588,7 +602,8 @@ impl PlacementDriver {
             lost_leases: &self.lost_leases,
             timings: &self.timings,
             rules: self.rules,
-            is_write_forced: is_fallback || self.writer.snapshot_requested,
+            are_grants_due: self.are_grants_due,
+            is_write_forced: is_fallback || is_retry || self.writer.snapshot_requested,
             max_grants: match self.rules.repeats_offers {
                 true => self.grants.available(),
                 false => usize::MAX,
@@ -597,7 +612,9 @@ impl PlacementDriver {
             last_tick,
         }
         .plan();
+        self.are_grants_due = false;
         plan.cause.fallback = is_fallback;
+        plan.cause.confirmation |= is_retry && plan.cause == Cause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
         if plan.is_held_back {
             let warning = self.lost_leases.take_warning(self.now, time, &self.timings);
@@ -666,6 +683,7 @@ impl PlacementDriver {
             return;
         };
         let is_write = matches!(request, StoreRequest::Write(_));
+        let is_probe = matches!(request, StoreRequest::Probe);
         if let StoreRequest::WriteOutage { record, .. } = request {
             return self.on_outage_reply(id, record.clone(), &reply);
         }
@@ -702,8 +720,14 @@ impl PlacementDriver {
         if matches!(
             reply,
             StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
-        ) {
-            self.requests.record_success(id);
+        ) && let Some(sent_at) = self.requests.record_success(id)
+            && !is_probe
+            && self
+                .lost_leases
+                .confirm_epoch(sent_at, self.now, &self.timings)
+            && self.role().is_active()
+        {
+            self.wait_for_lost_leases();
         }
         let Some(request) = self.requests.finish(id) else {
             return;
@@ -727,13 +751,18 @@ impl PlacementDriver {
             (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
                 self.on_epoch_acquired(epoch, time)
             }
-            (StoreRequest::Heartbeat { .. }, StoreReply::Committed(_)) => self.on_epoch_confirmed(),
             (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
                 self.send(StoreRequest::Read)
             }
             (request, StoreReply::Conflict(stored)) => {
                 if let StoreRequest::TakeEpoch { time, .. } = request {
                     self.refused_takeover = Some((id, time));
+                    if self
+                        .leadership
+                        .correct_epoch(stored.epoch.revision, stored.heartbeat)
+                    {
+                        return self.take_over_if_due();
+                    }
                 }
                 self.on_epoch_lost(&stored);
             }
@@ -810,7 +839,7 @@ impl PlacementDriver {
         (revision, delta_log): (Revision, DeltaLog),
     ) {
         self.writer.on_stored(write.time);
-        self.on_epoch_confirmed();
+        self.wait_if_epoch_is_doubtful();
         if self.renewals().is_none() {
             self.renewed_since = self.clock.peek(self.physical);
         }
@@ -920,17 +949,13 @@ impl PlacementDriver {
     fn wait_for_lost_leases(&mut self) {
         let time = || self.clock.now(self.physical);
         self.lost_leases.begin(self.now, time, &self.timings);
+        self.outages.record_term(self.time_ms());
     }
 
     fn wait_if_epoch_is_doubtful(&mut self) {
         if self.role().is_active() && self.lost_leases.is_epoch_doubtful(self.now, &self.timings) {
             self.wait_for_lost_leases();
         }
-    }
-
-    fn on_epoch_confirmed(&mut self) {
-        self.wait_if_epoch_is_doubtful();
-        self.lost_leases.epoch_confirmed_at = self.now;
     }
 
     /// Returns whether the wait has ended now.
@@ -995,7 +1020,11 @@ impl PlacementDriver {
             }
             (None, None) => return,
         };
+        self.leadership.activation_delay_ms = heartbeat.map_or(timings.takeover_ms, |_| 0);
         let time = self.clock.now(self.physical);
+        let time =
+            HybridTimestamp::from_packed(time.packed() + u64::from(self.nonce)).unwrap_or(time);
+        self.clock.restore(time);
         self.send(StoreRequest::TakeEpoch {
             expected_epoch,
             heartbeat,
@@ -1010,9 +1039,11 @@ impl PlacementDriver {
 
     /// Reads the leases that other drivers have stored, before this driver becomes active.
     fn on_epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) {
-        if self.leadership.epoch_acquired(epoch, time) {
+        if self.leadership.epoch_acquired(epoch, time, self.now) {
             self.writer.batch_time = time;
-            self.send(StoreRequest::Read);
+            if self.leadership.read_due(self.now) {
+                self.send(StoreRequest::Read);
+            }
         }
     }
 
@@ -1025,7 +1056,6 @@ impl PlacementDriver {
                 return self.send(StoreRequest::DeleteRemains(stored.epoch));
             }
             self.leadership.activate(epoch);
-            self.lost_leases.epoch_confirmed_at = self.now;
             self.emit(DriverEvent::Active { epoch });
             let interrupted = stored.outages.open.iter().flat_map(|it| it.groups.iter());
             let leases = stored.delta_log.batch();
@@ -1080,6 +1110,10 @@ impl PlacementDriver {
         for stop in std::mem::take(&mut self.stops).values() {
             self.outputs.push(stop_answer(stop, None));
         }
+        self.lost_leases.known_until = self
+            .lost_leases
+            .known_until
+            .max(self.leases.batch().expirations().max());
         self.leases = LeaseTable::default();
         self.emit(DriverEvent::SteppedDown);
     }

@@ -317,7 +317,6 @@ impl Handovers {
 fn can_succeed(node: &Incarnation, group: GroupId, view: &ClusterView) -> bool {
     let is_candidate = |assignment| is_candidate(&node.name, assignment, &view.topology);
     bug_enabled(Bug::SuccessorNotChecked)
-        || (view.topology.id_of(&node.name) == Some(node.id)
-            && view.health.can_take_leases(node.id)
+        || (view.health.can_take_leases(node.id)
             && view.assignments.get(&group).is_some_and(is_candidate))
 }

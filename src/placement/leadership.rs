@@ -21,7 +21,7 @@
 //!
 //! A driver without standbys sends a heartbeat only if no renewal has carried one in time.
 //!
-//! A driver that has stored no batch for two lease intervals sends no more heartbeats (`is_stuck` in `driver.rs`).
+//! A driver that has stored no batch for two lease intervals sends no more heartbeats (`is_stuck` in `writer.rs`).
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;
@@ -83,6 +83,11 @@ pub(crate) struct Leadership {
     reached_by_active: Option<(u32, u64)>,
     /// Since when this standby reaches more nodes.
     reaches_more_since: Option<u64>,
+    /// Time from the requested takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
+    /// moment, and must find its epoch doubtful if a restore undoes that.
+    pub activation_delay_ms: u64,
+    /// The end of that time.
+    read_at: u64,
 }
 
 impl Leadership {
@@ -109,7 +114,8 @@ impl Leadership {
     /// Whether the driver has to read the store.
     pub fn read_due(&self, now: u64) -> bool {
         match self.role {
-            Role::Unknown | Role::Reading { .. } => true,
+            Role::Unknown => true,
+            Role::Reading { .. } => now >= self.read_at,
             Role::Standby { .. } => self.reread_at.is_some_and(|reread_at| now >= reread_at),
             Role::Active { .. } | Role::Halted(_) => false,
         }
@@ -206,6 +212,18 @@ impl Leadership {
         self.reread_at = None;
     }
 
+    /// A takeover was refused. Returns whether this standby knew the last heartbeat, but had an epoch from before a restore.
+    /// Then it need not wait again.
+    pub fn correct_epoch(&mut self, epoch: Revision, heartbeat: Revision) -> bool {
+        let is_wrong = matches!(self.role, Role::Standby { epoch: known } if known != epoch)
+            && heartbeat == self.heartbeat_revision
+            && heartbeat > epoch;
+        if is_wrong {
+            self.role = Role::Standby { epoch };
+        }
+        is_wrong
+    }
+
     /// This release can't read the stored leases: the driver becomes a standby that does not take
     /// over before it can. Returns whether this is new.
     pub fn wait_for_readable_format(&mut self, epoch: Revision, now: u64) -> bool {
@@ -217,11 +235,12 @@ impl Leadership {
 
     /// The store has committed a takeover by this driver. Returns whether the epoch is valid: the
     /// driver is still a standby and has seen no later epoch.
-    pub fn epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) -> bool {
+    pub fn epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp, now: u64) -> bool {
         let is_valid = matches!(self.role, Role::Standby { epoch: known } if known <= epoch);
         if is_valid {
             self.role = Role::Reading { epoch };
             self.epoch_time = Some(time);
+            self.read_at = now + self.activation_delay_ms;
         }
         is_valid
     }

@@ -1,17 +1,19 @@
-//! The wait for leases that the store may have lost.
+//! The rule for a store that may have lost writes.
 //!
-//! A store that was restored from a backup, or whose keys were deleted, has lost leases under which nodes still serve.
-//! A driver can't see that in the store. So whenever it can't be sure that it knows every write, it publishes no new
-//! lease until one of these holds:
+//! A store that was restored from a backup, or whose keys were deleted, has lost leases under which nodes still serve. It can
+//! also accept an old write that prolongs a lease which was replaced meanwhile. A driver can see neither in the store. So
+//! whenever it can't be sure that it knows every write, it begins a new **term**. Each batch for a node names its term.
 //!
-//! * **All nodes have confirmed** a batch that the driver has written since. They then hold only the leases of that
-//!   batch, and have reported until when they held others. With all nodes up this takes no extra time.
-//! * **All earlier leases have expired**: the lease interval and twice the maximum skew have passed on the monotonic
-//!   clock.
+//! 1. **A node takes into another term only the leases that it is serving.** These have had no successor. It does not serve
+//!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`node/stale.rs`).
+//! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait ends when all
+//!    nodes have confirmed a batch of this term, or when the lease interval and twice the maximum skew have passed. It never
+//!    ends before a lost lease that a node has reported.
 //!
-//! Stored leases are prolonged meanwhile: a lease that has not expired can't have a successor. New leases are granted
-//! and offered too, but they are granted again if they start before the end of a lease that may be lost. So fencing
-//! tokens still grow. docs/OPERATIONS.md lists what this assumes.
+//! New leases are granted and offered during the wait, but granted again if they start before the end of a lease that may be
+//! lost. So fencing tokens still grow.
+//!
+//! tests/lost_writes_model.rs checks the rule exhaustively. docs/OPERATIONS.md lists what it assumes.
 
 use std::sync::Arc;
 
@@ -51,8 +53,13 @@ impl Members {
 pub(crate) struct LostLeases {
     /// `None` if the store is trusted never to lose a write. Then there is no wait.
     pub members: Option<Members>,
-    /// When the store last confirmed this driver's epoch, on the monotonic clock.
-    pub epoch_confirmed_at: u64,
+    /// The time at which the term began, packed.
+    pub term: u64,
+    /// Of the last request that has confirmed this driver's epoch: when it was sent, and when its reply arrived. On the
+    /// monotonic clock.
+    confirmed: (u64, u64),
+    /// The latest expiration of the leases that this driver has known in earlier terms.
+    pub known_until: Option<HybridTimestamp>,
     /// Whether all nodes that have reported so far watch the store. `None` before the first report.
     do_all_nodes_watch: Option<bool>,
     wait: Option<Wait>,
@@ -83,15 +90,22 @@ impl Wait {
 }
 
 impl LostLeases {
-    /// Begins the wait, or begins it again. `time` reads the driver's clock.
+    /// Begins a term and its wait. `time` reads the driver's clock.
     pub fn begin(&mut self, now: u64, time: impl FnOnce() -> HybridTimestamp, timings: &Timings) {
         let Some(members) = &self.members else { return };
         let time = time();
-        self.held_until = Some(time);
+        (self.term, self.held_until) = (time.packed(), Some(time));
+        // They last longer than the wait if the lease interval was shortened.
+        let known_ms = self.known_until.map_or(0, |it| {
+            (it.physical() + timings.max_skew_ms + 1).saturating_sub(time.physical())
+        });
         self.wait = Some(Wait {
             since: time,
             since_on_all_clocks: time.plus_millis(timings.max_skew_ms + 1),
-            ends_at: now + Members::wait_ms(timings).max(members.min_wait_ms),
+            ends_at: now
+                + Members::wait_ms(timings)
+                    .max(members.min_wait_ms)
+                    .max(known_ms),
             batches: Vec::new(),
             confirmed: SortedSet::new(),
             is_reported: false,
@@ -107,7 +121,19 @@ impl LostLeases {
     /// meanwhile, and the store may have lost its takeover.
     pub fn is_epoch_doubtful(&self, now: u64, timings: &Timings) -> bool {
         (self.members.as_ref()).is_some_and(|members| members.has_other_drivers)
-            && now >= self.epoch_confirmed_at + timings.takeover_ms
+            && now >= self.confirmed.1 + timings.takeover_ms
+    }
+
+    /// Records a request that has confirmed the epoch. Returns whether the epoch was doubtful since the previous one. Replies can be
+    /// held back, so the time between the requests counts too.
+    pub fn confirm_epoch(&mut self, sent_at: u64, now: u64, timings: &Timings) -> bool {
+        let (last_sent_at, replied_at) = self.confirmed;
+        let was_doubtful = self.is_epoch_doubtful(
+            now.max(replied_at + sent_at.saturating_sub(last_sent_at)),
+            timings,
+        );
+        self.confirmed = (sent_at.max(last_sent_at), now);
+        was_doubtful
     }
 
     /// Whether no lease may be published.
@@ -148,15 +174,15 @@ impl LostLeases {
         let (Some(wait), Some(time)) = (&mut self.wait, leases.batch_time) else {
             return false;
         };
+        let held_until = leases
+            .held_until
+            .map(|time| time.plus_millis(max_skew_ms + 1));
+        self.held_until = self.held_until.max(held_until);
         // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
         let excludes_lost_batches = leases.is_from_watch || time >= wait.since_on_all_clocks;
         if !excludes_lost_batches || !wait.batches.contains(&time) {
             return false;
         }
-        let held_until = leases
-            .held_until
-            .map(|time| time.plus_millis(max_skew_ms + 1));
-        self.held_until = self.held_until.max(held_until);
         wait.confirmed.insert(node.clone())
     }
 
@@ -166,7 +192,10 @@ impl LostLeases {
             return false;
         };
         let time = time();
-        if !wait.is_confirmed_by_all(members) || Some(time) <= self.held_until {
+        if Some(time) <= self.held_until {
+            return false;
+        }
+        if !wait.is_confirmed_by_all(members) {
             if now < wait.ends_at {
                 return false;
             }

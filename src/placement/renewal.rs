@@ -42,6 +42,8 @@ pub(crate) struct RenewalPlanner<'a> {
     pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
     pub is_write_forced: bool,
+    /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
+    pub are_grants_due: bool,
     /// Maximum number of new leases.
     pub max_grants: usize,
     pub time: HybridTimestamp,
@@ -96,8 +98,7 @@ impl RenewalPlanner<'_> {
                 None => {}
             }
         }
-        // Only at ticks, to limit the number of batches.
-        if is_tick {
+        if self.are_grants_due {
             for group in self.leases.ungranted.iter() {
                 if plan.is_full {
                     break;
@@ -201,8 +202,7 @@ impl RenewalPlanner<'_> {
             true => Some(self.time.max(next_start)),
             false => self.start_after_done(row, expiration),
         };
-        let start = start
-            .filter(|it| !self.lost_leases.is_waiting() && !self.lost_leases.is_too_early(*it));
+        let start = start.filter(|_| !self.lost_leases.is_waiting());
         let successor = start.and_then(|_| self.handovers.ready_successor(row, self.view));
         if let (Some(successor), Some(start)) = (successor, start) {
             let holder = self.leases.holder(row);
@@ -332,7 +332,10 @@ impl RenewalPlanner<'_> {
         }
         let Some(holder) = self.choose_holder(group, proposal, plan.shares.as_ref()) else {
             plan.without_candidate += usize::from(assignment.is_some());
-            if previous.is_some() {
+            // The next lease of a group without one starts at the time of any later batch.
+            let has_ended =
+                predecessor.next_start <= Some(self.time) || bug_enabled(Bug::RemovedTooEarly);
+            if previous.is_some() && has_ended {
                 plan.cause.removed += 1;
                 plan.cause.for_tables += u32::from(assignment.is_none());
                 plan.changes.insert(group, None);

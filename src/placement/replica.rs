@@ -267,19 +267,15 @@ impl Replica {
         Some(self.batch.lease(row))
     }
 
-    /// Ends a request.
-    pub fn end_request(&mut self, group: GroupId) {
+    /// Ends a request. Returns whether Done has waited for requests.
+    pub fn end_request(&mut self, group: GroupId) -> bool {
         match self.requests.get_mut(&group) {
             Some(count @ 2..) => *count -= 1,
             _ => {
                 self.requests.remove(&group);
             }
         }
-    }
-
-    /// The groups with running requests.
-    pub fn running_requests(&self) -> impl Iterator<Item = GroupId> {
-        self.requests.keys().copied()
+        self.expired_until > self.done_until
     }
 
     /// When [`finish_expired`](Self::finish_expired) must be called next.
@@ -363,7 +359,7 @@ impl Replica {
                     group,
                     start: self.batch.get(group).map(Row::start),
                     holder: self.incarnation.id,
-                    candidate,
+                    candidate: candidate.filter(|it| *it != self.incarnation.name),
                 }));
             }
             Input::Prepared(_) | Input::Resign(..) => {}
@@ -543,22 +539,19 @@ impl Replica {
         }
     }
 
-    /// The latest expiration of those of the node's leases that an update ends early. Only a store that has lost writes
-    /// does that.
+    /// The latest expiration of those of the node's leases that an update removes or shortens. Their successors must start later.
     fn latest_lost(
         &self,
         held: impl Iterator<Item = HeldLease>,
         update: &LeaseUpdate,
     ) -> Option<HybridTimestamp> {
-        // After Done a lease can be replaced before it has expired on the driver's clock.
-        let ended_at = self.done_until.max(Some(update.time));
         let lost = held.filter(|lease| {
             let is_kept = |row: &Row| {
                 row.is_accepted()
                     && row.start() == lease.start
                     && row.expiration(update.batch.common_expiration()) >= lease.expiration
             };
-            Some(lease.expiration) > ended_at && !update.batch.get(lease.group).is_some_and(is_kept)
+            !update.batch.get(lease.group).is_some_and(is_kept)
         });
         lost.map(|lease| lease.expiration).max()
     }

@@ -78,15 +78,11 @@ impl PendingRequests {
         Some(pending.find(|it| filter(&it.request))?.timer.started_at)
     }
 
-    /// Number of pending heartbeats and probes.
-    pub fn periodic_count(&self) -> usize {
-        self.pending.values().filter(|it| it.is_periodic()).count()
-    }
-
-    /// Records that the store has executed a pending request.
-    pub fn record_success(&mut self, id: RequestId) {
+    /// Records that the store has executed a pending request. Returns when it was first sent.
+    pub fn record_success(&mut self, id: RequestId) -> Option<u64> {
         let sent_at = self.pending.get(&id).map(|it| it.timer.started_at);
         self.last_success_sent_at = self.last_success_sent_at.max(sent_at);
+        sent_at
     }
 
     /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.

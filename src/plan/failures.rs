@@ -13,7 +13,7 @@ use crate::model::topology::Assignment;
 use crate::placement::rules::StoreMajority;
 use crate::plan::trial::{EndedOutages, Trial, operation};
 use crate::sim::SimulationError;
-use crate::sim::check::liveness_bound;
+use crate::sim::check::Budgets;
 
 /// Time until a crashed driver runs again.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
@@ -235,7 +235,7 @@ impl Failure {
         }
 
         let (mut simulation, mut outages) = (trial.start(faults)?, EndedOutages::default());
-        let recovery = Duration::from_micros(liveness_bound(&trial.scenario));
+        let recovery = Duration::from_micros(Budgets::of(&trial.scenario).recovery);
         simulation.run_for(
             Duration::from_micros(at) + DRIVER_DOWNTIME + recovery,
             &mut outages,

@@ -71,6 +71,7 @@ impl Trial {
                     ..BalanceConfig::default()
                 },
                 clocks: Clocks {
+                    drift_ppm: 0,
                     max_offset_ms: clock_skew_ms.unwrap_or(0),
                     bound_ms: None,
                 },
@@ -150,6 +151,7 @@ impl Trial {
             operations,
             initial_state: Some(self.state.clone()),
             clocks: Clocks {
+                drift_ppm: 0,
                 max_offset_ms: 0,
                 bound_ms: Some(self.scenario.timings.lease_interval_ms),
             },

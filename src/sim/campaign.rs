@@ -12,13 +12,16 @@ use crate::cluster::context::Micros;
 use crate::cluster::scenario::{Action, Scenario};
 use crate::metastorage::store::{CrashableStore, StoreError};
 use crate::model::sorted::SortedMap;
-use crate::sim::check::{Checker, Invariant, Violation, max_recovery_time};
+use crate::sim::check::{Budgets, Checker, Invariant, PartitionTime, Violation};
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::observer::Observer;
 use crate::sim::simulation::{Simulation, SimulationError};
 
 /// Creates an empty store for a run.
 pub type StoreFactory = fn() -> Result<Arc<dyn CrashableStore>, StoreError>;
+
+/// Default number of seeds of a scenario with random faults.
+pub const DEFAULT_SEEDS: u64 = 600;
 
 /// Duration of a run whose scenario sets neither `duration` nor `heal`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(600);
@@ -68,6 +71,8 @@ pub struct RunResult {
     pub operations: SortedMap<Action, u64>,
     /// Number of checks of each invariant that could have failed.
     pub checks: SortedMap<Invariant, u64>,
+    /// For how much of the time with faults the checker has demanded service.
+    pub partition_time: PartitionTime,
     /// Measured values.
     pub measures: RunMetrics,
     /// The first violation, which ended the run.
@@ -80,7 +85,7 @@ pub struct RunResult {
 /// recovered from all faults.
 pub fn run_duration(scenario: &Scenario) -> Duration {
     let recovered = scenario.heal.map(|heal| {
-        heal + Duration::from_micros(max_recovery_time(scenario)) + DURATION_AFTER_RECOVERY
+        heal + Duration::from_micros(Budgets::of(scenario).slow_recovery) + DURATION_AFTER_RECOVERY
     });
     scenario.duration.or(recovered).unwrap_or(DEFAULT_DURATION)
 }
@@ -130,6 +135,7 @@ pub fn run(
         elapsed_us,
         operations: std::mem::take(&mut metrics.operations),
         checks: checker.checks().collect(),
+        partition_time: checker.partition_time(),
         measures: metrics.finish(cluster),
         is_stopped_early: !has_ended(&simulation) && checker.violation().is_none(),
         violation: checker.into_violation(),
@@ -231,6 +237,8 @@ pub struct Summary {
     /// For each invariant: the number of checks that could have failed, and the number of runs with
     /// at least one.
     pub checks: SortedMap<Invariant, (u64, u64)>,
+    /// For how much of the time with faults the checker has demanded service.
+    pub partition_time: PartitionTime,
     /// Measured values.
     pub measures: RunMetrics,
     /// The totals of each run, by seed.
@@ -255,6 +263,8 @@ impl Summary {
     pub fn add(&mut self, result: RunResult) {
         self.seeds += 1;
         self.events += result.events;
+        self.partition_time.total_ms += result.partition_time.total_ms;
+        self.partition_time.demanded_ms += result.partition_time.demanded_ms;
         self.elapsed_us += result.elapsed_us;
         let rotated = result.trace_hash.rotate_left((result.seed % 64) as u32);
         self.trace_hash = self.trace_hash.wrapping_add(rotated);

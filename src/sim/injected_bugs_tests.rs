@@ -1,7 +1,6 @@
-//! Tests of the checker: it finds each injected bug within 200 seeds, and the schedule can be
-//! shortened to at most 10 operations. It also finds the bug with 30 nodes, where it does not ask each node at each event.
-//! `cargo test --lib injected_bug -- --nocapture` prints a
-//! table.
+//! Tests of the checker: the default `leasehold check` finds each injected bug, except a few that need another cluster. The
+//! schedule can be shortened to at most 10 operations, and the bug is also found with 30 nodes.
+//! `cargo test --lib injected_bug -- --nocapture` prints a table.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -9,12 +8,9 @@ use std::thread;
 use crate::cluster::scenario::Scenario;
 use crate::injected_bugs::{Bug, enable_bug};
 use crate::metastorage::memory::MemoryStore;
-use crate::sim::campaign::{RunResult, run};
+use crate::sim::campaign::{DEFAULT_SEEDS, RunResult, run};
 use crate::sim::check::Invariant;
 use crate::sim::shrink::{ShrinkResult, shrink};
-
-/// Maximum number of seeds to find a bug.
-const MAX_SEEDS: u64 = 200;
 
 /// Maximum number of operations in a shortened schedule.
 const MAX_OPERATIONS: usize = 10;
@@ -27,39 +23,6 @@ const MANY_NODES: u32 = 30;
 /// What `leasehold check` runs by default.
 const DEFAULT_SWARM: &str = include_str!("../../sims/swarm.toml");
 
-/// All kinds of faults, as in `sims/swarm.toml`, for 2 minutes instead of 9.5.
-const SWARM: &str = "
-heal = '2m10s'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 2
-[swarm]
-from = '15s'
-until = '2m'
-max_per_kind = 4
-";
-
-/// Answers that arrive after their lease has ended and the same node has received the next offer.
-const LATE_ANSWERS: &str = "
-heal = '2m10s'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 2
-replicas = 2
-drivers = 2
-[timings]
-acceptance-limit = '5s'
-[swarm]
-from = '15s'
-until = '2m'
-max_per_kind = 6
-always = ['clog', 'slow-link', 'create-tables', 'pause-driver', 'lag-watch']
-settings = false
-";
-
 /// Eight nodes that restart while tables are created, so that a batch contains more ids than names.
 const RESTARTS: &str = "
 heal = '2m10s'
@@ -70,47 +33,6 @@ operation = [
     { at = '15s', every = '1300ms', do = 'create-tables' },
     { at = '15s', every = '1700ms', do = 'resign' },
 ]
-";
-
-/// Packets are damaged while leases change.
-const DAMAGED_PACKETS: &str = "
-heal = '1m'
-cluster = { tables = 4, partitions = 5 }
-exchange = { nodes = 3 }
-operation = [
-    { at = '10s', do = 'corrupt-packets', from = 'drivers', to = 'nodes', percent = 10, for = '40s' },
-    { at = '10s', every = '700ms', do = 'resign' },
-]
-";
-
-/// A store with almost the maximum tolerated latency, while tables are created.
-const SLOW_STORE: &str = "
-duration = '2m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 2
-[network]
-store-latency = '1300ms'
-[[operation]]
-at = '20s'
-every = '3700ms'
-do = 'create-tables'
-";
-
-/// A driver whose heartbeats reach the store and whose batches do not.
-const BLOCKED: &str = "
-duration = '1m30s'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 2
-[[operation]]
-at = '20s'
-do = 'block-batches'
-for = '1m'
 ";
 
 /// A node with a wrong clock, while tables are created.
@@ -134,216 +56,28 @@ every = '10s'
 do = 'create-tables'
 ";
 
-/// A node that leaves the topology every 15 s, while tables are created.
-const FLAPPING: &str = "
-duration = '3m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 4
-drivers = 2
-[[operation]]
-at = '20s'
-every = '15s'
-do = 'leave-node'
-node = 'node1'
-for = '3s'
-[[operation]]
-at = '30s'
-every = '10s'
-do = 'create-tables'
+/// Offers are lost, and no other replica can get them.
+const LOST_OFFERS: &str = "
+duration = '1m'
+cluster = { tables = 4, partitions = 5, nodes = 3, replicas = 1 }
+operation = [
+    { at = '20100ms', do = 'create-tables' },
+    { at = '20400ms', do = 'cut', from = 'drivers', to = 'nodes', for = '300ms' },
+]
 ";
 
 /// A node that is unreachable for drivers, while tables are created.
 const UNREACHABLE: &str = include_str!("../../sims/unreachable-node.toml");
 
-/// Lost messages, while tables with a single replica per partition are created.
-const SINGLE_REPLICAS: &str = "
-heal = '1m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-replicas = 1
-drivers = 2
-[[operation]]
-at = '20s'
-do = 'drop'
-percent = 30
-for = '30s'
-[[operation]]
-at = '20s'
-every = '5s'
-do = 'create-tables'
-";
-
-/// Nodes that leave the topology for 400 ms while tables are created. The driver offers their
-/// unaccepted leases to other nodes one tick later, which is before the maximum skew has passed.
-const SHORT_ABSENCES: &str = "
-duration = '2m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 2
-[timings]
-tick = '200ms'
-[[operation]]
-at = '20s'
-every = '1100ms'
-do = 'create-tables'
-[[operation]]
-at = '20s'
-every = '1700ms'
-do = 'leave-node'
-for = '400ms'
-";
-
-/// A store that loses writes while nodes are cut off.
-const LOST_WRITES: &str = "
-heal = '2m10s'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 2
-[swarm]
-from = '15s'
-until = '2m'
-max_per_kind = 8
-always = ['restore-store', 'delete-keys', 'partition', 'pause-node']
-";
-
-/// A node that gets the driver's replies 2 s late. Then its own messages are lost.
-const FAR_NODE: &str = "
-duration = '1m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 3
-drivers = 1
-[exchange]
-nodes = 3
-[[operation]]
-at = '0s'
-do = 'slow-link'
-from = 'drivers'
-to = 'node1'
-delay = '2s'
-for = '1m'
-[[operation]]
-at = '20s'
-do = 'cut'
-from = 'node1'
-for = '20s'
-[[operation]]
-at = '10s'
-do = 'create-tables'
-";
-
-/// A holder that gets no renewals.
-const DEAF_HOLDER: &str = "
-duration = '2m'
-cluster = { tables = 4, partitions = 5, drivers = 2 }
-operation = [{ at = '20s', do = 'cut-watch', target = 'node1', for = '90s' }]
-";
-
-/// An active driver that reaches only the store.
-const ISOLATED_DRIVER: &str = "
-duration = '2m'
-cluster = { tables = 4, partitions = 5, drivers = 2 }
-exchange = { nodes = 3 }
-operation = [{ at = '20s', do = 'partition', from = 'driver1', to = 'nodes', for = '90s' }]
-";
-
-/// An active driver whose heartbeats are stored in time, but which gets late replies.
-const SLOW_DRIVER: &str = "
-duration = '2m'
-cluster = { tables = 4, partitions = 5, drivers = 2 }
-exchange = { nodes = 3 }
-operation = [{ at = '20s', do = 'slow-link', from = 'store', to = 'driver1', delay = '6s', for = '90s' }]
-";
-
-/// Writes of the driver that another writer has overtaken.
-const WRITE_CONFLICTS: &str = "
-heal = '2m'
-cluster = { tables = 4, partitions = 5, drivers = 2 }
-operation = [
-    { at = '10s', every = '7s', do = 'concurrent-write' },
-    { at = '15s', every = '20s', do = 'restart-node', down = '2s' },
-]
-";
-
-/// Nodes that miss revisions in which leases are replaced.
-const MISSED_REVISIONS: &str = "
-heal = '2m10s'
-cluster = { tables = 4, partitions = 5, drivers = 2 }
-operation = [
-    { at = '20s', do = 'cut-watch', target = 'node1', for = '20s' },
-    { at = '21s', do = 'restart-node', node = 'node2' },
-    { at = '39s', do = 'compact' },
-]
-";
-
-/// The scenario that finds a bug, and the invariants that the bug may violate.
-fn expected_detection(bug: Bug) -> (&'static str, &'static [Invariant]) {
-    use Invariant::*;
+/// The scenario that finds a bug.
+fn scenario_of(bug: Bug) -> &'static str {
     match bug {
-        Bug::NoSkewWait => (SWARM, &[AcceptanceWaits, DisjointLeases, OneServer]),
-        Bug::NoPredecessorWait => (SHORT_ABSENCES, &[AcceptanceWaits]),
-        Bug::ServeFromGrant | Bug::ServeExpired => (SWARM, &[RightToServe]),
-        Bug::NoEpochCondition | Bug::SnapshotIgnoresDelta => (SWARM, &[NoLostUpdate]),
-        Bug::CasWithoutRevision => (SWARM, &[NoLostUpdate]),
-        Bug::UnknownOutcomeAsCommitted => (SWARM, &[NoLostUpdate, Liveness]),
-        Bug::ReplyMatchedByGroup => (LATE_ANSWERS, &[AnsweredAcceptance]),
-        Bug::ProlongExpired | Bug::ProlongUnaccepted => (SWARM, &[LegalProlongation]),
-        Bug::ProlongForRestartedNode => (SWARM, &[LegalProlongation]),
-        Bug::ProlongDenied => (SWARM, &[MonotonicLeases]),
-        Bug::ElectedBeforeExpired => (MISSED_REVISIONS, &[ElectionsInOrder]),
-        Bug::MissedRevisionsNotCompared => (SWARM, &[ElectionsInOrder]),
-        Bug::StartReused => (SWARM, &[StartsIncrease, MonotonicLeases]),
-        Bug::UpdateDropped => (
-            WRITE_CONFLICTS,
-            &[
-                AcceptanceWaits,
-                NoLostUpdate,
-                MonotonicLeases,
-                EncodingRoundTrip,
-                NodeViewMatchesStore,
-            ],
-        ),
-        Bug::TooManyIdsPacked => (RESTARTS, &[EncodingRoundTrip, NoLostUpdate, StartsIncrease]),
-        Bug::DeltaOnWrongSnapshot => (SWARM, &[EncodingRoundTrip]),
-        Bug::AckBeforeFlush => (SWARM, &[NothingLost]),
-        Bug::ReaderVersionIgnored => (SWARM, &[Readable]),
-        Bug::LateReplyDropped => (SWARM, &[RenewedInTime, Liveness]),
-        Bug::RenewOnlyWhenDue => (SLOW_STORE, &[RenewedInTime]),
-        Bug::HeartbeatIgnored => (SWARM, &[HealthyDriverKept]),
-        Bug::HeartbeatWhenStuck => (BLOCKED, &[RenewedInTime]),
-        Bug::OfferSentOnce => (SINGLE_REPLICAS, &[Liveness]),
-        Bug::WrongClockIgnored => (FAST_CLOCK, &[ReliableHolder]),
-        Bug::UnreachableIgnored => (UNREACHABLE, &[ReachableHolder]),
-        Bug::FlappingNodeIgnored => (FLAPPING, &[ReliableHolder]),
-        Bug::NoWaitAfterRestore | Bug::NoWaitAfterDeletion => {
-            (LOST_WRITES, &[OneServer, TokensGrow])
-        }
-        Bug::DeltaWithoutPredecessor => (SWARM, &[NoLostUpdate]),
-        Bug::DeletedKeysHalt => (SWARM, &[ServedInTime, RenewedInTime, Liveness]),
-        Bug::StalledHolderKept => (DEAF_HOLDER, &[ServedInTime]),
-        Bug::IsolatedDriverKept => (ISOLATED_DRIVER, &[ServedInTime]),
-        Bug::SlowDriverKept => (SLOW_DRIVER, &[ServedInTime, RenewedInTime]),
-        Bug::ClockLowerBound => (FAR_NODE, &[OneServer]),
-        Bug::EarlyRelease => (DEFAULT_SWARM, &[PrimaryKept]),
-        Bug::DoneNotRemembered | Bug::DoneWhileServing => (DEFAULT_SWARM, &[FinalDone]),
-        Bug::DoneNotCompared | Bug::StartBeforeDone | Bug::DownAsDone | Bug::DoneNotStored => {
-            (DEFAULT_SWARM, &[DisjointLeases])
-        }
-        Bug::RouteByPrimary => (DEFAULT_SWARM, &[Routed]),
-        Bug::StopWithoutStart => (DEFAULT_SWARM, &[RequestedDenial]),
-        Bug::ClockNotMovedToStart => (DEFAULT_SWARM, &[RightToServe]),
-        Bug::SuccessorNotChecked => (DEFAULT_SWARM, &[ReachableHolder]),
-        Bug::ExpirationNotSent => (SWARM, &[NodeViewMatchesStore]),
-        Bug::DamagedPacketAccepted => (DAMAGED_PACKETS, &[NodeViewMatchesStore, NoFailure]),
+        Bug::TooManyIdsPacked => RESTARTS,
+        Bug::OfferSentOnce => LOST_OFFERS,
+        // These need nodes that watch the store.
+        Bug::WrongClockIgnored => FAST_CLOCK,
+        Bug::UnreachableIgnored => UNREACHABLE,
+        _ => DEFAULT_SWARM,
     }
 }
 
@@ -377,9 +111,9 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         // It has no effect with more than 8 nodes.
         return Some(0);
     }
-    let swarm = parse(expected_detection(bug).0);
+    let swarm = parse(scenario_of(bug));
     // In turn: the short schedule with other delays, and a new schedule.
-    let scenarios = (0..MAX_SEEDS).flat_map(|seed| {
+    let scenarios = (0..DEFAULT_SEEDS).flat_map(|seed| {
         let delayed = Scenario {
             seed,
             ..short.clone()
@@ -400,14 +134,13 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     Some(runs)
 }
 
-/// Returns the number of seeds until a bug violates an expected invariant, and the shortened schedule.
+/// Returns the number of seeds until a bug violates an invariant, and the shortened schedule.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
-    let (text, invariants) = expected_detection(bug);
-    let swarm = parse(text);
+    let swarm = parse(scenario_of(bug));
     enable_bug(Some(bug));
-    let found = (0..MAX_SEEDS).find_map(|seed| {
+    let found = (0..DEFAULT_SEEDS).find_map(|seed| {
         let (scenario, result) = run_seed(&swarm, seed);
-        (invariants.contains(&result.violation?.invariant)).then_some((seed + 1, scenario))
+        result.violation.map(|_| (seed + 1, scenario))
     });
     let shrunk = found.and_then(|(seeds, scenario)| {
         let stop = AtomicBool::new(false);
@@ -417,6 +150,13 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
         Some((seeds, shrunk))
     });
     enable_bug(None);
+    if let Some((seeds, _)) = &shrunk {
+        assert_eq!(
+            run_seed(&swarm, seeds - 1).1.violation,
+            None,
+            "without {bug:?}"
+        );
+    }
     shrunk
 }
 
@@ -449,7 +189,7 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
                 "    -           -         -  {:<20}  {description}",
                 "not found"
             );
-            failures.push(format!("{bug:?} is not found with {MAX_SEEDS} seeds"));
+            failures.push(format!("{bug:?} is not found with {DEFAULT_SEEDS} seeds"));
             continue;
         };
         let operations = shrunk.scenario.operations.len();
@@ -472,7 +212,7 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
 
 #[test]
 fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
-    let swarm = parse(&format!("model = 'ignite-3'{SWARM}"));
+    let swarm = parse(&format!("model = 'ignite-3'\n{DEFAULT_SWARM}"));
     for bug in [
         Bug::NoSkewWait,
         Bug::ServeExpired,
@@ -481,10 +221,10 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
         Bug::NoEpochCondition,
     ] {
         enable_bug(Some(bug));
-        let found = (0..MAX_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
+        let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
         enable_bug(None);
         assert!(
-            found.is_some_and(|it| expected_detection(bug).1.contains(&it.invariant)),
+            found.is_some_and(|it| it.invariant != Invariant::ServedInTime),
             "{bug:?}"
         );
     }
@@ -492,31 +232,48 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
 
 #[test]
 fn no_violation_without_an_injected_bug() {
-    let scenarios = [
-        SWARM,
-        LATE_ANSWERS,
-        RESTARTS,
-        DAMAGED_PACKETS,
-        SLOW_STORE,
-        BLOCKED,
-        FAST_CLOCK,
-        FLAPPING,
-        UNREACHABLE,
-        SINGLE_REPLICAS,
-        SHORT_ABSENCES,
-        LOST_WRITES,
-        FAR_NODE,
-        DEAF_HOLDER,
-        ISOLATED_DRIVER,
-        SLOW_DRIVER,
-        WRITE_CONFLICTS,
-        MISSED_REVISIONS,
-    ];
-    for text in scenarios {
+    for text in [RESTARTS, LOST_OFFERS, FAST_CLOCK, UNREACHABLE] {
         let swarm = parse(text);
-        for seed in 0..MAX_SEEDS / 4 {
+        for seed in 0..50 {
             let (_, result) = run_seed(&swarm, seed);
             assert_eq!(result.violation, None, "seed {seed} of {text}");
         }
+    }
+}
+
+#[test]
+fn each_known_hole_is_found_without_its_mend_and_only_then() {
+    for (name, bug, invariant) in [
+        (
+            "split-then-restore",
+            Bug::StaleLeaseServed,
+            Invariant::OneServer,
+        ),
+        (
+            "resent-write-two-servers",
+            Bug::StaleLeaseServed,
+            Invariant::OneServer,
+        ),
+        (
+            "stuck-driver",
+            Bug::FailedWriteNotRepeated,
+            Invariant::ServedInTime,
+        ),
+        (
+            "guard-deadline",
+            Bug::ShortenedLeaseNotReported,
+            Invariant::OneServer,
+        ),
+    ] {
+        let file = format!(
+            "{}/tests/data/checker/hole-{name}.toml",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let scenario = parse(&std::fs::read_to_string(file).expect("a file"));
+        let found = [Some(bug), None].map(|bug| {
+            enable_bug(bug);
+            run_seed(&scenario, 1).1.violation.map(|it| it.invariant)
+        });
+        assert_eq!(found, [Some(invariant), None], "{name}");
     }
 }

@@ -11,10 +11,12 @@
 //! | [`campaign`] | runs many seeds on several threads |
 //! | [`expectations`] | compares measured values with the scenario's limits |
 //! | [`shrink`] | shortens the schedule of a failed run |
+//! | [`explanation`] | collects the faults and the timeline of a failed run |
 
 pub mod campaign;
 pub mod check;
 pub mod expectations;
+pub mod explanation;
 #[cfg(test)]
 mod injected_bugs_tests;
 pub mod measure;

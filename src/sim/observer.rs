@@ -51,6 +51,10 @@ pub trait Observer {
     #[doc(hidden)]
     fn on_cluster_event(&mut self, _cluster: &Cluster, _event: &ClusterEvent) {}
 
+    /// An event was handled, and clients may send requests to the nodes.
+    #[doc(hidden)]
+    fn send_requests(&mut self, _cluster: &mut Cluster) {}
+
     /// An event was handled, and its outputs were processed. Also called for an event that waits for a paused
     /// process, or that was dropped because its process has restarted.
     fn after_step(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}

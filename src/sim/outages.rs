@@ -69,7 +69,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         RollingRestart => &[NodeStopped, NodeLost, NodeRestarted, NoReplica],
         Upgrade => &[NodeStopped, NodeLost, NodeRestarted, NoReplica, NoDriver],
         StopNode => &[NodeStopped, NoReplica],
-        PauseNode => &[NodePaused, NodeLost, NoReplica],
+        PauseNode | FreezeNode => &[NodePaused, NodeLost, NoReplica],
         LeaveNode => &[NodeLost, NoReplica],
         SlowNode => &[NodeStalled, NodeLost, NoReplica],
         LagWatch | CutWatch => &[NodeStalled],
@@ -83,7 +83,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
             StoreAway,
             NoDriver,
         ],
-        StepClock | DriftClock => &[WrongClock],
+        Action::WrongClock | StepClock | DriftClock => &[OutageCause::WrongClock],
         SlowStore => &[StoreSlow, StoreAway],
         // A driver can't tell a store that is away for some seconds from a slow one.
         CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => &[StoreAway, StoreSlow],

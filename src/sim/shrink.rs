@@ -161,7 +161,8 @@ impl Search<'_> {
     /// Resets groups of settings to their defaults.
     fn reset_settings(&mut self) {
         let default = Scenario::default();
-        let changes: [fn(&mut Scenario, &Scenario); 7] = [
+        let changes: [fn(&mut Scenario, &Scenario); 8] = [
+            |scenario, _| scenario.clocks.drift_ppm = 0,
             |scenario, _| scenario.crash_at_heal = false,
             |scenario, default| scenario.network = default.network,
             |scenario, default| scenario.clocks.max_offset_ms = default.clocks.max_offset_ms,

@@ -145,6 +145,7 @@ impl Simulation {
             }
         }
         for observer in observers.iter_mut() {
+            observer.send_requests(&mut self.cluster);
             observer.after_step(&self.cluster, &*self.store);
         }
         Ok(())

@@ -535,7 +535,9 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             Entry::cluster(format!("{name} is {} now", state.name()))
         }
         ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
-        ClusterEvent::Ready(_) | ClusterEvent::StopRequested(_) => return None,
+        ClusterEvent::Ready(_)
+        | ClusterEvent::StopRequested(_)
+        | ClusterEvent::LongRequests(..) => return None,
         ClusterEvent::StopAnswered(is_granted) => {
             let answer = if *is_granted { "granted" } else { "declined" };
             Entry::cluster(format!("request not to prolong a lease {answer}")).with_groups(&[])

@@ -144,14 +144,19 @@ fn missing_temporary_directory_is_not_a_violation() {
 fn violation_is_shrunk_and_can_be_replayed() {
     let folder = folder();
     let report = stdout_of(folder.path(), 1, "check beyond-skew");
-    assert!(report.contains("VIOLATION of one-server"), "{report}");
-    assert!(report.contains("last events:"), "{report}");
-    assert!(report.contains("ELECTED"), "{report}");
+    assert!(report.starts_with("VIOLATION of one-server"), "{report}");
+    assert!(report.contains("more than max-skew = 500ms"), "{report}");
+    assert!(report.lines().count() <= 25, "{report}");
+    assert!(
+        report.lines().all(|line| line.chars().count() <= 80),
+        "{report}"
+    );
     let replay = report
         .lines()
         .find_map(|line| line.strip_prefix("replay: leasehold "));
     let replayed = stdout_of(folder.path(), 1, replay.expect("a command"));
-    assert!(replayed.contains("VIOLATION of one-server"), "{replayed}");
+    let (what, _) = report.split_once("\n\n").unwrap();
+    assert!(replayed.contains(what), "{replayed}");
     let found = json(folder.path(), 1, "check beyond-skew --json");
     assert_eq!(found["violation"]["what"]["invariant"], "one-server");
     assert!(found["violation"]["operations"].as_u64().unwrap() <= 4);
@@ -311,7 +316,7 @@ fn invalid_arguments_are_refused() {
         ("check --seeds 0", "the range is empty"),
         ("check --for never", "invalid value 'never'"),
         ("check --tables -5", "invalid value '-5' for '--tables <N>'"),
-        ("check --for 40s", "it needs at least 58s"),
+        ("check --for 40s", "it needs at least 55s"),
         ("check --replay 1 --time-limit 1s", "cannot be used with"),
         (
             "check --nodes 2 --replicas 3",

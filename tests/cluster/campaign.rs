@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use leasehold::internals::cluster::scenario::{Action, Scenario};
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::sim::campaign::{Campaign, Summary};
+use leasehold::internals::sim::expectations::evaluate;
 
 fn swarm() -> Scenario {
     Scenario::parse(include_str!("../../sims/swarm.toml")).unwrap()
@@ -27,15 +28,17 @@ fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> Summary {
 #[test]
 fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     let seeds = std::env::var("LEASEHOLD_TEST_SEEDS");
-    let seeds = seeds.map_or(60, |seeds| seeds.parse().unwrap());
+    let seeds = seeds.map_or(200, |seeds| seeds.parse().unwrap());
     let swarm = swarm();
     let summary = run_campaign(&swarm, seeds, 1);
     assert_eq!(summary.failed, None);
     assert_eq!(summary.seeds, seeds);
     assert!(
-        summary.elapsed_us >= seeds * 600_000_000,
-        "ten minutes each"
+        summary.elapsed_us >= seeds * 180_000_000,
+        "three minutes each"
     );
+    let time = summary.partition_time;
+    assert!(time.demanded_ms * 100 >= time.total_ms * 70, "{time:?}");
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
@@ -82,4 +85,34 @@ fn different_seeds_have_different_traces() {
         campaign.run_seed(seed, &mut ()).unwrap().trace_hash
     });
     assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 8);
+}
+
+#[test]
+fn seeds_differ_in_timings_and_drivers_and_all_have_the_nodes_of_real_processes() {
+    let swarm = swarm();
+    let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
+    assert!(drawn.iter().all(|it| it.exchange.nodes == it.cluster.nodes));
+    let distinct =
+        |value: fn(&Scenario) -> u64| drawn.iter().map(value).collect::<BTreeSet<_>>().len();
+    assert_eq!(distinct(|it| it.timings.lease_interval_ms), 5);
+    assert_eq!(distinct(|it| it.cluster.drivers.into()), 3);
+    assert_eq!(distinct(|it| it.clocks.drift_ppm), 3);
+}
+
+#[test]
+fn scenarios_with_tight_limits_meet_them() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/checker");
+    for file in std::fs::read_dir(folder).unwrap() {
+        let scenario =
+            Scenario::parse(&std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
+        let summary = run_campaign(&scenario, 5, 1);
+        assert_eq!(summary.failed, None, "{}", scenario.description);
+        assert!(
+            evaluate(&scenario.expectations, &summary)
+                .iter()
+                .all(|it| it.is_met),
+            "{}",
+            scenario.description
+        );
+    }
 }

@@ -294,11 +294,11 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
     assert_eq!(
         unchecked,
         [
+            Invariant::DrainsEnd,
+            Invariant::EvenShares,
             Invariant::FinalDone,
             Invariant::RequestedDenial,
-            Invariant::ReliableHolder,
-            Invariant::ReachableHolder,
-            Invariant::ServedInTime
+            Invariant::NodeViewMatchesStore
         ]
     );
 }

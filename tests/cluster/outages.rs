@@ -48,9 +48,7 @@ fn score_of(scenario: &Scenario, seeds: u64) -> OutageScore {
 
 #[test]
 fn single_faults_are_listed_with_a_cause_that_fits() {
-    let mut scenario = Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap();
-    // `leasehold check` fixes the settings that the file has.
-    scenario.swarm.as_mut().unwrap().fixed = vec!["network-delay", "store-latency"];
+    let scenario = Scenario::parse(include_str!("../../sims/one-fault.toml")).unwrap();
     let score = score_of(&scenario, 1_000);
     let (listed, fitting) = score.fitting();
     assert!(score.long_periods > 150, "{score:#?}");

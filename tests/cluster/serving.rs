@@ -58,15 +58,12 @@ impl Observer for Comparison {
 #[test]
 fn reported_groups_are_those_that_no_replica_serves() {
     let swarm = std::fs::read_to_string("sims/swarm.toml").unwrap();
-    let swarm = Scenario::parse(&swarm).unwrap();
     let mut comparison = Comparison::default();
     for seed in 0..60 {
         let model = Model::ALL[seed as usize % 2];
-        let scenario = Scenario {
-            model,
-            ..swarm.clone()
-        }
-        .for_seed(seed);
+        let scenario = Scenario::parse(&format!("model = '{}'\n{swarm}", model.name()))
+            .unwrap()
+            .for_seed(seed);
         let store = || Ok(std::sync::Arc::new(MemoryStore::default()) as _);
         let result = campaign::run(&scenario, store, &AtomicBool::new(false), &mut comparison);
         assert_eq!(result.unwrap().violation, None, "seed {seed}");

@@ -52,6 +52,8 @@ struct Harness {
     node: Node,
     drivers: [Option<Machine>; 2],
     store: MemoryStore,
+    /// Of the drivers that are started next.
+    timings: Timings,
 }
 
 impl Harness {
@@ -74,6 +76,7 @@ impl Harness {
             node: Node::new(SECOND, incarnation, config, 1),
             drivers: [None, None],
             store: MemoryStore::new(),
+            timings: Timings::default(),
         }
     }
 
@@ -86,10 +89,7 @@ impl Harness {
     }
 
     fn start_driver(&mut self, index: usize, start: u64) {
-        let (timings, format) = (
-            Timings::default(),
-            Scenario::default().store.storage_format(),
-        );
+        let (timings, format) = (self.timings, Scenario::default().store.storage_format());
         let mut placement = PlacementDriver::new(
             timings,
             RetentionConfig::default(),
@@ -267,7 +267,6 @@ fn node_without_a_driver_serves_until_its_leases_expire() {
 #[test]
 fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
     let mut harness = Harness::serving();
-    harness.start_driver(1, START);
     // Driver 0 stores a renewal and fails. Its packets are delayed.
     harness.run_for(2 * SECOND);
     let first = harness.expiration();
@@ -275,6 +274,7 @@ fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
     harness.run_until(|it| it.stored_expiration(0) > Some(first));
     let second = harness.stored_expiration(0);
     let late = harness.drivers[0].take().unwrap().in_flight.concat();
+    harness.start_driver(1, START);
     while harness.stored_expiration(1) <= second {
         harness.run_drivers();
         harness.run_node();
@@ -373,4 +373,41 @@ fn silent_driver_connection_times_out() {
         node.close_reason(0),
         Some(CloseReason::IdleTimeout(_))
     ));
+}
+
+#[test]
+fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
+    let mut harness = Harness::new();
+    harness.timings.lease_interval_ms = 25_000;
+    harness.start_driver(0, START);
+    harness.run_until(|it| it.served() == GROUPS);
+    let lost = harness.expiration();
+    (harness.store, harness.timings) = (MemoryStore::new(), Timings::default());
+    harness.start_driver(0, START);
+    harness.run_until(|it| it.served() == 0);
+    harness.run_until(|it| it.served() == GROUPS);
+    assert!(
+        harness
+            .node
+            .leases(harness.now, None)
+            .all(|it| it.start > lost)
+    );
+}
+
+#[test]
+fn tokens_grow_if_only_a_node_knows_that_cluster_time_is_ahead() {
+    let mut harness = Harness::serving();
+    let token = harness.node.leases(harness.now, None).next().unwrap().start;
+    harness.drivers[0] = None;
+    harness.run_until(|it| it.served() == 0);
+    (harness.store, harness.start) = (MemoryStore::new(), START - 60 * SECOND);
+    harness.start_driver(1, harness.start);
+    harness.run_until(|it| it.machine(1).driver.placement().role().is_active());
+    let (_, _, time, _) = harness
+        .machine(1)
+        .driver
+        .placement()
+        .stored_leases()
+        .unwrap();
+    assert!(time > token);
 }

@@ -50,7 +50,7 @@ pub fn leases(holders: &[u64], expiration: u64) -> Vec<Lease> {
 
 pub fn stored(revision: u64, batch: LeaseBatch) -> StoredLeases {
     StoredLeases {
-        epoch: 1,
+        term: 1,
         revision,
         time: at(revision * 1_000),
         batch,
@@ -196,7 +196,7 @@ impl Harness {
         self.driver.publish(stored(revision, batch.clone()));
         self.deliver_packets();
         self.node_events.iter().rev().find_map(|event| match event {
-            NodeEvent::Leases(update) => Some(update.clone()),
+            NodeEvent::Leases(update, _) => Some(update.clone()),
             _ => None,
         })
     }

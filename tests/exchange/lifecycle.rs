@@ -54,7 +54,7 @@ fn standby_driver_sends_no_leases() {
     assert!(harness.publish(5, &batch).is_none());
     assert!(harness.driver.set_active(true));
     harness.deliver_packets();
-    let Some(NodeEvent::Leases(update)) = harness.node_events.last() else {
+    let Some(NodeEvent::Leases(update, _)) = harness.node_events.last() else {
         panic!("the last event is not a lease update");
     };
     assert_eq!(update.revision, 5);

@@ -93,7 +93,7 @@ fn change_without_its_snapshot_closes_the_connection() {
         !other
             .node_events
             .iter()
-            .any(|event| matches!(event, NodeEvent::Leases(_)))
+            .any(|event| matches!(event, NodeEvent::Leases(_, _)))
     );
 }
 

@@ -182,7 +182,7 @@ fn lease_of_a_node_that_left_moves_to_another_replica_after_expiration() {
 fn lease_of_a_dropped_group_is_removed_when_it_expires() {
     let mut harness = Harness::with_leases(2);
     harness.input(Input::Assignments(vec![(group(0), None)]));
-    harness.advance(4500);
+    harness.advance(5000);
     assert_eq!(harness.leases().len(), 2);
     harness.advance(500);
     assert_eq!(harness.leases().len(), 1);

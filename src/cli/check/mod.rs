@@ -19,7 +19,7 @@ use clap::Args;
 
 use crate::cli::args::given::Given;
 use crate::cli::basis::{Basis, SIMULATED};
-use crate::cli::check::progress::{Progress, last_events, print_transcript};
+use crate::cli::check::progress::{Progress, explain, print_transcript};
 use crate::cli::check::report::{CampaignInfo, ViolationReport};
 use crate::cli::check::stores::SimulatedStore;
 use crate::cli::output::{self, CommandError, print_message, warn};
@@ -30,8 +30,10 @@ use crate::cluster::scenario::{Action, Operation, Scenario};
 use crate::cluster::settings::Origin;
 use crate::model::duration::duration_text;
 use crate::model::ids::GroupId;
-use crate::sim::campaign::{Campaign, RunResult, Summary, run_duration, set_run_duration};
-use crate::sim::check::liveness_bound;
+use crate::sim::campaign::{
+    Campaign, DEFAULT_SEEDS, RunResult, Summary, run_duration, set_run_duration,
+};
+use crate::sim::check::Budgets;
 use crate::sim::expectations::evaluate;
 use crate::sim::shrink::shrink;
 use crate::sim::transcript::Filter;
@@ -47,7 +49,7 @@ use crate::sim::transcript::Filter;
 /// scenario.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold check                              100 seeds of the scenario swarm
+  leasehold check                              600 seeds of the scenario swarm
   leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
   leasehold check --for 1h --seeds 10          ten seeds of an hour each
   leasehold check --time-limit 10m             as many seeds as fit in that time
@@ -71,7 +73,7 @@ pub(crate) struct Check {
     /// when the partitions are served, unless it has `at`. Can be repeated
     #[arg(long = "do", value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 100, or the
+    /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 600, or the
     /// scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
         conflicts_with_all = ["replay", "trace", "group", "node", "from", "until", "all", "save", "force"])]
@@ -174,7 +176,8 @@ impl Check {
                 .map_err(invalid)?;
             // A new cluster has no leases yet.
             if self.data.is_none() && !text.split_whitespace().any(|word| word == "at") {
-                operation.at = Duration::from_secs(liveness_bound(scenario).div_ceil(1_000_000));
+                operation.at =
+                    Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000));
             }
             if let Some(reason) = why_ineffective(&operation, scenario) {
                 return Err(CommandError::Usage(format!("--do '{text}': {reason}")));
@@ -225,11 +228,10 @@ impl Check {
             ));
         }
         let bound = scenario.clock_bound_ms();
-        if scenario
-            .operations
-            .iter()
-            .any(|it| it.step_ms.is_some_and(|step| step.unsigned_abs() > bound))
-        {
+        if scenario.operations.iter().any(|it| {
+            it.action == Action::StepClock
+                && it.step_ms.is_some_and(|step| step.unsigned_abs() > bound)
+        }) {
             warn(format!(
                 "clocks stay within {bound} ms: for a larger step, set `clock-bound` in a scenario"
             ));
@@ -241,7 +243,7 @@ impl Check {
         match &self.seeds {
             Some(seeds) => seeds.clone(),
             None if self.time_limit.is_some() => 0..u64::MAX,
-            None if scenario.swarm.is_some() => 0..100,
+            None if scenario.swarm.is_some() => 0..DEFAULT_SEEDS,
             None => scenario.seed..scenario.seed.saturating_add(1),
         }
     }
@@ -357,9 +359,10 @@ impl Check {
             true => output::print_json(
                 &basis.add_to_json(SIMULATED, report::to_json(info, summary, violation)),
             ),
-            false => output::print(
-                &(basis.to_text(SIMULATED) + &report::to_text(info, summary, violation)),
-            ),
+            false => output::print(&match violation {
+                Some(violation) => violation.to_text(info),
+                None => basis.to_text(SIMULATED) + &report::to_text(info, summary),
+            }),
         }
     }
 
@@ -388,10 +391,7 @@ impl Check {
         }
         let info = self.campaign_info(scenario, &summary, 1, progress.finish(), &interrupt);
         let violation = result.violation.is_some().then(|| ViolationReport {
-            events: match self.trace {
-                true => Vec::new(),
-                false => last_events(&drawn, self.store.factory(), &result),
-            },
+            explanation: explain(&drawn, self.store.factory(), &result),
             result,
             shrunk: None,
             scenario_file: None,
@@ -429,7 +429,7 @@ impl Check {
         })
     }
 
-    /// Collects the last events before a violation and shortens the schedule that leads to it.
+    /// Shortens the schedule of a violation, and explains the shortened run.
     fn investigate(
         &self,
         scenario: &Scenario,
@@ -437,7 +437,7 @@ impl Check {
         stop: &AtomicBool,
     ) -> ViolationReport {
         let drawn = scenario.for_seed(result.seed);
-        let events = last_events(&drawn, self.store.factory(), &result);
+
         let shrunk = if self.shrink > 0 {
             print_message(&format!(
                 "seed {} violates an invariant: shortening its schedule",
@@ -450,8 +450,12 @@ impl Check {
         let shortest = shrunk.as_ref().map_or(&drawn, |shrunk| &shrunk.scenario);
         ViolationReport {
             scenario_file: Some(report::save_violation(shortest, &result)),
+            explanation: explain(
+                shortest,
+                self.store.factory(),
+                shrunk.as_ref().map_or(&result, |it| &it.outcome),
+            ),
             result,
-            events,
             shrunk,
         }
     }
@@ -465,7 +469,8 @@ fn end_of_operations(scenario: &Scenario) -> Duration {
 /// Why an operation would change nothing if it were added to the schedule of a scenario.
 fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
     let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
-    let slows_clock = (operation.step_ms.or(operation.ppm)).is_some_and(i64::is_negative);
+    let slows_clock = operation.action != Action::WrongClock
+        && (operation.step_ms.or(operation.ppm)).is_some_and(i64::is_negative);
     if operation.at >= end_of_operations(scenario) {
         Some("it is too late for this run: give an earlier `at` or a longer --for")
     } else if is_first && operation.action == Action::StartNode {

@@ -1,6 +1,5 @@
 //! Progress and transcript of simulated runs.
 
-use std::collections::VecDeque;
 use std::io::{BufWriter, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use crate::cli::output::{
 };
 use crate::cluster::scenario::Scenario;
 use crate::sim::campaign::{Campaign, RunResult, StoreFactory, Summary, run};
+use crate::sim::explanation::Explanation;
 use crate::sim::transcript::{Filter, Transcript};
 
 /// Interval of progress lines if standard error is not a terminal.
@@ -102,9 +102,6 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Events before a violation that a report shows.
-const MAX_LAST_EVENTS: usize = 25;
-
 /// Runs a seed and prints its events.
 pub(crate) fn print_transcript(
     campaign: &Campaign<'_>,
@@ -135,24 +132,10 @@ pub(crate) fn print_transcript(
     }
 }
 
-/// The last events before a violation. If it concerns one group, only the events of that group.
-pub(crate) fn last_events(
-    scenario: &Scenario,
-    store: StoreFactory,
-    result: &RunResult,
-) -> Vec<String> {
-    let filter = Filter {
-        group: (result.violation.as_ref()).and_then(|violation| violation.group),
-        ..Filter::default()
-    };
-    let mut last = VecDeque::with_capacity(MAX_LAST_EVENTS);
-    let mut transcript = Transcript::new(filter, |line: &str| {
-        if last.len() == MAX_LAST_EVENTS {
-            last.pop_front();
-        }
-        last.push_back(line.to_owned());
-    });
-    // If the store can't be created, the report has no events.
-    let _ = run(scenario, store, &AtomicBool::new(false), &mut transcript);
-    last.into()
+/// Repeats the run of a violation, and collects what explains it.
+pub(crate) fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
+    let mut explanation = Explanation::new(result.violation.as_ref().and_then(|it| it.group));
+    // If the store can't be created, the report has no timeline.
+    let _ = run(scenario, store, &AtomicBool::new(false), &mut explanation);
+    explanation
 }

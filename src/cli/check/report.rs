@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
+    wrapped_text,
 };
 use crate::cluster::scenario::{Action, Scenario};
 use crate::placement::rules::{Model, StoreMajority};
@@ -16,6 +17,7 @@ use crate::sim::campaign::{RunResult, Summary};
 use crate::sim::check::Invariant;
 use crate::sim::check::Violation;
 use crate::sim::expectations::ExpectationResult;
+use crate::sim::explanation::{Entry, Explanation};
 use crate::sim::shrink::ShrinkResult;
 
 /// Settings and duration of a campaign.
@@ -47,14 +49,83 @@ pub(crate) struct CampaignInfo<'a> {
 /// A violation and how to reproduce it.
 pub(crate) struct ViolationReport {
     pub result: RunResult,
-    /// The last events before the violation.
-    pub events: Vec<String>,
+    /// Of the shortened run, if there is one.
+    pub explanation: Explanation,
     pub shrunk: Option<ShrinkResult>,
     /// The file with the schedule, or why it could not be written. `None` for a replay.
     pub scenario_file: Option<Result<PathBuf, String>>,
 }
 
+/// Maximum number of lines of a violation's report. Standard error adds two.
+const MAX_LINES: usize = 23;
+
+/// Number of these lines that the faults leave to the timeline.
+const MIN_TIMELINE_LINES: usize = 5;
+
 impl ViolationReport {
+    /// The violation in the run that the report shows and that its command replays.
+    fn violation(&self) -> Option<&Violation> {
+        self.shrunk
+            .as_ref()
+            .map_or(&self.result, |it| &it.outcome)
+            .violation
+            .as_ref()
+    }
+
+    /// What has happened, the faults, the assumptions that they break, and a timeline.
+    pub fn to_text(&self, info: &CampaignInfo<'_>) -> String {
+        let Some(violation) = self.violation() else {
+            return String::new();
+        };
+        let shortened = if self.shrunk.is_some() {
+            ", shortened"
+        } else {
+            ""
+        };
+        let head = format!(
+            "{}\nfaults of seed {}{shortened}:\n",
+            describe_violation(violation),
+            self.result.seed
+        );
+        let assumptions = match self.explanation.broken_assumptions().join("; ") {
+            none if none.is_empty() => {
+                "No assumption about clocks or restores is broken.".to_owned()
+            }
+            broken => wrapped_text(&format!("BROKEN ASSUMPTION: {broken}")),
+        };
+        let subject = violation
+            .group
+            .map_or("the drivers".to_owned(), |it| it.to_string());
+        let middle = format!("{assumptions}\n\ntimeline of {subject}:\n");
+        let mut tail = match &self.scenario_file {
+            Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
+            _ => String::new(),
+        };
+        let _ = writeln!(
+            tail,
+            "\n{}",
+            wrapped_text(&format!("replay: {}", self.replay_command(info))).replace('\n', " \\\n")
+        );
+
+        let room = MAX_LINES.saturating_sub(
+            [&head, &middle, &tail]
+                .iter()
+                .map(|it| it.lines().count())
+                .sum(),
+        );
+        let faults = last_lines(
+            self.explanation.operations.iter(),
+            room.saturating_sub(MIN_TIMELINE_LINES),
+            true,
+        );
+        let timeline = last_lines(
+            self.explanation.timeline.iter(),
+            room.saturating_sub(faults.lines().count()),
+            false,
+        );
+        [head, faults, middle, timeline, tail].concat()
+    }
+
     pub fn to_error(&self) -> CommandError {
         let invariant = invariant_name(&self.result);
         CommandError::Failed(format!("seed {} violates {invariant}", self.result.seed))
@@ -81,6 +152,31 @@ impl ViolationReport {
     }
 }
 
+/// The last entries in at most `max` lines of 80 columns.
+fn last_lines<'a>(
+    entries: impl ExactSizeIterator<Item = &'a Entry>,
+    max: usize,
+    counts_omitted: bool,
+) -> String {
+    let (mut text, omitted) = match entries.len().saturating_sub(max) {
+        _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
+        omitted @ 1.. if counts_omitted => (
+            format!("  {} earlier ones: see --json\n", omitted + 1),
+            omitted + 1,
+        ),
+        omitted => (String::new(), omitted),
+    };
+    for entry in entries.skip(omitted) {
+        let (millis, what) = (entry.elapsed_us / 1_000, &entry.text);
+        let line = format!("{:>5}.{:03} s  {what}", millis / 1_000, millis % 1_000);
+        let _ = match line.chars().count() {
+            ..=80 => writeln!(text, "{line}"),
+            _ => writeln!(text, "{line:.79}…"),
+        };
+    }
+    text
+}
+
 fn invariant_name(result: &RunResult) -> &'static str {
     let violation = result.violation.as_ref();
     violation.map_or("nothing", |violation| violation.invariant.name())
@@ -95,22 +191,18 @@ const REPEAT_HINT: &str =
 const PLAN_HINT: &str =
     "A fault at another moment can take longer: `leasehold plan` finds the worst one.\n";
 
-pub(crate) fn to_text(
-    info: &CampaignInfo<'_>,
-    summary: &Summary,
-    found: Option<&ViolationReport>,
-) -> String {
+/// The report of a campaign without a violation.
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
     let mut text = String::new();
     let seconds = info.elapsed.as_secs_f64().max(1e-3);
     let cluster_time = Duration::from_secs(summary.elapsed_us / 1_000_000);
-    let verdict = match found {
-        Some(_) => "a VIOLATION",
-        None if summary.seeds == 0 => "interrupted during the first run",
-        None if info.is_interrupted => "no violation before the interrupt",
-        None if info.expectations.iter().any(|it| !it.is_met) => {
+    let verdict = match summary.seeds {
+        0 => "interrupted during the first run",
+        _ if info.is_interrupted => "no violation before the interrupt",
+        _ if info.expectations.iter().any(|it| !it.is_met) => {
             "no violation, but an expectation is NOT MET"
         }
-        None => "no violation",
+        _ => "no violation",
     };
     let _ = writeln!(
         text,
@@ -124,6 +216,14 @@ pub(crate) fn to_text(
         counted(info.jobs as u64, "thread"),
         summary.trace_hash,
     );
+    let time = summary.partition_time;
+    if time.total_ms > 0 {
+        let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
+        let _ = writeln!(
+            text,
+            "Service was demanded for {percent} % of partition time from first fault to healing."
+        );
+    }
     if summary.seeds > 0 {
         let _ = writeln!(text, "{}", metrics::describe_outages(&summary.measures));
         text.push_str(&describe_store_majority(info, summary));
@@ -172,9 +272,7 @@ pub(crate) fn to_text(
         text.push_str(&metrics::histograms(&summary.measures));
     }
     text.push_str(&expectations::to_text(&info.expectations));
-    if let Some(found) = found {
-        text.push_str(&describe_report(info, found));
-    }
+
     text
 }
 
@@ -235,58 +333,22 @@ fn unchecked_invariants(summary: &Summary) -> Vec<&'static str> {
 
 /// The violated invariant, and the two events that contradict each other.
 pub(crate) fn describe_violation(violation: &Violation) -> String {
-    let seconds = Duration::from_micros(violation.elapsed_us).as_secs_f64();
-    let group = violation.group.map(|group| format!(", group {group}"));
+    let Violation {
+        invariant,
+        first,
+        second,
+        ..
+    } = violation;
+    let seconds = (violation.elapsed_us / 1_000) as f64 / 1e3;
+    let group = violation
+        .group
+        .map(|group| format!(" in {group}"))
+        .unwrap_or_default();
     format!(
-        "VIOLATION of {}: {}\n  after {seconds:.6} s{}\n  {}\n  but {}\n",
-        violation.invariant,
-        violation.invariant.rule(),
-        group.unwrap_or_default(),
-        violation.first,
-        violation.second
+        "VIOLATION of {invariant}{group} at {seconds:.3} s\n{}\n{}\n",
+        wrapped_text(&format!("{first}, but {second}.")),
+        wrapped_text(&format!("Rule: {}.", invariant.rule()))
     )
-}
-
-fn describe_report(info: &CampaignInfo<'_>, found: &ViolationReport) -> String {
-    let mut text = String::new();
-    let Some(violated) = &found.result.violation else {
-        return text;
-    };
-    let _ = writeln!(
-        text,
-        "seed {} of leasehold {} ({})",
-        found.result.seed,
-        env!("CARGO_PKG_VERSION"),
-        env!("LEASEHOLD_COMMIT")
-    );
-    text.push_str(&describe_violation(violated));
-    if !found.events.is_empty() {
-        text.push_str("\nlast events:\n");
-        for event in &found.events {
-            let _ = writeln!(text, "{event}");
-        }
-    }
-    text.push('\n');
-    if let Some(shrunk) = &found.shrunk {
-        let operations = counted(shrunk.scenario.operations.len() as u64, "operation");
-        let runs = counted(shrunk.runs.into(), "run");
-        let _ = writeln!(text, "shortened to {operations} after {runs}");
-        for operation in &shrunk.scenario.operations {
-            let at = short_duration(operation.at);
-            let _ = writeln!(text, "  at {at}: {operation}");
-        }
-    }
-    match &found.scenario_file {
-        Some(Ok(file)) => {
-            let _ = writeln!(text, "schedule written to {}", file.display());
-        }
-        Some(Err(why)) => {
-            let _ = writeln!(text, "can't write the schedule: {why}");
-        }
-        None => {}
-    }
-    let _ = writeln!(text, "replay: {}", found.replay_command(info));
-    text
 }
 
 pub(crate) fn to_json(
@@ -322,6 +384,7 @@ pub(crate) fn to_json(
         "trace_hash": format!("{:016x}", summary.trace_hash),
         "operations": operations,
         "checks": checks,
+        "partition_time": summary.partition_time,
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
         "measures": metrics::to_json(&summary.measures),
@@ -337,12 +400,14 @@ fn report_to_json(info: &CampaignInfo<'_>, found: &ViolationReport) -> Value {
         .scenario_file
         .as_ref()
         .and_then(|file| file.as_ref().ok());
-    let violation = found.result.violation.as_ref();
+    let violation = found.violation();
     json!({
         "seed": found.result.seed,
         "rule": violation.map(|violation| violation.invariant.rule()),
         "what": violation,
-        "events": found.events,
+        "faults": found.explanation.operations,
+        "broken_assumptions": found.explanation.broken_assumptions(),
+        "timeline": found.explanation.timeline,
         "operations": found.shrunk.as_ref().map(|shrunk| shrunk.scenario.operations.len()),
         "shrink_runs": found.shrunk.as_ref().map(|shrunk| shrunk.runs),
         "file": file.map(|file| file.display().to_string()),

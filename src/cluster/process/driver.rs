@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, NodeProcess, ProcessClock};
+use crate::cluster::process::{Mailbox, ProcessClock};
 use crate::cluster::scenario::{CrashPoint, Process};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::model::ids::NodeName;
@@ -23,6 +23,10 @@ pub(crate) struct DriverProcess {
     /// Number of starts and stops so far. Events for an earlier generation are dropped.
     pub generation: u64,
     pub clock: ProcessClock,
+    /// The error of the machine's clock when the process last read it, microseconds.
+    pub clock_error: i64,
+    /// Whether the process has halted and is about to start again.
+    pub has_failed: bool,
     pub mailbox: Mailbox,
     pub crash_trigger: Option<CrashTrigger>,
     /// Batch writes don't reach the store until this time. Other requests do.
@@ -58,6 +62,8 @@ impl DriverProcess {
             running: None,
             generation: 0,
             clock,
+            clock_error: 0,
+            has_failed: false,
             mailbox: Mailbox::default(),
             crash_trigger: None,
             blocked_until: 0,
@@ -93,52 +99,20 @@ impl DriverProcess {
         }
     }
 
-    /// Whether the driver runs, its clock is right, and no fault affects it or its link to the store, except one that makes
-    /// it [too slow](Self::is_too_slow).
-    pub fn is_undisturbed(&self, ctx: &Context, network: &Network) -> bool {
-        let max_skew = ctx.scenario.timings.max_skew_ms * MICROS_PER_MILLI;
-        !self.mailbox.is_paused()
-            && self.crash_trigger.is_none()
-            && self.clock.ahead(ctx.now).unsigned_abs() <= max_skew
-            && (!network.has_faults_between(Process::Driver(self.index), Process::Store)
-                || self.is_too_slow(ctx, network))
-    }
-
-    /// Whether its link to the store is so slow that a standby must replace the driver.
-    pub fn is_too_slow(&self, ctx: &Context, network: &Network) -> bool {
-        let timings = &ctx.scenario.timings;
-        let limit = (timings.due_within_ms() + timings.heartbeat_ms) * MICROS_PER_MILLI;
-        ctx.scenario.rules().waits_for_lost_leases
-            && network.added_round_trip(Process::Driver(self.index), Process::Store) >= Some(limit)
-    }
-
-    /// Whether no fault affects its link to any of this number of nodes.
-    pub fn reaches_all(&self, nodes: usize, network: &Network) -> bool {
-        let driver = Process::Driver(self.index);
-        (0..nodes).all(|node| !network.has_faults_between(driver, Process::Node(node)))
-    }
-
-    /// Whether it must know of a node that is up: one that watches the store, or has a link to it without faults.
-    pub fn reaches_any(&self, nodes: &[NodeProcess], network: &Network) -> bool {
-        let driver = Process::Driver(self.index);
-        let mut up = nodes.iter().filter(|node| node.away_since().is_none());
-        up.any(|node| {
-            !node.uses_push() || !network.has_faults_between(driver, Process::Node(node.index))
-        })
-    }
-
     /// The clocks of the driver's machine.
     pub fn clocks(&self, now: Micros) -> DriverClocks {
         DriverClocks {
-            physical: self.clock.micros(now),
+            physical: now.saturating_add_signed(self.clock.ahead(now) + self.clock_error),
             monotonic: now,
         }
     }
 
     /// Starts a new generation.
     pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>, members: Members) {
+        (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
         let mut placement = ctx.scenario.placement_driver(self.reader_version);
         placement.set_assignments(assignments);
+        placement.set_nonce(100 * self.index as u16);
         self.running = Some(Driver::new(
             placement,
             ctx.scenario
@@ -199,6 +173,14 @@ impl DriverProcess {
     /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
     pub fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
         let mut step = DriverStep::default();
+        if matches!(input, DriverInput::Placement(Input::Tick))
+            && self
+                .running
+                .as_ref()
+                .is_some_and(Driver::must_read_wall_clock)
+        {
+            self.clock_error = self.clock.error(ctx.now);
+        }
         let clocks = self.clocks(ctx.now);
         let Some(driver) = &mut self.running else {
             return step;

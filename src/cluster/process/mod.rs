@@ -11,7 +11,7 @@ use crate::cluster::event::Event;
 
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, DriverProcess};
 pub use crate::cluster::process::node::NodeProcess;
-pub(crate) use crate::cluster::process::node::{local_time, node_index, report_interval};
+pub(crate) use crate::cluster::process::node::{node_index, report_interval};
 pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 
 /// Holds back the events for a paused process until it resumes.
@@ -74,6 +74,8 @@ pub struct ProcessClock {
     drift: i64,
     /// Microseconds.
     max_offset: i64,
+    /// What `wrong-clock` adds beyond that, microseconds, and when it ends.
+    error: (i64, Micros),
 }
 
 impl ProcessClock {
@@ -85,6 +87,7 @@ impl ProcessClock {
             since: 0,
             drift: 0,
             max_offset: micros(max_offset_ms),
+            error: (0, 0),
         }
     }
 
@@ -104,7 +107,17 @@ impl ProcessClock {
 
     /// The same in microseconds.
     pub fn micros(&self, now: Micros) -> Micros {
-        now.saturating_add_signed(self.ahead(now))
+        now.saturating_add_signed(self.ahead(now) + self.error(now))
+    }
+
+    /// What [`set_wrong`](Self::set_wrong) adds at a time, microseconds.
+    pub fn error(&self, now: Micros) -> i64 {
+        if now < self.error.1 { self.error.0 } else { 0 }
+    }
+
+    /// Makes the clock wrong until a time, whatever its bound.
+    pub fn set_wrong(&mut self, by_ms: i64, until: Micros) {
+        self.error = (by_ms * MICROS_PER_MILLI.cast_signed(), until);
     }
 
     /// Steps the clock, backwards if `by_ms` is negative.
@@ -141,5 +154,44 @@ mod tests {
         assert_eq!(clock.ahead(now + 10_000 * SECOND), 0);
         clock.step(now + 100 * SECOND, -10_000);
         assert_eq!(clock.ahead(now + 100 * SECOND), 0);
+    }
+}
+
+/// The monotonic clock of a node's machine, in microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MonotonicClock {
+    /// Parts per million; negative if it is slow.
+    pub drift_ppm: i64,
+    frozen_since: Option<Micros>,
+    /// Sum of the earlier times in which it has stood still.
+    frozen_for: Micros,
+}
+
+impl MonotonicClock {
+    /// Its time. That differs from cluster time, so that a node that confuses them fails.
+    pub fn read(&self, now: Micros) -> u64 {
+        let running = self.frozen_since.unwrap_or(now) - self.frozen_for;
+        let (seconds, rest) = (
+            (running / 1_000_000).cast_signed(),
+            (running % 1_000_000).cast_signed(),
+        );
+        (running + (1 << 40))
+            .saturating_add_signed(seconds * self.drift_ppm + rest * self.drift_ppm / 1_000_000)
+    }
+
+    /// The cluster time at which it shows `local`, if it does not stand still before.
+    pub fn time_of(&self, local: u64, now: Micros) -> Micros {
+        let left = local
+            .saturating_sub(self.read(now))
+            .saturating_mul(1_000_000);
+        now + left.div_ceil((1_000_000 + self.drift_ppm).unsigned_abs())
+    }
+
+    pub fn freeze(&mut self, now: Micros) {
+        self.frozen_since.get_or_insert(now);
+    }
+
+    pub fn resume(&mut self, now: Micros) {
+        self.frozen_for += self.frozen_since.take().map_or(0, |since| now - since);
     }
 }

@@ -6,9 +6,9 @@ use crate::cluster::catalog::Catalog;
 use crate::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, WatchedBatch};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, ProcessClock};
+use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock};
 use crate::cluster::scenario::{Process, Scenario};
-use crate::cluster::serving::NodeLeases;
+use crate::cluster::serving::{Guard, NodeLeases};
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
@@ -19,11 +19,6 @@ use crate::placement::load_meter::LoadMeter;
 use crate::placement::outages::PauseDetector;
 use crate::placement::replica::Replica;
 use crate::sketch::statistics::KeySnapshot;
-
-/// The monotonic clock of a [`Node`]. It differs from cluster time, so that a node that confuses them fails.
-pub(crate) const fn local_time(now: Micros) -> u64 {
-    now + (1 << 40)
-}
 
 /// Time between two reports of a node that watches the store.
 pub(crate) fn report_interval(scenario: &Scenario) -> Micros {
@@ -38,6 +33,11 @@ pub struct NodeProcess {
     pub name: NodeName,
     /// The clock of the node's machine.
     pub clock: ProcessClock,
+    pub(crate) monotonic: MonotonicClock,
+    /// Number of crashes and pauses that were injected.
+    pub(crate) stops: u64,
+    /// Whether the process has ended itself and is about to start again.
+    pub(crate) has_failed: bool,
     running: Option<RunningNode>,
     /// Time at which the node's timer is due.
     pub(crate) timer_at: Micros,
@@ -88,11 +88,22 @@ impl NodeProcess {
         scenario: &Scenario,
     ) -> Self {
         let exchange = &scenario.exchange;
+        let sign = if (scenario.seed ^ index as u64) & 1 == 0 {
+            1
+        } else {
+            -1
+        };
         Self {
             index,
             name,
             clock,
             running: None,
+            monotonic: MonotonicClock {
+                drift_ppm: sign * scenario.clocks.drift_ppm.cast_signed(),
+                ..MonotonicClock::default()
+            },
+            stops: 0,
+            has_failed: false,
             timer_at: 0,
             mailbox: Mailbox::default(),
             // An added node is like the last of the first ones.
@@ -122,17 +133,53 @@ impl NodeProcess {
     /// epoch. `None` if the node is down, or has not got leases from a driver yet.
     pub fn replica(&self, now: Micros) -> Option<(&Replica, u64)> {
         match self.running.as_ref()? {
-            RunningNode::Connected(node) => node.replica(local_time(now)),
+            RunningNode::Connected(node) => node.replica(self.monotonic.read(now)),
             RunningNode::Watching(watcher) => Some((&watcher.replica, self.physical(now))),
         }
     }
 
-    /// The node, if it is up and has connections to the drivers.
-    pub(crate) fn connected(&mut self) -> Option<&mut Node> {
-        match self.running.as_mut()? {
-            RunningNode::Connected(node) => Some(node),
-            RunningNode::Watching(_) => None,
-        }
+    /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock.
+    pub(crate) fn connected(&mut self, now: Micros) -> Option<(&mut Node, u64)> {
+        let RunningNode::Connected(node) = self.running.as_mut()? else {
+            return None;
+        };
+        let local = self.monotonic.read(now);
+        node.on_wall_clock(local, self.clock.micros(now));
+        Some((node, local))
+    }
+
+    /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
+    pub(crate) fn request(&mut self, now: Micros, group: GroupId, is_long: bool) -> Option<Guard> {
+        let (lease, deadline) = match self
+            .running
+            .as_mut()
+            .filter(|_| !self.mailbox.is_paused())?
+        {
+            RunningNode::Connected(node) => {
+                let local = self.monotonic.read(now);
+                let (lease, deadline) = node.begin_request(local, group)?;
+                if !is_long {
+                    node.end_request(local, group);
+                }
+                (lease, self.monotonic.time_of(deadline, now))
+            }
+            RunningNode::Watching(watcher) => {
+                let lease = watcher
+                    .replica
+                    .begin_request(group, self.clock.physical(now))?;
+                if !is_long {
+                    watcher.replica.end_request(group);
+                }
+                let left = (lease.expiration.physical() * MICROS_PER_MILLI)
+                    .saturating_sub(self.clock.micros(now));
+                (lease, now + left)
+            }
+        };
+        Some(Guard {
+            token: lease.start,
+            expiration: lease.expiration,
+            deadline,
+        })
     }
 
     fn watcher(&mut self) -> Option<&mut Watcher> {
@@ -199,7 +246,7 @@ impl NodeProcess {
         self.running = Some(if self.uses_push {
             let config = scenario.node_config(self.index, self.reader_version);
             RunningNode::Connected(Box::new(Node::new(
-                local_time(now),
+                self.monotonic.read(now),
                 incarnation.clone(),
                 config,
                 id.halves().1,
@@ -218,6 +265,7 @@ impl NodeProcess {
             }))
         });
         (self.down_since, self.leaving_since, self.last_seen_at) = (None, None, now);
+        self.has_failed = false;
         incarnation
     }
 
@@ -225,6 +273,7 @@ impl NodeProcess {
     pub(crate) fn stop(&mut self, ctx: &mut Context, id: NodeId) {
         self.running = None;
         self.timer_at = 0;
+        self.monotonic.resume(ctx.now);
         self.mailbox = Mailbox::default();
         self.down_since = Some(ctx.now);
         self.is_joining = false;
@@ -353,7 +402,7 @@ impl NodeProcess {
     pub(crate) fn serve_request(&mut self, now: Micros, request: &Request) -> bool {
         let physical = self.physical(now) + self.early_stop_ms;
         match self.running.as_mut().filter(|_| !self.mailbox.is_paused()) {
-            Some(RunningNode::Connected(node)) => node.serve(local_time(now), request),
+            Some(RunningNode::Connected(node)) => node.serve(self.monotonic.read(now), request),
             Some(RunningNode::Watching(watcher))
                 if watcher.replica.serves(request.group, physical) =>
             {

@@ -86,14 +86,6 @@ impl StoreProcess {
         if now < slow_until { delay } else { 0 }
     }
 
-    /// Whether it serves all requests, with an extra delay of at most `max_delay`.
-    pub fn is_healthy(&self, now: Micros, max_delay: Micros) -> bool {
-        self.accepts_writes(now)
-            && self.faults.dropped_acks == 0
-            && self.faults.corrupt_reads == 0
-            && self.injected_delay(now) <= max_delay
-    }
-
     /// Whether the store is up and has served all accepted requests.
     pub fn is_idle(&self, now: Micros) -> bool {
         self.is_up() && !self.mailbox.is_paused() && self.busy_until <= now

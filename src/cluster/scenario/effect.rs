@@ -35,13 +35,17 @@ impl Scenario {
             Action::RestoreStore | Action::DeleteKeys if !self.rules().waits_for_lost_leases => {
                 "--model leasehold: what Ignite does if its metastorage loses writes is not simulated"
             }
-            _ if (action.node_command().is_some() || action == Action::LongRequests)
+            _ if (action.node_command().is_some()
+                || matches!(action, Action::LongRequests | Action::WrongClock))
                 && !self.rules().hands_over_leases =>
             {
                 "--model leasehold: it is not simulated for Ignite"
             }
             Action::LeaveNode if node.unwrap_or(0) < first_watcher => {
                 "a node that watches the store: for the nodes of [exchange], use `partition`"
+            }
+            Action::FreezeNode | Action::WrongClock if exchange.nodes < self.cluster.nodes => {
+                "the nodes of real processes: set `nodes` in [exchange] to the number of nodes"
             }
             Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
                 "tables with leases of their own, but in this cluster only zones have leases"

@@ -6,6 +6,8 @@
 mod config;
 mod effect;
 mod expectation;
+mod generator;
+mod incident;
 mod initial_state;
 mod operation;
 mod process;
@@ -19,7 +21,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::Objects;
-use crate::cluster::scenario::settings::check_time;
+use crate::cluster::scenario::operation::MAX_PPM;
+use crate::cluster::scenario::settings::{check_range, check_time};
 use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
 use crate::model::timings::Timings;
@@ -28,7 +31,8 @@ use crate::placement::rules::{Model, Rules, StoreMajority};
 
 pub use crate::cluster::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
 pub use crate::cluster::scenario::initial_state::InitialState;
-pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm};
+pub use crate::cluster::scenario::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
+pub(crate) use crate::cluster::scenario::process::{ACTIVE, STANDBY};
 pub use crate::cluster::scenario::process::{Process, ProcessNames, ProcessSelector};
 pub use crate::cluster::scenario::settings::{
     Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
@@ -202,6 +206,13 @@ impl Scenario {
         names
     }
 
+    /// Whether any operation has one of these actions.
+    pub(crate) fn has_any(&self, actions: &[Action]) -> bool {
+        self.operations
+            .iter()
+            .any(|it| actions.contains(&it.action))
+    }
+
     /// Maximum offset between a clock and cluster time, milliseconds.
     pub fn clock_bound_ms(&self) -> u64 {
         let default = self.timings.max_skew_ms.max(self.clocks.max_offset_ms);
@@ -257,6 +268,11 @@ impl Scenario {
             millis_text,
         )?;
         check_time("clock-bound", bound_ms, 0..=MAX_CLOCK_BOUND_MS, millis_text)?;
+        check_range(
+            "clock-drift",
+            self.clocks.drift_ppm,
+            0..=MAX_PPM.unsigned_abs(),
+        )?;
         self.exchange.validate(&self.cluster)?;
         self.load.validate()?;
         let balance = self.balance.validate();
@@ -363,7 +379,10 @@ mod tests {
                     do = 'drop'\nfrom = 'driver1'\nfor = '2s'\npercent = 30\n";
         let scenario = Scenario::parse(text).unwrap();
         let written = scenario.to_toml().unwrap();
-        assert_eq!(Scenario::parse(&written).unwrap(), scenario, "{written}");
+        let mut parsed = Scenario::parse(&written).unwrap();
+        // The written file has all settings, so its swarm would draw none.
+        parsed.swarm.as_mut().unwrap().fixed = scenario.swarm.clone().unwrap().fixed;
+        assert_eq!(parsed, scenario, "{written}");
     }
 
     #[test]

@@ -28,7 +28,7 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 const MAX_STEP_MS: u64 = 3_600_000;
 
 /// Maximum drift of a clock, parts per million.
-const MAX_PPM: i64 = 100_000;
+pub(super) const MAX_PPM: i64 = 100_000;
 
 /// An operation: a fault, or a change that an operator could make. Each [`Action`] takes some of the settings.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -44,6 +44,16 @@ pub struct Operation {
         skip_serializing_if = "Option::is_none"
     )]
     pub every: Option<Duration>,
+    /// The operation waits from its time on for this event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on: Option<Trigger>,
+    /// Time from that event until the operation.
+    #[serde(
+        default,
+        with = "settings::optional_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub after: Option<Duration>,
     /// What happens.
     #[serde(rename = "do")]
     pub action: Action,
@@ -117,11 +127,29 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// Whether this operation freezes a machine whose wall clock the other one changes. If that hides the freeze, no clock of
+    /// the node shows that its leases have expired.
+    pub(crate) fn freezes_clock_set_by(&self, other: &Self, names: &ProcessNames) -> bool {
+        self.action == Action::FreezeNode
+            && matches!(
+                other.action,
+                Action::StepClock | Action::DriftClock | Action::WrongClock
+            )
+            && match names.select_or_all(self.node.as_deref()) {
+                ProcessSelector::One(node) => {
+                    names.select_or_all(other.target.as_deref()).covers(node)
+                }
+                _ => true,
+            }
+    }
+
     /// An operation with default settings.
     pub const fn new(at: Duration, action: Action) -> Self {
         Self {
             at,
             every: None,
+            on: None,
+            after: None,
             action,
             node: None,
             target: None,
@@ -202,6 +230,11 @@ impl Operation {
         if self.every.is_some_and(|every| every < MIN_PERIOD) {
             let min = humantime::format_duration(MIN_PERIOD);
             return invalid(format!("`every` must be at least {min}"));
+        }
+        if self.after.is_some() && self.on.is_none() {
+            return invalid(
+                "`after` is the time after an event: add `on`, or write `at`".to_owned(),
+            );
         }
         if self.delay() > MAX_DELAY {
             let max = humantime::format_duration(MAX_DELAY);
@@ -354,6 +387,42 @@ impl FromStr for Operation {
             )
         })
     }
+}
+
+/// An event of the protocol that an operation can wait for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trigger {
+    /// The store commits or refuses a takeover.
+    Takeover,
+    /// A driver becomes active.
+    Active,
+    /// A batch arrives at the store.
+    Write,
+    /// A batch with granted leases is acknowledged.
+    Grant,
+    /// A batch with new accepted leases is acknowledged.
+    Publish,
+    /// A batch with denied leases is acknowledged.
+    Denial,
+    /// A successor is ready.
+    Ready,
+    /// A holder is done.
+    Done,
+}
+
+impl Trigger {
+    /// All events.
+    pub const ALL: [Self; 8] = [
+        Self::Takeover,
+        Self::Active,
+        Self::Write,
+        Self::Grant,
+        Self::Publish,
+        Self::Denial,
+        Self::Ready,
+        Self::Done,
+    ];
 }
 
 /// Point at which a driver crashes.
@@ -518,6 +587,10 @@ actions! {
     RemoveNode "remove-node" ["node"],
     /// A node begins a request to each group that it serves, which takes `for`.
     LongRequests "long-requests" ["node", "for"],
+    /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock does not.
+    FreezeNode "freeze-node" ["node", "for"],
+    /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver reads it when it starts.
+    WrongClock "wrong-clock" ["target", "step", "for"],
 }
 
 impl Action {

@@ -61,6 +61,12 @@ impl ProcessSelector {
     }
 }
 
+/// Names the driver that is active when an operation runs.
+pub(crate) const ACTIVE: &str = "active";
+
+/// Names the driver after that one.
+pub(crate) const STANDBY: &str = "standby";
+
 /// Maximum number of node names in an error.
 const MAX_LISTED_NAMES: usize = 6;
 
@@ -158,6 +164,9 @@ impl ProcessNames {
             "nodes" => return Ok(ProcessSelector::Nodes),
             "drivers" => return Ok(ProcessSelector::Drivers),
             "store" => Some(Process::Store),
+            // A running cluster replaces these.
+            ACTIVE => Some(Process::Driver(0)),
+            STANDBY => (self.drivers > 1).then_some(Process::Driver(1)),
             _ => (index(name, "driver", self.drivers).map(Process::Driver))
                 .or_else(|| self.node(name).ok().map(Process::Node)),
         };

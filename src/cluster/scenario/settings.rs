@@ -490,6 +490,8 @@ pub struct Clocks {
     /// `max_skew_ms`; with a larger offset leases are not safe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bound_ms: Option<u64>,
+    /// The monotonic clock of each node is fast or slow by this rate, parts per million.
+    pub drift_ppm: u64,
 }
 
 /// Times that follow a failure, in milliseconds.

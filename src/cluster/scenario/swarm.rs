@@ -2,23 +2,27 @@
 //! cluster, so that rare combinations occur. The result is a scenario with a fixed schedule, which can be
 //! written to a file, replayed and shortened.
 //!
+//! Most bugs need several faults within seconds. So most operations belong to a **burst**, which begins at a time or at an
+//! event of the protocol. Each seed also has one or two [`Incident`]s. One seed in seven has only an everyday fault.
+//!
 //! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find more than tests
 //! that have them all.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rand::rngs::ChaCha8Rng;
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 
+use crate::cluster::scenario::generator::Generator;
+use crate::cluster::scenario::incident::Incident;
 use crate::cluster::scenario::settings::has_tables_only;
 use crate::cluster::scenario::{
     Action, CrashPoint, Layout, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm,
+    Trigger,
 };
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
-use crate::model::timings::{SHORT_LEASE_MS, Timings};
+use crate::model::timings::{MAX_DRIFT_PPM, Timings};
 use crate::model::topology::ReaderVersion;
 use crate::placement::balance::BalancePolicy;
 
@@ -33,12 +37,35 @@ const DELETED_PREFIXES: [&str; 7] = [
     "lease/beat",
 ];
 
+/// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
+const TIMINGS: [(u64, u64); 5] = [
+    (1_000, 50),
+    (2_500, 100),
+    (5_000, 50),
+    (8_000, 1_000),
+    (20_000, 200),
+];
+
+/// The settings that follow from the lease interval. They are drawn together or not at all.
+const TIMING_NAMES: [&str; 6] = [
+    "lease-interval",
+    "max-skew",
+    "tick",
+    "heartbeat",
+    "takeover",
+    "safe-time",
+];
+
 macro_rules! drawn_settings {
     ($($name:literal: $($section:ident.$field:ident),+;)*) => {
         impl Swarm {
             /// Whether each seed draws the setting with this name.
             pub fn draws(&self, name: &str) -> bool {
-                self.settings && [$($name),*].contains(&name) && !self.fixed.contains(&name)
+                let is_free = |name| self.settings && !self.fixed.contains(&name);
+                match TIMING_NAMES.contains(&name) {
+                    true => TIMING_NAMES.into_iter().all(is_free),
+                    false => [$($name),*].contains(&name) && is_free(name),
+                }
             }
 
             /// Fixed settings are drawn too and then restored, so that they don't change the other draws.
@@ -53,6 +80,7 @@ macro_rules! drawn_settings {
 
 drawn_settings! {
     "replicas": cluster.replicas;
+    "drivers": cluster.drivers;
     "reader-version": cluster.reader_version;
     "acceptance-limit": timings.acceptance_limit_ms;
     "detection": failures.detection_ms;
@@ -67,7 +95,7 @@ drawn_settings! {
     "store-latency": network.store_us, network.store_p99_us, network.store_max_us;
     "store-timeout": network.timeout_ms;
     "clock-skew": clocks.max_offset_ms;
-    "exchange-nodes": exchange.nodes;
+    "clock-drift": clocks.drift_ppm;
     "exchange-compression": exchange.compression;
     "exchange-flush": exchange.flush_ms;
     "exchange-queue": exchange.queue_bytes;
@@ -105,6 +133,9 @@ impl Scenario {
         // Exchange and store have generators of their own: their draws don't change the others.
         let mut generator = Generator::new(seed ^ 0x5377_6172_6D00_0000);
         if swarm.settings {
+            if swarm.draws("lease-interval") {
+                Generator::new(seed ^ 0x5469_6D69_6E67_7300).draw_timings(&mut scenario);
+            }
             generator.draw_settings(&mut scenario);
             Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
             Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
@@ -119,18 +150,22 @@ impl Scenario {
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
         }
-        let percent = generator.rng.random_range(5..=45);
+        let percent = generator.rng.random_range(3..=21);
+        let bursts: Vec<_> = (0..generator.rng.random_range(1..=swarm.max_per_kind))
+            .map(|_| generator.draw_burst(&swarm))
+            .collect();
         let names = scenario.process_names();
         let mut drawn = Vec::new();
-        for action in Action::ALL {
+        let is_valid = |it: &Operation| {
+            it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
+        };
+        for action in Action::ALL.iter().filter(|it| **it != Action::WrongClock) {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
             let count = generator.rng.random_range(1..=swarm.max_per_kind);
             let operations: Vec<_> = (0..count)
                 .map(|_| generator.draw_operation(&scenario, &names, &swarm, *action))
-                .filter(|it| {
-                    it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
-                })
+                .filter(is_valid)
                 .collect();
             let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
             if is_included && !swarm.without.contains(action) {
@@ -142,18 +177,74 @@ impl Scenario {
             kind.truncate(1);
             drawn = vec![kind];
         }
-        scenario.operations.extend(drawn.into_iter().flatten());
+        let mut drawn = drawn.concat();
+        if !swarm.single {
+            for operation in &mut drawn {
+                generator.move_to_burst(operation, &bursts, &scenario.timings);
+            }
+            // An incident begins early enough to show its effects before all faults end.
+            let (mut at, _) = generator.draw_burst(&swarm);
+            at = match bursts.first() {
+                Some((burst, _)) if generator.is_one_in(3) => *burst,
+                _ => (swarm.from + at) / 2,
+            };
+            let (at, late) = (whole_millis(at), whole_millis((at + 3 * swarm.until) / 4));
+            if swarm.always.contains(&Action::WrongClock) {
+                drawn.extend(Incident::draw(
+                    &mut generator,
+                    &scenario,
+                    at,
+                    Incident::wrong_clock,
+                ));
+            } else if swarm.always.is_empty() && generator.is_one_in(7) {
+                drawn = Incident::draw(&mut generator, &scenario, at, Incident::routine);
+            } else {
+                drawn.extend(Incident::draw(&mut generator, &scenario, at, Incident::any));
+                if generator.is_one_in(2) {
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        late,
+                        Incident::short,
+                    ));
+                }
+            }
+            if drawn
+                .iter()
+                .any(|it| it.action == Action::WrongClock && it.target.is_none())
+            {
+                // Without any right clock, cluster time depends on the store.
+                drawn.retain(|it| {
+                    !matches!(
+                        it.action,
+                        Action::RestoreStore | Action::DeleteKeys | Action::ConcurrentWrite
+                    )
+                });
+            }
+            drawn.retain(|it| is_valid(it) && !swarm.without.contains(&it.action));
+            let all = drawn.clone();
+            drawn.retain(|it| {
+                !all.iter()
+                    .any(|other| it.freezes_clock_set_by(other, &names))
+            });
+            drawn
+                .iter_mut()
+                .for_each(|it| it.at = it.at.min(swarm.until));
+        }
+        scenario.operations.extend(drawn);
         scenario.operations.sort_by_key(|operation| operation.at);
         scenario
     }
 }
 
-/// Times are drawn for the default lease interval. With short leases they shrink in proportion. Any unit.
+fn whole_millis(time: Duration) -> Duration {
+    Duration::from_millis(time.as_millis() as u64)
+}
+
+/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion. Any unit.
 fn shortened(time: u64, timings: &Timings) -> u64 {
-    match timings.lease_interval_ms {
-        SHORT_LEASE_MS.. => time,
-        interval_ms => (time * interval_ms).div_ceil(Timings::default().lease_interval_ms),
-    }
+    let usual_ms = Timings::default().lease_interval_ms;
+    (time * timings.lease_interval_ms.min(usual_ms)).div_ceil(usual_ms)
 }
 
 fn shorten_drawn_times(scenario: &mut Scenario) {
@@ -174,19 +265,28 @@ fn shorten_drawn_times(scenario: &mut Scenario) {
     failures.detection_ms = timings.scaled(failures.detection_ms);
 }
 
-struct Generator {
-    rng: ChaCha8Rng,
-}
-
 impl Generator {
-    fn new(seed: u64) -> Self {
-        let rng = ChaCha8Rng::seed_from_u64(seed);
-        Self { rng }
+    fn draw_timings(&mut self, scenario: &mut Scenario) {
+        let Some((interval_ms, skew_ms)) = self.one_of(&TIMINGS) else {
+            return;
+        };
+        let timings = scenario.timings.with_lease_interval(interval_ms, skew_ms);
+        if self.is_one_in(2)
+            && timings
+                .validate_with(scenario.rules().restricts_timings)
+                .is_ok()
+        {
+            scenario.timings = timings;
+        }
     }
 
     fn draw_settings(&mut self, scenario: &mut Scenario) {
         let skew = scenario.timings.max_skew_ms;
-        scenario.clocks.max_offset_ms = self.rng.random_range(0..=skew);
+        scenario.clocks.max_offset_ms = self.one_of(&[0, skew / 4, skew, skew]).unwrap_or(0);
+        scenario.clocks.drift_ppm = self
+            .one_of(&[0, MAX_DRIFT_PPM / 10, MAX_DRIFT_PPM])
+            .unwrap_or(0);
+        scenario.cluster.drivers = self.one_of(&[1, 2, 2, 2, 3]).unwrap_or(2);
         scenario.network.min_us = self.log_uniform(50..=2_000);
         scenario.network.max_us = scenario.network.min_us + self.log_uniform(100..=200_000);
         scenario
@@ -216,7 +316,10 @@ impl Generator {
             _ => scenario.cluster.reader_version,
         };
         let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
-        scenario.failures.detection_ms = self.log_uniform(100..=3 * usual_detection_ms);
+        scenario.failures.detection_ms = match self.is_one_in(30) {
+            true => self.log_uniform(100..=usual_detection_ms),
+            false => self.log_uniform(usual_detection_ms..=4 * usual_detection_ms),
+        };
         scenario.failures.join_ms = self.log_uniform(10..=1_000);
         scenario.failures.election_ms = self.log_uniform(10..=2_000);
         scenario.failures.catch_up_ms = self.log_uniform(1..=2_000);
@@ -231,15 +334,37 @@ impl Generator {
         }
     }
 
-    /// For two of three seeds some nodes get their leases from drivers.
     fn draw_exchange(&mut self, scenario: &mut Scenario) {
         let exchange = &mut scenario.exchange;
-        if self.rng.random_range(0..3) > 0 {
-            exchange.nodes = self.rng.random_range(1..=scenario.cluster.nodes);
-            exchange.compression = self.one_of(&CompressionLevel::ALL).unwrap_or_default();
-            exchange.flush_ms = self.log_uniform(1..=200);
-            exchange.queue_bytes = self.log_uniform(MIN_QUEUE_BYTES..=1 << 20);
-        }
+        exchange.compression = self.one_of(&CompressionLevel::ALL).unwrap_or_default();
+        exchange.flush_ms = self.log_uniform(1..=200);
+        exchange.queue_bytes = self.log_uniform(MIN_QUEUE_BYTES..=1 << 20);
+    }
+
+    /// The time of a burst, and the event that it waits for.
+    fn draw_burst(&mut self, swarm: &Swarm) -> (Duration, Option<Trigger>) {
+        let at = self
+            .rng
+            .random_range(swarm.from.as_millis() as u64..=swarm.until.as_millis() as u64);
+        (Duration::from_millis(at), self.one_of(&Trigger::ALL))
+    }
+
+    fn move_to_burst(
+        &mut self,
+        operation: &mut Operation,
+        bursts: &[(Duration, Option<Trigger>)],
+        timings: &Timings,
+    ) {
+        // Operations that are no faults also have to work in a cluster without any.
+        let odds = if operation.action.is_fault() { 8 } else { 2 };
+        let Some((at, trigger)) = self.one_of(bursts).filter(|_| !self.is_one_in(odds)) else {
+            return;
+        };
+        let interval_ms = timings.lease_interval_ms;
+        (operation.at, operation.on) = match self.is_one_in(3) && operation.every.is_none() {
+            true => (at, trigger),
+            false => (at + self.millis(interval_ms / 50..=2 * interval_ms), None),
+        };
     }
 
     fn draw_operation(
@@ -306,7 +431,12 @@ impl Generator {
                 "percent" => operation.percent = Some(self.rng.random_range(5..=90)),
                 "step" => {
                     let bound = scenario.clock_bound_ms().max(1) as i64;
-                    operation.step_ms = Some(self.rng.random_range(-bound..=bound));
+                    // Half of the steps take the clock to a limit.
+                    operation.step_ms = Some(
+                        self.rng
+                            .random_range(-2 * bound..=2 * bound)
+                            .clamp(-bound, bound),
+                    );
                 }
                 "ppm" => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
                 "reader_version" => operation.reader_version = self.one_of(&ReaderVersion::ALL),
@@ -375,26 +505,6 @@ impl Generator {
             ProcessSelector::Drivers,
         ])
     }
-
-    fn one_of<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
-        let index = self.rng.random_range(0..choices.len().max(1));
-        choices.get(index).copied()
-    }
-
-    fn millis(&mut self, range: RangeInclusive<u64>) -> Duration {
-        Duration::from_millis(self.log_uniform(range))
-    }
-
-    /// Draws about uniformly on a logarithmic scale, in integers because floating point may differ between
-    /// machines. The result has three significant digits.
-    fn log_uniform(&mut self, range: RangeInclusive<u64>) -> u64 {
-        let (low, high) = ((*range.start()).max(1), (*range.end()).max(1));
-        let power = self.rng.random_range(low.ilog2()..=high.ilog2());
-        let (min, max) = (low.max(1 << power), high.min((2 << power) - 1));
-        let value = self.rng.random_range(min..=max);
-        let unit = 10_u64.pow(value.ilog10().saturating_sub(2));
-        (value / unit * unit).max(low)
-    }
 }
 
 #[cfg(test)]
@@ -425,14 +535,18 @@ mod tests {
     #[test]
     fn each_action_is_drawn_by_a_part_of_the_seeds_with_all_its_settings() {
         let swarm = swarm();
-        let drawn: Vec<_> = (0..1000).map(|seed| swarm.for_seed(seed)).collect();
+        let mut with_watchers = swarm.clone();
+        with_watchers.exchange.nodes = 0;
+        let drawn: Vec<_> = (0..500)
+            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
+            .collect();
         for action in Action::ALL {
             let with_action = |scenario: &&Scenario| {
                 let mut operations = scenario.operations.iter();
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((75..=350).contains(&count), "{action}: {count}");
+            assert!((20..=700).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

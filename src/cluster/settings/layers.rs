@@ -6,6 +6,7 @@ use crate::cluster::scenario::{Scenario, ScenarioError};
 use crate::cluster::settings::key::{KEYS, Key};
 use crate::model::sorted::SortedMap;
 use crate::model::timings::SHORT_LEASE_MS;
+use crate::placement::rules::Model;
 
 /// Where the value of a setting comes from. A later origin overrides an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -122,6 +123,13 @@ impl Settings {
         let Scenario { model, cluster, .. } = self.apply_to(&Scenario::default())?;
         let mut scenario = self.apply_to(&Scenario::of_model(model, cluster.nodes))?;
         self.fit_to_later_layers(&mut scenario);
+        if let Some(swarm) = &mut scenario.swarm {
+            let names = KEYS.iter().map(|key| key.name);
+            swarm.fixed = names.filter(|name| !self.is_assumed(name)).collect();
+            if self.is_assumed("exchange-nodes") && model == Model::Leasehold {
+                scenario.exchange.nodes = scenario.cluster.nodes;
+            }
+        }
         Ok(scenario)
     }
 

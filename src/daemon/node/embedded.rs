@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use crate::daemon::clock::{monotonic, uptime};
+use crate::daemon::clock::{monotonic, uptime, wall_clock};
 use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use crate::daemon::node::events::{LeaseEventSender, LeaseEvents};
 use crate::daemon::node::handle::NodeHandle;
@@ -187,6 +187,7 @@ impl EmbeddedNode {
 
     /// Begins a request to a group. `None` if the node may not serve the group now.
     pub fn begin_request(&self, group: GroupId) -> Option<RequestGuard> {
+        let (begun_at, wall_clock) = (uptime(), wall_clock());
         let (lease, expires_at) =
             (self.0.handle).call(|node, now| node.begin_request(now, group))?;
         Some(RequestGuard {
@@ -197,6 +198,7 @@ impl EmbeddedNode {
                 start: lease.start,
             },
             expires_at,
+            expires_on_wall_clock: wall_clock.saturating_add(expires_at.saturating_sub(begun_at)),
         })
     }
 
@@ -262,6 +264,8 @@ pub struct RequestGuard {
     lease: LeaseId,
     /// As [`uptime`].
     expires_at: u64,
+    /// As [`wall_clock`], which also advances while a virtual machine is frozen.
+    expires_on_wall_clock: u64,
 }
 
 impl RequestGuard {
@@ -278,7 +282,11 @@ impl RequestGuard {
 
     /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
     pub fn deadline(&self) -> Instant {
-        monotonic() + Duration::from_micros(self.expires_at.saturating_sub(uptime()))
+        let now = monotonic();
+        let left = self.expires_at.saturating_sub(uptime());
+        now + Duration::from_micros(
+            left.min(self.expires_on_wall_clock.saturating_sub(wall_clock())),
+        )
     }
 }
 

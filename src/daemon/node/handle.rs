@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
 
-use crate::daemon::clock::uptime;
+use crate::daemon::clock::{uptime, wall_clock};
 use crate::exchange::packet::Version;
 use crate::model::ids::{NodeId, NodeName};
 use crate::node::Node;
@@ -118,7 +118,9 @@ impl NodeHandle {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Node> {
-        self.0.node.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut node = self.0.node.lock().unwrap_or_else(PoisonError::into_inner);
+        node.on_wall_clock(uptime(), wall_clock());
+        node
     }
 
     /// Waits until a [`call`](Self::call) has left work for the node's thread.

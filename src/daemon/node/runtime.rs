@@ -232,7 +232,10 @@ impl NodeRuntime {
                         );
                     }
                 }
-                NodeOutput::Offered(_) | NodeOutput::Ready(_) | NodeOutput::Done(_) => {}
+                NodeOutput::Offered(_)
+                | NodeOutput::Ready(_)
+                | NodeOutput::Done(_)
+                | NodeOutput::Stop(_) => {}
             }
         }
         self.lease_events.update(node, now, has_changes);

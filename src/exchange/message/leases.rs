@@ -26,8 +26,8 @@ const GONE: u8 = 4;
 /// Leases that the receiver holds at a stored revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeasesMessage {
-    /// Revision at which the driver that stored the leases became active.
-    pub epoch: u64,
+    /// The driver's term. It changes whenever the store may have lost writes.
+    pub term: u64,
     /// Revision at which the leases were stored.
     pub revision: u64,
     /// The revision to which `changes` apply, or `None` if they are all leases of the node.
@@ -47,7 +47,7 @@ impl LeasesMessage {
     pub(crate) fn write(&self, version: Version, out: &mut Vec<u8>) {
         let full = u8::from(self.previous.is_none()) * FULL;
         out.push(full | (u8::from(self.more) * MORE));
-        put_u64(out, self.epoch);
+        put_u64(out, self.term);
         put_u64(out, self.revision);
         put_u64(out, self.previous.unwrap_or(0));
         put_u64(out, self.time.packed());
@@ -86,7 +86,7 @@ impl LeasesMessage {
     ) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(bytes);
         let flags = read_flags(reader, FULL | MORE)?;
-        let epoch = reader.u64("epoch")?;
+        let term = reader.u64("term")?;
         let revision = reader.u64("revision")?;
         let previous = reader.u64("previous revision")?;
         let time = read_timestamp(reader, "time")?;
@@ -96,7 +96,7 @@ impl LeasesMessage {
             _ => read_columns(bytes, reader.offset(), holder, common_expiration)?,
         };
         Ok(Self {
-            epoch,
+            term,
             revision,
             previous: (flags & FULL == 0).then_some(previous),
             more: flags & MORE != 0,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::batch::LeaseBatch;
-use crate::model::group_map::GroupSet;
+use crate::model::group_map::{GroupMap, GroupSet};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::NodeReport;
@@ -97,6 +97,8 @@ pub struct OutageDetector {
     expirations: Option<(bool, Option<u64>)>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<u64>,
+    /// The start of each lease that its holder has reported as stale, and the time of that report.
+    stale: GroupMap<(HybridTimestamp, u64)>,
     open: Vec<OpenOutage>,
     last_number: u64,
     last_end_ms: u64,
@@ -118,6 +120,7 @@ impl OutageDetector {
             written_at: 0,
             expirations: None,
             lost_until: None,
+            stale: GroupMap::new(),
             open: Vec::new(),
             last_number: 0,
             last_end_ms: 0,
@@ -171,6 +174,27 @@ impl OutageDetector {
     /// Records that a node is stalled.
     pub fn record_stalled(&mut self, node: NodeId, now: u64) {
         self.evidence.node_mut(node).stalled_at = Some(now);
+    }
+
+    /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no outage before the holder reports.
+    pub fn record_term(&mut self, now: u64) {
+        for (holder, expiration) in self.latest_expirations() {
+            if expiration <= now && self.evidence.node(holder).knows_terms {
+                let node = self.evidence.node_mut(holder);
+                (node.has_missed_renewal, node.stale_at) = (true, now);
+            }
+        }
+    }
+
+    /// Records that a node does not serve the lease of a group, because it is stale.
+    pub fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
+        if let Some(row) = self
+            .batch
+            .get(group)
+            .filter(|row| self.batch.holder_id(row) == holder)
+        {
+            self.stale.get_or_insert_with(group, || (row.start(), now));
+        }
     }
 
     /// Records that the store has lost writes.
@@ -243,9 +267,11 @@ impl OutageDetector {
                 let from = sent
                     .saturating_sub(expired_for)
                     .max(previous.max(recorded_until));
-                self.record_missed_renewal(id, from, groups);
+                let is_missed = |it| it == stored || Some(it) > valid_until;
+                let held = self.served_by(id, is_missed, groups);
+                self.record_missed_renewal(id, from, held);
             }
-            None if node.has_missed_renewal => {
+            None if node.has_missed_renewal && sent >= node.stale_at + min_ms / 2 => {
                 self.evidence.node_mut(id).has_missed_renewal = false;
                 self.recheck();
                 self.update_open(previous.midpoint(sent), groups);
@@ -256,7 +282,7 @@ impl OutageDetector {
 
     fn record_pause(&mut self, id: NodeId, from: u64, to: u64, groups: Groups<'_>) {
         self.evidence.node_mut(id).recorded_until = to;
-        let Some((holder, held)) = self.served_by(id, groups) else {
+        let Some((holder, held)) = self.served_by(id, |_| true, groups) else {
             return;
         };
         let text = format!("{} stopped running", holder.name);
@@ -271,11 +297,16 @@ impl OutageDetector {
         self.end(outage, to);
     }
 
-    fn record_missed_renewal(&mut self, id: NodeId, from: u64, groups: Groups<'_>) {
+    fn record_missed_renewal(
+        &mut self,
+        id: NodeId,
+        from: u64,
+        held: Option<(Incarnation, Vec<GroupId>)>,
+    ) {
         let node = self.evidence.node_mut(id);
         node.has_missed_renewal = true;
         let has_wrong_clock = node.wrong_clock_at >= Some(from);
-        let Some((holder, held)) = self.served_by(id, groups) else {
+        let Some((holder, held)) = held else {
             return;
         };
         let text = format!("leases expired on {}", holder.name);
@@ -293,9 +324,14 @@ impl OutageDetector {
         self.publish_changes(from);
     }
 
-    /// A node and its groups that are in no outage; `None` if there are none.
-    fn served_by(&self, id: NodeId, groups: Groups<'_>) -> Option<(Incarnation, Vec<GroupId>)> {
-        let rows = self.served_rows(|_| true).filter(|row| {
+    /// A node and its groups whose expiration matches and that are in no outage; `None` if there are none.
+    fn served_by(
+        &self,
+        id: NodeId,
+        matches: impl Fn(HybridTimestamp) -> bool,
+        groups: Groups<'_>,
+    ) -> Option<(Incarnation, Vec<GroupId>)> {
+        let rows = self.served_rows(matches).filter(|row| {
             self.batch.holder_id(row) == id && (groups.state)(row.group()) != GroupState::Dropped
         });
         let rows: Vec<_> = rows.collect();
@@ -413,6 +449,11 @@ impl OutageDetector {
     /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
     /// and that was written in time to renew the lease.
     fn expiration(&self, row: &Row) -> u64 {
+        if let Some(&(start, at)) = self.stale.get(&row.group())
+            && start == row.start()
+        {
+            return at;
+        }
         let stored = row.expiration(self.batch.common_expiration()).physical();
         let applied = || self.evidence.node(self.batch.holder_id(row)).applied;
         match row.own_expiration().is_none().then(applied).flatten() {
@@ -424,6 +465,17 @@ impl OutageDetector {
     }
 
     fn find_expired(&mut self, now: u64, groups: Groups<'_>) {
+        if !self.stale.is_empty() {
+            self.stale.retain(|group, (start, _)| {
+                self.batch
+                    .get(*group)
+                    .is_some_and(|row| row.start() == *start)
+            });
+            let new = self.stale.keys().filter(|group| !self.is_waiting(**group));
+            let lapses =
+                self.group_by_lapse(new.filter_map(|group| self.batch.get(*group)), now, groups);
+            self.interrupt_lapsed(lapses, now);
+        }
         let (has_common, first_own) = self.expirations.unwrap_or_else(|| {
             let common = self.batch.common_expiration();
             let own = self

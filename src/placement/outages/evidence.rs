@@ -75,8 +75,12 @@ pub(super) struct NodeEvidence {
     pub wrong_clock_at: Option<u64>,
     /// When the driver last found it stalled.
     pub stalled_at: Option<u64>,
-    /// Whether its last report had expired leases, although the stored ones were valid.
+    /// Whether its leases count as expired until its next report, even if the stored ones are valid.
     pub has_missed_renewal: bool,
+    /// Whether it gets its leases from drivers, not from a watch.
+    pub knows_terms: bool,
+    /// When its leases may have become stale. Its first reports can arrive before its requests for new ones.
+    pub stale_at: u64,
     /// End of its last outage. Earlier times that it reports are recorded already.
     pub recorded_until: u64,
     /// When a batch last gave it leases of groups in an outage. Its reports lack them until that batch has arrived.
@@ -162,6 +166,7 @@ impl Evidence {
         node.report_interval = sent.checked_sub(previous)?.min(MAX_REPORT_INTERVAL_MS);
         node.reported_at = Some(sent);
         node.is_leaving |= report.is_leaving;
+        node.knows_terms = !report.leases.is_from_watch;
         let applied = report.leases.batch_time.zip(report.leases.expiration);
         node.applied = applied.map(|(time, until)| (time.physical(), until.physical()));
         Some(previous)

@@ -10,7 +10,7 @@ const REPORTED_FOR_MS: u64 = 10_000;
 pub struct PauseDetector {
     /// When the process last ran, and the longest time until it runs again if it is not paused.
     last_run: Option<(u64, u64)>,
-    /// Begin and end of the last pause.
+    /// Duration and end of the last pause.
     last_pause: Option<(u64, u64)>,
 }
 
@@ -21,17 +21,24 @@ impl PauseDetector {
         if let Some((last, max_gap)) = self.last_run
             && now.saturating_sub(last) > max_gap
         {
-            self.last_pause = Some((last, now));
+            self.last_pause = Some((now - last, now));
         }
         self.last_run = max_gap.map(|max_gap| (now, max_gap));
     }
 
+    /// Records that the monotonic clock has stood still for a time that has just ended.
+    pub fn on_frozen(&mut self, now: u64, duration: u64) {
+        if self.last_run.is_some_and(|(_, max_gap)| duration > max_gap) {
+            self.last_pause = Some((duration, now));
+        }
+    }
+
     /// The last pause, if it is recent.
     pub fn recent(&self, now: u64) -> Option<Pause> {
-        let (from, to) = self.last_pause?;
+        let (duration_ms, to) = self.last_pause?;
         let ended_ms_ago = now.saturating_sub(to);
         (ended_ms_ago < REPORTED_FOR_MS).then_some(Pause {
-            duration_ms: to - from,
+            duration_ms,
             ended_ms_ago,
         })
     }

@@ -38,7 +38,7 @@ pub async fn run_operation(
     State(app): State<App>,
     Json(mut body): Json<Map<String, Value>>,
 ) -> AcceptedResult {
-    if let Some(name) = ["at", "every"]
+    if let Some(name) = ["at", "every", "on"]
         .iter()
         .find(|name| body.contains_key(**name))
     {

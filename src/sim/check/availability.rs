@@ -1,639 +1,568 @@
-//! Checks availability while faults last: renewals, offers to reachable nodes, and takeovers.
+//! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no working driver, store and replica
+//! for it, plus the [budget](Budgets) of those faults.
 //!
-//! Some faults must not cost a lease: a slow store, failures of other nodes, new tables. The check
-//! waits only until the drivers have had enough time since the last fault that does prevent
-//! renewals.
+//! Each begin and end of a fault opens an [`Allowance`], of one node or of the whole cluster. A fault that hits the store, the
+//! active driver or a partition's server may **interrupt** that partition. Any other fault may only **delay** a partition that
+//! is waiting for a lease anyway. What a process does or believes opens none.
 
-use std::collections::VecDeque;
 use std::mem;
+
+use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
-use crate::cluster::members::MemberState;
-use crate::cluster::network::LinkState;
-use crate::cluster::process::NodeProcess;
-use crate::cluster::scenario::{Action, Process, Scenario};
-use crate::model::batch::LeaseBatch;
-use crate::model::diff::LeaseUpdate;
-use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::sorted::{SortedMap, SortedSet};
-use crate::model::topology::Topology;
-use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
-use crate::placement::negotiation::{candidates, is_candidate};
-use crate::placement::rules::Rules;
-use crate::sim::check::liveness::recovery_time;
-use crate::sim::check::messages::MessageLog;
+use crate::cluster::scenario::{Action, Operation, Process};
+use crate::cluster::serving::LastServer;
+use crate::model::group_map::GroupMap;
+use crate::model::ids::GroupId;
+use crate::placement::messages::StoreRequest;
+use crate::sim::check::budgets::Budgets;
+use crate::sim::check::faults::Health::{Blocked, Down, Unreliable, Working};
+use crate::sim::check::faults::{DriverFaults, Faults, NodeFaults};
 use crate::sim::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
-use crate::sim::transcript::format_clock;
 
-/// Time that drivers have to detect a wrong clock of a node, microseconds.
-const CLOCK_DETECTION_TIME: Micros = 5_000_000;
-
-/// A node is unreliable if it has left the topology [`MAX_ABSENCES`] times within this time,
-/// microseconds.
-const ABSENCE_WINDOW: Micros = 60_000_000;
-const MAX_ABSENCES: usize = 3;
-
-/// Maximum delay of a message after the end of a network fault, microseconds.
-const MAX_MESSAGE_DELAY: Micros = 10_000_000;
-
-/// Additional latency of the store that costs no lease, microseconds; `None` if the timings leave
-/// none.
-///
-/// A driver renews all leases at the first tick after half of the lease interval, or earlier with
-/// any other batch. Watchers must receive the new batch before the leases expire on the fastest
-/// clock. This leaves interval / 2 - tick - skew for the request and the store.
-fn tolerated_delay(scenario: &Scenario) -> Option<Micros> {
-    let (timings, network) = (&scenario.timings, &scenario.network);
-    let late = timings.tick_ms + timings.max_skew_ms;
-    let spare = MICROS_PER_MILLI * timings.due_within_ms().checked_sub(late)?;
-    spare.checked_sub(network.max_us + network.store_max_us())
+/// Time of all partitions between the first fault and the end of all faults, milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct PartitionTime {
+    /// All of it.
+    pub total_ms: u64,
+    /// The part in which an interruption would have been a violation.
+    pub demanded_ms: u64,
 }
 
-/// Time until another driver takes over from one whose batches are not stored, microseconds. The
-/// first driver gives up its epoch after two lease intervals.
-fn handover_time(scenario: &Scenario) -> Micros {
-    let timings = &scenario.timings;
-    MICROS_PER_MILLI * (2 * timings.lease_interval_ms + timings.takeover_ms + 2 * timings.tick_ms)
+/// What the faults so far explain, in true time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Allowance {
+    /// An outage may begin until this time.
+    interrupts_until: Micros,
+    /// An outage may last until this time.
+    delays_until: Micros,
 }
 
-/// A value, and the true time since when it has not changed.
-#[derive(Debug, Default)]
-struct Since<T> {
-    value: T,
-    at: Micros,
-}
-
-impl<T: PartialEq> Since<T> {
-    fn update(&mut self, value: T, now: Micros) {
-        if self.value != value {
-            *self = Self { value, at: now };
+impl Allowance {
+    fn extend(&mut self, until: Micros, interrupts: bool) {
+        self.delays_until = self.delays_until.max(until);
+        if interrupts {
+            self.interrupts_until = self.interrupts_until.max(until);
         }
-    }
-
-    /// Whether this has been the value since `at`.
-    fn was(&self, value: T, at: Micros) -> bool {
-        self.value == value && self.at <= at
-    }
-}
-
-/// The recent faults of a node.
-#[derive(Debug, Default)]
-struct NodeHistory {
-    /// Id in the topology.
-    id: Option<NodeId>,
-    /// The same id, while the node is up under it and its clock is correct.
-    healthy_id: Since<Option<NodeId>>,
-    has_wrong_clock: Since<bool>,
-    is_draining: Since<bool>,
-    /// When the node left the topology without an announcement, latest first.
-    absences: VecDeque<Micros>,
-    /// The active driver, and the state of the link between it and the node.
-    link: Since<Option<(usize, LinkState)>>,
-    /// Whether nothing keeps the node from serving, if the right driver is active.
-    can_serve: Since<bool>,
-}
-
-impl NodeHistory {
-    fn is_healthy_since(&self, id: NodeId, at: Micros) -> bool {
-        self.healthy_id.was(Some(id), at)
-    }
-
-    /// Whether the link to the active driver has been in this state since `at`.
-    fn has_link_since(&self, at: Micros, state: LinkState) -> bool {
-        let link = &self.link;
-        link.at <= at && link.value.is_some_and(|(_, current)| current == state)
-    }
-
-    /// Whether drivers must have detected that the node is unreliable.
-    fn is_unreliable(&self, now: Micros) -> bool {
-        let window_start = now.saturating_sub(ABSENCE_WINDOW);
-        let absences = self.absences.iter().filter(|at| **at > window_start);
-        let detection_start = now.saturating_sub(CLOCK_DETECTION_TIME);
-        self.has_wrong_clock.was(true, detection_start) || absences.count() >= MAX_ABSENCES
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct AvailabilityCheck {
-    /// Last time at which a fault prevented renewals.
-    disturbed_at: Micros,
-    /// Whether the batches of the active driver are blocked.
-    is_blocked: Since<bool>,
-    /// Last time at which a fault began or ended, or a process started or stopped.
-    changed_at: Micros,
-    /// Last time at which a driver may have started.
-    driver_started_at: Micros,
-    /// Last time at which a message between any processes could be lost or delayed.
-    impaired_at: Micros,
-    nodes: Vec<NodeHistory>,
-    /// For each driver: its last topology, and the nodes that it has lost or not reached since its start. A fault of one
-    /// link is not in the cluster's topology, but that driver rightly counts it against the node.
-    lost_by_driver: SortedMap<usize, (Topology, SortedSet<NodeName>)>,
-    /// The earliest expiration of the leases that are to be prolonged in the latest batch that watchers
-    /// were sent, milliseconds.
-    earliest_expiration: Option<u64>,
-    /// Last time at which an epoch, a heartbeat or a batch was stored.
-    heartbeat_at: Option<Micros>,
-    /// Last time at which the store has lost acknowledged writes.
-    restored_at: Option<Micros>,
-    /// The driver whose request the store is executing, and whether the request replaces another
-    /// driver's epoch.
-    request: Option<(usize, bool)>,
-    /// Whether the current event may begin or end a fault, or change the topology.
-    may_disturb: bool,
+    pub faults: Faults,
+    pub budgets: Budgets,
+    /// The driver that has last written to the store. Faults of other drivers interrupt nothing.
+    pub active: usize,
+    pub partition_time: PartitionTime,
+    cluster: Allowance,
+    nodes: Vec<Allowance>,
+    /// Until this time, the cluster may recover from faults and be vulnerable to further ones. With the node if all were its own.
+    recovering: (Micros, Option<usize>),
+    /// Until this time, a takeover may be using up the margin of the leases.
+    takeover_until: Micros,
+    /// The longest recent delays of the store and of a link, and until when they count.
+    delays: (Micros, Micros, Micros),
+    /// Whether the current event has changed the assignments.
+    have_replicas_moved: bool,
+    /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
+    unassigned: GroupMap<Micros>,
+    dropped_acks: u32,
+    has_begun_faults: bool,
+    /// Whether the current event may begin or end a fault, and whether it is the periodic one.
+    may_change: bool,
+    is_sample_due: bool,
+    /// The outages that the current event has ended.
+    ended: Vec<Outage>,
+    /// While a partial fault lasts, the outages of a group at successive renewals count as one. Its begin and its end so far.
+    repeated: GroupMap<(Micros, Micros)>,
 }
 
-/// The earliest expiration of the leases that are to be prolonged, milliseconds.
-fn earliest_expiration(batch: &LeaseBatch) -> Option<u64> {
-    let has_common =
-        (batch.holders_on_common()).any(|(_, counts)| counts.prolongable_on_common > 0);
-    let own = batch.accepted_with_own_expiration().iter();
-    let own = own
-        .filter(|row| row.is_prolongable())
-        .filter_map(|row| row.own_expiration());
-    Some(
-        own.chain(has_common.then(|| batch.common_expiration()))
-            .min()?
-            .physical(),
-    )
-}
+/// A group, since when it is unserved, and its last server.
+type Outage = (GroupId, Micros, Option<LastServer>);
 
 impl AvailabilityCheck {
-    pub fn before_event(
-        &mut self,
-        cluster: &Cluster,
-        event: &Event,
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        let now = cluster.now();
-        self.may_disturb = matches!(
-            event,
-            Event::SafeTime
-                | Event::Joined { .. }
-                | Event::Left { .. }
-                | Event::NodeUp(_)
-                | Event::NodeDown(_)
-                | Event::NodeLeaves { .. }
-                | Event::Operation(_)
-                | Event::Heal
-                | Event::Upgraded { .. }
-        );
-        if matches!(
-            event,
-            Event::Operation(_)
-                | Event::FaultExpired
-                | Event::NodeUp(_)
-                | Event::NodeDown(_)
-                | Event::NodeLeaves { .. }
-        ) {
-            self.changed_at = now;
+    pub fn new(cluster: &Cluster) -> Self {
+        let mut check = Self {
+            faults: Faults::of(cluster),
+            budgets: Budgets::of(cluster.scenario()),
+            ..Self::default()
+        };
+        check
+            .nodes
+            .resize(cluster.nodes().len(), Allowance::default());
+        check
+            .cluster
+            .extend(cluster.now() + check.budgets.recovery, false);
+        check.takeover_until = cluster.now() + 2 * check.budgets.grant;
+        check.recovering.0 = check.takeover_until;
+        check
+    }
+
+    /// Since when no fault explains anything, apart from processes that are down. It can be in the future.
+    pub fn quiet_since(&self) -> Micros {
+        if self.faults.has_partial_faults() || !self.budgets.is_latency_steady {
+            return Micros::MAX;
         }
-        if let Event::DriverUp(driver) = event {
-            self.lost_by_driver.remove(driver);
-        }
-        match event {
-            Event::WatchSent { event, .. } => {
-                let Some(update) = &event.update else {
-                    return Ok(());
-                };
-                let result = self.check_renewals(cluster, counts);
-                self.earliest_expiration = earliest_expiration(&update.batch);
-                result
-            }
+        let all = self.nodes.iter().chain([&self.cluster]);
+        all.map(|it| it.delays_until.max(it.interrupts_until))
+            .max()
+            .unwrap_or(0)
+    }
+
+    pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.is_sample_due = matches!(event, Event::SafeTime);
+        self.may_change |= match event {
+            // Some faults end without an event, and a clock can drift beyond the skew.
             Event::SafeTime => {
-                self.check_renewals(cluster, counts)?;
-                self.check_offers(cluster, counts)?;
-                self.check_served(cluster, counts)
+                self.has_begun_faults
+                    || self.faults.has_old_release
+                    || !self.budgets.can_renew
+                    || self.faults.has_partial_faults()
             }
-            // The leaseholder may have no replica any more.
-            Event::ReplicasMoved(_) => {
-                self.disturbed_at = now;
-                Ok(())
-            }
-            Event::Heal | Event::DriverUp(_) | Event::Upgraded { .. } => {
-                (self.disturbed_at, self.driver_started_at) = (now, now);
-                Ok(())
-            }
-            Event::Operation(index) => {
-                let operation = cluster.scenario().operations.get(*index);
-                if operation
-                    .is_some_and(|operation| disturbs(operation.action, cluster.scenario().rules()))
-                {
-                    self.disturbed_at = now;
-                }
-                Ok(())
-            }
-            _ => Ok(()),
+            Event::Request(_) => self.dropped_acks > 0,
+            Event::Operation(_)
+            | Event::FaultExpired
+            | Event::NodeLeaves { .. }
+            | Event::StoreUp
+            | Event::Heal => true,
+            _ => false,
+        };
+        if matches!(event, Event::ReplicasMoved(_)) {
+            self.have_replicas_moved = true;
+            self.allow_new_choice(cluster.now());
         }
     }
 
-    pub fn on_cluster_event(&mut self, event: &ClusterEvent) {
+    pub fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
+        if call.corruption_seed.is_some() && matches!(call.request, StoreRequest::Read) {
+            self.allow(
+                cluster.now(),
+                None,
+                self.budgets.slow_recovery,
+                call.driver == self.active,
+            );
+        }
+    }
+
+    /// The store has accepted a write of a driver.
+    pub fn on_driver_write(&mut self, now: Micros, driver: usize) {
+        if mem::replace(&mut self.active, driver) != driver
+            && self.faults.driver(driver).health != Working
+        {
+            self.allow(now, None, self.budgets.slow_recovery, true);
+        }
+    }
+
+    pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        let now = cluster.now();
         match event {
-            ClusterEvent::Topology(driver, new) => {
-                let (old, lost) = self.lost_by_driver.get_or_default(*driver);
-                let is_lost = |it: &Incarnation| !new.is_leaving(it) && !new.is_alive(it.id);
-                lost.extend(old.nodes().filter(is_lost).map(|node| node.name));
-                old.clone_from(new);
+            ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
+            ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
+                self.may_change = true;
+                // A pending replica holds a lease only while no stable one is up.
+                self.have_replicas_moved |= cluster.scenario().has_any(&[Action::MoveAssignments]);
             }
-            ClusterEvent::Driver(driver, DriverEvent::Unreachable(node)) => {
-                let (_, lost) = self.lost_by_driver.get_or_default(*driver);
-                lost.insert(node.clone());
+            ClusterEvent::DriverDown(driver) => {
+                self.may_change = true;
+                // It has started again within the same event.
+                if cluster.driver_roles().nth(*driver).flatten().is_some() {
+                    self.allow(now, None, self.budgets.recovery, *driver == self.active);
+                }
+            }
+            ClusterEvent::MemberState(..) | ClusterEvent::Healed => {
+                self.have_replicas_moved = true;
+                self.may_change = true;
+                self.allow_new_choice(now);
+            }
+            ClusterEvent::LongRequests(node, _, end) => {
+                let last_expiration = *end + self.budgets.grant;
+                self.nodes
+                    .get_mut(*node)
+                    .into_iter()
+                    .for_each(|it| it.extend(last_expiration, false));
+            }
+            ClusterEvent::ServingStarted(starts) => {
+                self.ended.extend(
+                    starts
+                        .iter()
+                        .map(|it| (it.group, now - it.unserved_for, it.last_server)),
+                );
             }
             _ => {}
         }
     }
 
-    /// Updates the times of faults. Faults begin only at events that set `may_disturb`, and such an
-    /// event occurs at least every `safe_time_ms`.
-    pub fn after_step(&mut self, cluster: &Cluster) {
-        if !mem::take(&mut self.may_disturb) {
-            return;
-        }
-        self.update_nodes(cluster);
-        let (now, scenario) = (cluster.now(), cluster.scenario());
-        let tolerated = tolerated_delay(scenario);
-        if !tolerated.is_some_and(|delay| cluster.can_renew(delay)) {
-            self.disturbed_at = now;
-        }
-        if cluster.has_link_faults() {
-            self.impaired_at = now;
-        }
-        self.is_blocked
-            .update(cluster.is_active_driver_blocked(), now);
-        if self.is_blocked.value && now < self.is_blocked.at + handover_time(scenario) {
-            self.disturbed_at = now;
-        }
-    }
-
-    fn update_nodes(&mut self, cluster: &Cluster) {
-        let (now, topology) = (cluster.now(), cluster.topology());
-        let skew = cluster.scenario().timings.max_skew_ms;
-        self.nodes
-            .resize_with(cluster.nodes().len(), NodeHistory::default);
-        for (index, (node, history)) in cluster.nodes().iter().zip(&mut self.nodes).enumerate() {
-            (history.link).update(cluster.link_to_active_driver(index), now);
-            let is_wrong = node.physical(now).saturating_sub(now / MICROS_PER_MILLI) > skew;
-            let id = topology.id_of(&node.name);
-            let is_undisturbed = !is_wrong && cluster.is_node_undisturbed(index);
-            let has_link = matches!(history.link.value, Some((_, LinkState::Up)));
-            history.can_serve.update(
-                is_undisturbed && (has_link || cluster.has_better_driver(index)),
-                now,
-            );
-            // A driver that tracks the health of nodes takes the leases from one that can't serve.
-            let is_kept =
-                !cluster.scenario().rules().tracks_node_health || (is_undisturbed && has_link);
-            let healthy = id.filter(|id| node.id() == Some(*id) && !is_wrong && is_kept);
-            let previous = mem::replace(&mut history.id, id);
-            let is_draining = cluster.member_states().of(&node.name) != MemberState::Member;
-            history.is_draining.update(is_draining, now);
-            if previous.is_some() && previous != id && node.leaving_since.is_none() {
-                history.absences.truncate(MAX_ABSENCES - 1);
-                history.absences.push_front(now);
+    /// Handles the operations that [`Faults`] does not show, because they are over at once.
+    fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
+        let (now, scenario, budgets) = (cluster.now(), cluster.scenario(), self.budgets);
+        self.has_begun_faults |= operation.action.is_fault();
+        match operation.action {
+            Action::RestoreStore | Action::DeleteKeys => {
+                self.allow(now, None, budgets.recovery, true)
             }
-            history.healthy_id.update(healthy, now);
-            history.has_wrong_clock.update(is_wrong, now);
+            Action::ConcurrentWrite => self.allow_lost_write(cluster),
+            // A renewal has to wait for the write of the denial.
+            Action::Resign if scenario.rules().writes_only_at_ticks => {
+                self.allow_lost_write(cluster)
+            }
+            // Its last pause may have ended since the faults were compared.
+            Action::PauseDriver if self.faults.driver(self.active).health == Down => {
+                self.allow(now, None, budgets.recovery, true)
+            }
+            Action::MoveAssignments => self.allow_new_choice(now),
+            Action::StepClock => {
+                let target = scenario
+                    .all_process_names()
+                    .select_or_all(operation.target.as_deref());
+                for (_, node) in self
+                    .nodes
+                    .iter_mut()
+                    .enumerate()
+                    .filter(|(it, _)| target.covers(Process::Node(*it)))
+                {
+                    node.extend(now + budgets.heartbeat, true);
+                }
+                self.allow_new_choice(now);
+            }
+            _ => {}
         }
     }
 
-    fn history_of<'a>(
-        &self,
-        cluster: &'a Cluster,
-        name: &str,
-    ) -> Option<(&'a NodeProcess, &NodeHistory)> {
-        let node = cluster.node(name)?;
-        Some((node, self.nodes.get(node.index)?))
+    /// A write has to be repeated. With a fast store the leases outlast that once.
+    fn allow_lost_write(&mut self, cluster: &Cluster) {
+        let now = cluster.now();
+        self.allow(
+            now,
+            None,
+            self.budgets.recovery,
+            !self.budgets.can_renew_in_takeover,
+        );
+        self.takeover_until = now + cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
     }
 
-    /// Checks that no lease that is to be prolonged has expired on the fastest clock.
-    fn check_renewals(&self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        let (now, scenario) = (cluster.now(), cluster.scenario());
-        let (Some(watched), Some(earliest), Some(delay)) = (
-            cluster.watched_batch(),
-            self.earliest_expiration,
-            tolerated_delay(scenario),
-        ) else {
-            return Ok(());
-        };
-        let since = now.saturating_sub(recovery_time(scenario, delay));
-        if self.disturbed_at.max(cluster.started_at()) > since {
-            return Ok(());
+    /// The next holder of a partition that is unserved may have to be chosen again.
+    fn allow_new_choice(&mut self, now: Micros) {
+        match self.faults.has_partial_faults() || now < self.recovering.0 {
+            true => self.cluster.extend(now + self.budgets.slow_recovery, false),
+            false => self.cluster.extend(now + 2 * self.budgets.grant, false),
         }
-        counts.count(Invariant::RenewedInTime);
-        let fastest_clock = now / MICROS_PER_MILLI + scenario.timings.max_skew_ms;
-        if fastest_clock < earliest {
-            return Ok(());
-        }
-        let batch = &watched.update.batch;
-        let is_healthy = |(id, name): (NodeId, &NodeName)| {
-            (self.history_of(cluster, name)).is_some_and(|(_, it)| it.is_healthy_since(id, since))
-        };
-        let expired = batch
-            .accepted_expiring(|it| it.physical() <= fastest_clock)
-            .find(|row| {
-                let group = row.group();
-                let (id, name) = batch.dictionary().node(row.holder());
-                row.is_prolongable()
-                    && is_healthy((id, name))
-                    && cluster.catalog().contains(group)
-                    && cluster.topology().id_of(name).is_some()
-                    && is_candidate(
-                        name,
-                        &cluster.catalog().assignment(group),
-                        cluster.topology(),
-                    )
-            });
-        let Some(row) = expired else {
-            return Ok(());
-        };
-        check_failed(
-            Invariant::RenewedInTime,
-            Some(row.group()),
-            format!(
-                "no fault has prevented renewals since {}",
-                format_clock(self.disturbed_at / MICROS_PER_MILLI)
-            ),
-            format!(
-                "at {} the store still contained {}",
-                format_clock(now / MICROS_PER_MILLI),
-                describe_lease(Some(&batch.lease(row)))
-            ),
-        )
     }
 
-    /// Checks that an offer to an unreachable node is replaced in time by one to a reachable
-    /// replica.
-    fn check_offers(&self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        let (now, scenario) = (cluster.now(), cluster.scenario());
-        let (Some(watched), Some(delay)) = (cluster.watched_batch(), tolerated_delay(scenario))
-        else {
-            return Ok(());
-        };
-        let detection = MICROS_PER_MILLI * scenario.timings.unreachable_after_ms();
-        let since = now.saturating_sub(detection + recovery_time(scenario, delay));
-        let (mut reachable, mut unreachable) = (Vec::new(), Vec::new());
-        for (node, history) in cluster.nodes().iter().zip(&self.nodes) {
-            let Some(id) = node.id() else {
-                continue;
+    /// Opens the allowance of a fault of a node, or of the cluster.
+    fn allow(&mut self, now: Micros, node: Option<usize>, budget: Micros, interrupts: bool) {
+        let overlaps = self.faults.has_partial_faults()
+            || (now < self.recovering.0 && self.recovering.1 != node);
+        let until = now
+            + if overlaps {
+                self.budgets.slow_recovery
+            } else {
+                budget
             };
-            if history.has_link_since(since, LinkState::Down) {
-                unreachable.push(id);
-            } else if history.has_link_since(since, LinkState::Up)
-                && history.is_healthy_since(id, since)
-            {
-                reachable.push(&node.name);
-            }
+        self.recovering = (self.recovering.0.max(until), node.filter(|_| !overlaps));
+        if now < self.takeover_until {
+            self.cluster.extend(now + self.budgets.last_expiry, true);
+            self.cluster.extend(now + self.budgets.recovery, false);
         }
-        if unreachable.is_empty() || self.disturbed_at.max(cluster.started_at()) > since {
-            return Ok(());
-        }
-        let batch = &watched.update.batch;
-        let offered = batch.rows().iter().filter(|row| {
-            let (holder, _) = batch.dictionary().node(row.holder());
-            !row.is_accepted()
-                && unreachable.contains(&holder)
-                && cluster.catalog().contains(row.group())
-        });
-        if !reachable.is_empty() {
-            counts.count(Invariant::ReachableHolder);
-        }
-        for row in offered {
-            if row.start().physical() > since / MICROS_PER_MILLI {
-                continue;
-            }
-            let assignment = cluster.catalog().assignment(row.group());
-            let mut candidates = candidates(&assignment, cluster.topology());
-            if let Some(better) = candidates.find(|name| reachable.contains(name)) {
-                return check_failed(
-                    Invariant::ReachableHolder,
-                    Some(row.group()),
-                    format!("the active driver could reach {better}, not the holder"),
-                    format!(
-                        "at {} the store still contained {}",
-                        format_clock(now / MICROS_PER_MILLI),
-                        describe_lease(Some(&batch.lease(row)))
-                    ),
-                );
-            }
-        }
-        Ok(())
+        let allowance = node.and_then(|it| self.nodes.get_mut(it));
+        let allowance = allowance.unwrap_or(&mut self.cluster);
+        allowance.extend(now + budget.min(self.budgets.last_expiry), interrupts);
+        allowance.extend(until, false);
     }
 
-    /// Checks that a group is served if one of its replicas has been able to serve for the bound.
-    fn check_served(&self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        let (now, scenario) = (cluster.now(), cluster.scenario());
-        let Some(delay) = tolerated_delay(scenario) else {
-            return Ok(());
-        };
-        // The time to find that a holder can't serve, and that for the next lease.
-        let detection = MICROS_PER_MILLI
-            * (scenario.timings.lease_interval_ms + scenario.timings.unreachable_after_ms());
-        let since = now.saturating_sub(detection + recovery_time(scenario, delay));
-        if self
-            .disturbed_at
-            .max(self.changed_at)
-            .max(cluster.started_at())
-            > since
+    /// Opens the allowances of the faults that have begun or ended, and extends those of the faults that last.
+    fn update_faults(&mut self, cluster: &Cluster) {
+        let (now, old) = (
+            cluster.now(),
+            mem::replace(&mut self.faults, Faults::of(cluster)),
+        );
+        self.update_budgets(cluster);
+        let budgets = self.budgets;
+        self.nodes
+            .resize(self.faults.nodes.len(), Allowance::default());
+        let dropped_acks = cluster.environment().2.faults.dropped_acks;
+        if mem::replace(&mut self.dropped_acks, dropped_acks) > dropped_acks {
+            self.allow_lost_write(cluster);
+        }
+        if old != self.faults {
+            self.on_change(cluster, &old);
+        }
+        let has_no_driver = self.faults.drivers.iter().all(|it| it.health != Working);
+        if self.faults.is_store_down || !budgets.can_renew || has_no_driver {
+            self.allow(now, None, budgets.recovery, true);
+        }
+        for (node, allowance) in self.faults.nodes.iter().zip(&mut self.nodes) {
+            if matches!(node.health, Unreliable | Blocked) || node.link(self.active) != Working {
+                allowance.interrupts_until = now + budgets.last_expiry;
+            }
+        }
+        // A driver that gets no replies in time may still store renewals, which nodes that watch the store receive.
+        let (health, scenario) = (self.faults.driver(self.active).health, cluster.scenario());
+        if self.may_need_other_driver(cluster)
+            || health == Unreliable
+            || (health == Blocked && scenario.exchange.nodes < scenario.cluster.nodes)
         {
+            self.cluster.interrupts_until =
+                self.cluster.interrupts_until.max(now + budgets.last_expiry);
+        }
+    }
+
+    fn update_budgets(&mut self, cluster: &Cluster) {
+        let (now, faults) = (cluster.now(), &self.faults);
+        let budgets =
+            |store, link| Budgets::new(cluster.scenario(), cluster.group_count(), store, link);
+        let current = budgets(faults.store_delay, faults.link_delay);
+        let (store, link, until) = &mut self.delays;
+        if now > *until {
+            (*store, *link) = (0, 0);
+        }
+        if faults.store_delay + faults.link_delay > 0 {
+            (*store, *link) = (faults.store_delay.max(*store), faults.link_delay.max(*link));
+            *until = now + 2 * current.request;
+        }
+        self.budgets = if now > *until {
+            current
+        } else {
+            budgets(*store, *link)
+        };
+        if faults.has_old_release {
+            let longer =
+                self.budgets.grant + cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
+            self.budgets.crash += longer;
+            self.budgets.handover = longer;
+        }
+    }
+
+    /// Whether links of the active driver have failed, and it may reach no replica of some group.
+    fn may_need_other_driver(&self, cluster: &Cluster) -> bool {
+        let nodes = || self.faults.nodes.iter();
+        self.faults.drivers.len() > 1
+            && nodes().any(|it| it.link(self.active) != Working)
+            && nodes().filter(|it| !it.works_with(self.active)).count()
+                >= cluster.scenario().cluster.replicas as usize
+    }
+
+    fn on_change(&mut self, cluster: &Cluster, old: &Faults) {
+        let (now, budgets, new) = (cluster.now(), self.budgets, self.faults.clone());
+        let was_quiet =
+            now >= self.recovering.0 && !old.has_partial_faults() && !new.has_partial_faults();
+        if (old.is_store_down, old.store_delay, old.has_old_release)
+            != (new.is_store_down, new.store_delay, new.has_old_release)
+        {
+            self.allow(now, None, budgets.recovery, old.is_store_down);
+        }
+        for (index, (old, driver)) in old
+            .drivers
+            .iter()
+            .zip(&new.drivers)
+            .enumerate()
+            .filter(|(_, (old, new))| old != new)
+        {
+            let is_hit = index == self.active && old.health != driver.health;
+            let has_standby = new.drivers.contains(&DriverFaults::default());
+            let is_replaced_in_time =
+                driver.health == Down && was_quiet && has_standby && budgets.can_renew_in_takeover;
+            let budget = if driver.health == Blocked {
+                budgets.slow_recovery
+            } else {
+                budgets.recovery
+            };
+            self.allow(now, None, budget, is_hit && !is_replaced_in_time);
+
+            if is_hit {
+                self.takeover_until =
+                    now + cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+            }
+        }
+        let added = NodeFaults {
+            is_leaving: true,
+            ..NodeFaults::default()
+        };
+        let was_any_up = old.nodes.iter().any(|it| it.works_with(self.active));
+        for (index, new) in new.nodes.iter().enumerate() {
+            let old = old.nodes.get(index).unwrap_or(&added);
+            let (budget, interrupts) = match () {
+                () if old == new => continue,
+                () if old.links != new.links => (
+                    budgets.slow_recovery,
+                    old.link(self.active) != new.link(self.active) || old.stops != new.stops,
+                ),
+                () if old.stops != new.stops => (budgets.crash, true),
+                () if old.is_paused || matches!(old.health, Unreliable | Blocked) => {
+                    (budgets.recovery, true)
+                }
+                () if old.clock != new.clock => {
+                    self.nodes[index].extend(now + budgets.heartbeat, true);
+                    (budgets.recovery, false)
+                }
+                // A driver without nodes does not become active.
+                () if !was_any_up => (budgets.recovery, false),
+                () => (
+                    2 * budgets.grant + cluster.scenario().failures.join_ms * MICROS_PER_MILLI,
+                    false,
+                ),
+            };
+            self.allow(now, Some(index), budget, interrupts);
+            if old.links != new.links
+                || self.faults.has_partial_faults()
+                || now < self.cluster.delays_until
+            {
+                // Any node can decide which driver is active, and how long that waits for lost leases.
+                self.cluster.extend(now + budgets.slow_recovery, false);
+            }
+        }
+    }
+
+    pub fn after_step(&mut self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
+        if mem::take(&mut self.may_change) {
+            self.update_faults(cluster);
+        }
+        if mem::take(&mut self.have_replicas_moved) {
+            self.find_unassigned(cluster);
+        }
+        if !self.ended.is_empty() {
+            let ended = mem::take(&mut self.ended);
+            self.check_outages(cluster, ended.into_iter())?;
+        }
+        if !mem::take(&mut self.is_sample_due) {
             return Ok(());
         }
-        if cluster.has_link_faults() {
+        let demanded = self.demanded_groups(cluster);
+        if demanded > 0 {
             counts.count(Invariant::ServedInTime);
         }
-        let can_serve = |name: &&NodeName| {
-            (self.history_of(cluster, name)).is_some_and(|(_, it)| it.can_serve.was(true, since))
-        };
-        for (group, unserved) in cluster
-            .serving()
-            .unserved()
-            .filter(|(_, it)| it.since <= since)
-        {
-            let replicas = cluster.catalog().assignment(group).stable;
-            let mut voters = replicas
-                .iter()
-                .filter(|replica| replica.is_voter)
-                .map(|replica| &replica.name);
-            if let Some(replica) = voters.find(can_serve) {
-                return check_failed(
-                    Invariant::ServedInTime,
-                    Some(group),
-                    format!(
-                        "a driver, the store and {replica} could work together since {}",
-                        format_clock(since / MICROS_PER_MILLI)
-                    ),
-                    format!(
-                        "no node has served the group from {} to {}",
-                        format_clock(unserved.since / MICROS_PER_MILLI),
-                        format_clock(now / MICROS_PER_MILLI)
-                    ),
-                );
-            }
+        if self.has_begun_faults && cluster.healed_at().is_none() {
+            let interval_ms = cluster.scenario().timings.safe_time_ms;
+            self.partition_time.total_ms += cluster.group_count() * interval_ms;
+            self.partition_time.demanded_ms += demanded * interval_ms;
         }
-        Ok(())
-    }
-
-    /// Checks that new leases go to reliable nodes, unless the previous holder has proposed its
-    /// successor.
-    pub fn on_stored(
-        &self,
-        cluster: &Cluster,
-        update: &LeaseUpdate,
-        message_log: &MessageLog,
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        let now = cluster.now();
-        let window_start = now.saturating_sub(ABSENCE_WINDOW);
-        // A driver that has started since may have missed earlier absences.
-        let is_informed = self.disturbed_at.max(self.impaired_at) + MAX_MESSAGE_DELAY <= now;
-        if self.driver_started_at > window_start || !is_informed {
-            return Ok(());
-        }
-        let unreliable = (cluster.nodes().iter().zip(&self.nodes))
-            .filter(|(_, history)| history.is_unreliable(now))
-            .filter_map(|(node, _)| node.id());
-        let unreliable: Vec<NodeId> = unreliable.collect();
-        if unreliable.is_empty() {
-            return Ok(());
-        }
-        let is_reliable = |name: &NodeName| {
-            self.history_of(cluster, name)
-                .is_some_and(|(node, history)| {
-                    let id = node.id();
-                    let is_healthy =
-                        id.is_some_and(|id| history.is_healthy_since(id, window_start));
-                    is_healthy
-                        && history.absences.is_empty()
-                        && !(self.lost_by_driver.values()).any(|(_, lost)| lost.contains(name))
-                        && history.is_draining.was(false, window_start)
-                })
-        };
-        for change in update.changes.iter() {
-            let (Some(new), old) = (&change.new, &change.old) else {
-                continue;
-            };
-            let is_proposed = old
-                .as_ref()
-                .is_some_and(|old| !old.prolongable && message_log.is_stop_requested(old));
-            let is_new = old.as_ref().is_none_or(|old| old.start != new.start);
-            if is_proposed || !is_new {
-                continue;
-            }
-            let assignment = cluster.catalog().assignment(new.group);
-            let Some(better) =
-                candidates(&assignment, cluster.topology()).find(|name| is_reliable(name))
-            else {
-                continue;
-            };
-            counts.count(Invariant::ReliableHolder);
-            if unreliable.contains(&new.holder_id) {
-                return check_failed(
-                    Invariant::ReliableHolder,
-                    Some(new.group),
-                    format!(
-                        "{} had a wrong clock or left the topology {MAX_ABSENCES} times within a minute, \
-                         and {better} was reliable",
-                        new.holder_name
-                    ),
-                    format!("a driver stored {}", describe_lease(Some(new))),
-                );
-            }
-        }
-        Ok(())
-    }
-
-    pub fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
-        // On a slow store, a takeover costs leases.
-        if matches!(
-            call.request,
-            StoreRequest::TakeEpoch {
-                heartbeat: None,
-                ..
-            }
-        ) {
-            self.disturbed_at = cluster.now();
-        }
-        self.request = match call.request {
-            StoreRequest::TakeEpoch {
-                expected_epoch,
-                heartbeat,
-                ..
-            } => Some((call.driver, expected_epoch > 0 && heartbeat.is_some())),
-            StoreRequest::Write(_) | StoreRequest::Heartbeat { .. } => Some((call.driver, false)),
-            _ => None,
-        };
-    }
-
-    /// Checks that a driver has taken over only after the takeover time without a heartbeat.
-    pub fn on_reply(
-        &mut self,
-        cluster: &Cluster,
-        reply: &StoreReply,
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        let stored = matches!(reply, StoreReply::Committed(_) | StoreReply::Written { .. });
-        let Some((driver, is_takeover)) = self.request.take().filter(|_| stored) else {
-            return Ok(());
-        };
-        let now = cluster.now();
-        let last = self.heartbeat_at.replace(now);
-        // After a restore, a heartbeat can have the revision of a lost one that a standby has seen.
-        let is_restored = self.restored_at.is_some_and(|at| {
-            at.max(self.impaired_at).max(self.disturbed_at) + MAX_MESSAGE_DELAY > now
-        });
-        let (true, Some(last)) = (is_takeover && !is_restored, last) else {
-            return Ok(());
-        };
-        counts.count(Invariant::HealthyDriverKept);
-        let takeover = cluster.scenario().takeover_ms();
-        // Drivers measure time in whole milliseconds.
-        if now + MICROS_PER_MILLI >= last + takeover * MICROS_PER_MILLI {
-            return Ok(());
-        }
-        check_failed(
-            Invariant::HealthyDriverKept,
-            None,
-            format!(
-                "a heartbeat was stored at {}",
-                format_clock(last / MICROS_PER_MILLI)
-            ),
-            format!(
-                "{} took over at {}",
-                Process::Driver(driver),
-                format_clock(now / MICROS_PER_MILLI)
-            ),
+        self.check_outages(
+            cluster,
+            cluster
+                .serving()
+                .unserved()
+                .map(|(group, it)| (group, it.since, it.last_server)),
         )
     }
 
-    /// The store may have lost heartbeats.
-    pub fn on_store_crash(&mut self) {
-        self.heartbeat_at = None;
+    fn find_unassigned(&mut self, cluster: &Cluster) {
+        let now = cluster.now();
+        for node in cluster.nodes() {
+            let served = node
+                .replica(now)
+                .into_iter()
+                .flat_map(|(it, time)| it.served_rows(time));
+            let lost =
+                served.filter(|row| !replicas_of(cluster, row.group()).contains(&node.index));
+            self.unassigned
+                .extend(lost.map(|row| (row.group(), now + self.budgets.last_expiry)));
+        }
     }
 
-    pub fn on_writes_lost(&mut self, now: Micros) {
-        (self.heartbeat_at, self.restored_at) = (None, Some(now));
+    /// Number of groups that are served, and that no fault may interrupt now.
+    fn demanded_groups(&self, cluster: &Cluster) -> u64 {
+        let now = cluster.now();
+        if now <= self.cluster.interrupts_until {
+            return 0;
+        }
+        let nodes = self
+            .nodes
+            .iter()
+            .zip(cluster.nodes())
+            .filter(|(it, node)| now <= it.interrupts_until && !node.is_paused());
+        let excused: usize = nodes
+            .filter_map(|(_, node)| node.replica(now))
+            .map(|(it, time)| it.served_rows(time).count())
+            .sum();
+        cluster
+            .group_count()
+            .saturating_sub((cluster.unserved_count() + excused) as u64)
+    }
+
+    fn check_outages(
+        &mut self,
+        cluster: &Cluster,
+        outages: impl Iterator<Item = Outage>,
+    ) -> CheckResult {
+        let now = cluster.now();
+        let is_impaired = self.faults.has_partial_faults();
+        let max_gap = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI / 2;
+        for (group, since, server) in outages {
+            let allowance = server
+                .and_then(|it| self.nodes.get(usize::from(it.node)))
+                .copied()
+                .unwrap_or_default();
+            let is_explained = server.is_none_or(|it| it.is_planned)
+                || self.unassigned.get(&group) >= Some(&since)
+                || since
+                    <= allowance
+                        .interrupts_until
+                        .max(self.cluster.interrupts_until);
+            let mut first = since;
+            if is_impaired && server.is_some_and(|it| !it.is_planned) {
+                let (begin, end) = self.repeated.get_or_default(group);
+                first = if since < *end + max_gap {
+                    *begin
+                } else {
+                    since
+                };
+                (*begin, *end) = (first, now);
+            }
+            let budget = match server {
+                _ if is_impaired || !self.budgets.is_latency_steady => self.budgets.slow_recovery,
+                None => self.budgets.grant,
+                Some(_) => self.budgets.handover,
+            };
+            let until = (first + budget)
+                .max(allowance.delays_until)
+                .max(self.cluster.delays_until);
+            if is_explained && now <= until {
+                continue;
+            }
+            let replicas = replicas_of(cluster, group);
+            let until = replicas
+                .iter()
+                .filter_map(|it| self.nodes.get(*it))
+                .fold(until, |until, it| until.max(it.delays_until));
+            let why =
+                if !is_explained && server.is_some_and(|it| replicas.contains(&it.node.into())) {
+                    "no injected fault explains an interruption at that time".to_owned()
+                } else if now > until && self.can_serve(cluster, &replicas) {
+                    format!(
+                        "a driver, the store and a replica work, and its budget ended at {}",
+                        format_true_time(until)
+                    )
+                } else {
+                    continue;
+                };
+            let (from, to) = (format_true_time(first), format_true_time(now));
+            let what = match first < since {
+                true => format!("{group} was interrupted at each renewal from {from} to {to}"),
+                false => format!("no node has served {group} from {from} to {to}"),
+            };
+            return check_failed(Invariant::ServedInTime, Some(group), what, why);
+        }
+        Ok(())
+    }
+
+    fn can_serve(&self, cluster: &Cluster, replicas: &[usize]) -> bool {
+        // Ignite's driver keeps to any node in the topology.
+        let is_promised =
+            cluster.scenario().rules().tracks_node_health || !self.faults.has_partial_faults();
+        is_promised
+            && !self.faults.driver(self.active).is_watch_late
+            && self.faults.can_serve(replicas)
     }
 }
 
-/// Whether an operation may prevent renewals although the cluster reports no fault afterwards.
-fn disturbs(action: Action, rules: Rules) -> bool {
-    // A renewal has to wait for the write of a denial.
-    (action == Action::Resign && rules.writes_only_at_ticks)
-        || matches!(
-            action,
-            Action::ConcurrentWrite
-                | Action::DeleteKeys
-                | Action::RestoreStore
-                | Action::Compact
-                | Action::MoveAssignments
-                | Action::AddNode
-                | Action::RemoveNode
-                | Action::ResumeNode
-                | Action::CrashDriver
-                | Action::RestartDriver
-                | Action::Upgrade
-        )
+/// Indexes of the nodes that may hold the lease of a group.
+pub(super) fn replicas_of(cluster: &Cluster, group: GroupId) -> Vec<usize> {
+    let replicas = cluster.catalog().assignment(group).stable;
+    let voters = replicas.iter().filter(|it| it.is_voter);
+    voters
+        .filter_map(|it| Some(cluster.node(&it.name)?.index))
+        .collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::cluster::context::Micros;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::members::MemberState;
 use crate::cluster::scenario::Process;
@@ -23,12 +23,11 @@ use crate::sim::transcript::format_time;
 /// that the driver sent before have arrived by then, or never will.
 const TOPOLOGY_RETENTION: Micros = 600_000_000;
 
-/// Number of accepted leases kept per group, those with the latest starts. Drivers can't publish
-/// earlier ones any more.
-const MAX_ACCEPTED: usize = 4;
+/// How long an offer is kept after its expiration, milliseconds. The clock of its node may be behind.
+const OFFER_RETENTION_MS: u64 = 60_000;
 
-/// The same for Ready. Several nodes can be ready for one lease, and a restored store brings earlier leases back.
-const MAX_READY: usize = 64;
+/// Number of acceptances and of Ready kept per group, those with the latest starts. A restored store brings earlier leases back.
+const MAX_ANSWERS: usize = 64;
 
 /// The messages that have reached each process.
 #[derive(Debug, Default)]
@@ -46,20 +45,27 @@ pub(crate) struct MessageLog {
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
     /// The nodes that have ever been draining.
     drained: SortedSet<NodeName>,
+    /// The names of the nodes that have been ready.
+    names: SortedMap<NodeId, NodeName>,
 }
 
 impl MessageLog {
-    pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+    pub fn before_event(&mut self, event: &Event) {
         if let Event::Node { index, inputs, .. } = event {
             for input in inputs {
                 if let replica::Input::Offered { offer, .. } = input {
-                    self.on_offer(cluster.now(), *index, offer);
+                    self.on_offer(*index, offer);
                 }
             }
         }
     }
 
-    pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+    pub fn on_cluster_event(
+        &mut self,
+        cluster: &Cluster,
+        event: &ClusterEvent,
+        has_old_release: bool,
+    ) {
         match event {
             ClusterEvent::Topology(index, topology) => {
                 let received = self.topologies.get_or_default(*index);
@@ -69,20 +75,27 @@ impl MessageLog {
                     received.pop_front();
                 }
             }
-            ClusterEvent::OfferReceived(index, offer) => {
-                self.on_offer(cluster.now(), *index, offer)
-            }
+            ClusterEvent::OfferReceived(index, offer) => self.on_offer(*index, offer),
             ClusterEvent::Ready(ready) => {
+                let node = cluster
+                    .nodes()
+                    .iter()
+                    .find(|it| it.id() == Some(ready.node));
+                self.names
+                    .extend(node.map(|it| (ready.node, it.name.clone())));
                 for lease in ready.leases.iter() {
                     let known = self.ready.get_or_insert_with(lease.group, Vec::new);
-                    insert_latest(known, (lease.start, ready.node), MAX_READY);
+                    insert_latest(known, (lease.start, ready.node));
                 }
             }
             ClusterEvent::Done(_, id, until) => {
                 self.done_until.insert(*id, *until);
             }
             ClusterEvent::StopRequested(stop) => {
-                self.stops.insert((stop.group, stop.holder, stop.start));
+                // Packets of older versions have no start.
+                let is_old = cluster.scenario().exchange.nodes > 0 && has_old_release;
+                self.stops
+                    .insert((stop.group, stop.holder, stop.start.filter(|_| !is_old)));
             }
             ClusterEvent::MemberState(name, MemberState::Draining | MemberState::Removing) => {
                 self.drained.insert(name.clone());
@@ -91,9 +104,9 @@ impl MessageLog {
         }
     }
 
-    fn on_offer(&mut self, now: Micros, node: usize, offer: &LeaseGranted) {
+    fn on_offer(&mut self, node: usize, offer: &LeaseGranted) {
         let offers = self.offers.entry((node, offer.group)).or_default();
-        offers.retain(|known| known.expiration.physical() * MICROS_PER_MILLI > now);
+        offers.retain(|known| known.expiration.plus_millis(OFFER_RETENTION_MS) > offer.sent);
         match offers.iter_mut().find(|known| known.start == offer.start) {
             // A driver that has taken over may repeat the offer with a later time than the
             // driver that made it. The earlier time is exact.
@@ -154,6 +167,11 @@ impl MessageLog {
             .any(|stop| self.stops.contains(&stop))
     }
 
+    /// The name of a node that has been ready.
+    pub fn name_of(&self, id: NodeId) -> Option<&NodeName> {
+        self.names.get(&id)
+    }
+
     /// Whether a node is or was draining.
     pub fn has_drained(&self, name: &NodeName) -> bool {
         self.drained.contains(name)
@@ -189,16 +207,13 @@ impl MessageLog {
             return fail(Invariant::AnsweredAcceptance, first);
         };
         // `previous` is not the predecessor of this lease if a later lease was offered since, or if the
-        // offer was repeated and `previous` is this lease itself.
+        // offer was repeated and `previous` is this lease itself or a later one.
         let is_latest = offers.iter().all(|other| other.start <= offer.start);
-        let previous = previous.filter(|lease| is_latest && lease.start != answer.start);
+        let previous = previous.filter(|lease| is_latest && lease.start < answer.start);
         let expiration = previous.map(|lease| lease.expiration);
         if let Some(until) = expiration.max(offer.predecessor_expiration) {
             counts.count(Invariant::AcceptanceWaits);
-            if !answer
-                .sent
-                .after(until, cluster.scenario().timings.max_skew_ms)
-            {
+            if answer.sent.physical() <= until.physical() + cluster.scenario().timings.max_skew_ms {
                 let first = match previous.filter(|lease| lease.expiration == until) {
                     Some(lease) => {
                         format!("the previous lease was {}", describe_lease(Some(lease)))
@@ -212,17 +227,17 @@ impl MessageLog {
             }
         }
         let accepted = self.accepted.get_or_insert_with(group, Vec::new);
-        insert_latest(accepted, (answer.start, answer.node), MAX_ACCEPTED);
+        insert_latest(accepted, (answer.start, answer.node));
         Ok(())
     }
 }
 
-/// Inserts a value into an ascending list, and keeps the last `max` values.
-fn insert_latest<T: Ord>(list: &mut Vec<T>, value: T, max: usize) {
+/// Inserts a value into an ascending list, and keeps the last [`MAX_ANSWERS`].
+fn insert_latest<T: Ord>(list: &mut Vec<T>, value: T) {
     if let Err(position) = list.binary_search(&value) {
         list.insert(position, value);
     }
-    if list.len() > max {
+    if list.len() > MAX_ANSWERS {
         list.remove(0);
     }
 }

@@ -1,22 +1,27 @@
 //! [`Checker`]: checks the invariants at every event of a simulation.
 //!
-//! The checker trusts neither drivers nor nodes. It reads each batch back from the store, records
+//! The checker trusts neither drivers nor nodes. It sends requests as a client does, reads each batch back from the store, records
 //! the messages that reach each process, and compares clocks with true time.
 //!
 //! | module | checks |
 //! |---|---|
+//! | `clients` | the guards that nodes give, and writes with their tokens |
+//! | `availability` | each time in which a partition is not served, against the injected `faults` and their `budgets` |
+//! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
-//! | `serving` | which nodes serve a group |
 //! | `tracker` | the order in which nodes see leases begin and end |
-//! | `availability` | renewals, offers and takeovers while faults last |
-//! | `liveness` | recovery after the end of all faults |
+//! | `leadership` | takeovers and heartbeats |
 
 mod availability;
-mod liveness;
+mod budgets;
+mod clients;
+mod faults;
+mod leadership;
 mod messages;
-mod serving;
+mod quiet;
+
 mod stored;
 mod tracker;
 mod transitions;
@@ -27,18 +32,20 @@ use crate::cluster::context::Micros;
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::diff::LeaseUpdate;
-use crate::placement::messages::StoreReply;
+use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
 use crate::placement::rules::Rules;
 use crate::sim::check::availability::AvailabilityCheck;
-use crate::sim::check::liveness::LivenessCheck;
+use crate::sim::check::clients::Clients;
+use crate::sim::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::sim::check::messages::MessageLog;
-use crate::sim::check::serving::{ServingCheck, check_done};
+use crate::sim::check::quiet::QuietCheck;
 use crate::sim::check::stored::StoreModel;
 use crate::sim::check::tracker::TrackerLog;
 use crate::sim::check::violation::{CheckCounts, CheckResult, check_failed};
 use crate::sim::observer::Observer;
 
-pub use crate::sim::check::liveness::{liveness_bound, max_recovery_time};
+pub use crate::sim::check::availability::PartitionTime;
+pub use crate::sim::check::budgets::Budgets;
 pub use crate::sim::check::violation::{Invariant, Violation};
 
 /// The checker of one run. It keeps the first violation.
@@ -46,12 +53,15 @@ pub use crate::sim::check::violation::{Invariant, Violation};
 pub struct Checker {
     rules: Rules,
     store_model: StoreModel,
-    serving: ServingCheck,
+    clients: Clients,
     tracker_log: TrackerLog,
     message_log: MessageLog,
     /// Highest revision that the store has reported in a reply or a watch event.
     acknowledged: Revision,
-    liveness: LivenessCheck,
+    leadership: LeadershipCheck,
+    /// The request that the store is executing, and its driver.
+    request: Option<(usize, DriverRequest)>,
+    quiet: QuietCheck,
     availability: AvailabilityCheck,
     counts: CheckCounts,
     violation: Option<Violation>,
@@ -66,6 +76,8 @@ impl Checker {
                 .watched_batch()
                 .map(StoreModel::with_snapshot)
                 .unwrap_or_default(),
+            clients: Clients::new(cluster),
+            availability: AvailabilityCheck::new(cluster),
             ..Self::default()
         }
     }
@@ -83,6 +95,11 @@ impl Checker {
     /// For each invariant that the model keeps, the number of checks that could have failed.
     pub fn checks(&self) -> impl Iterator<Item = (Invariant, u64)> {
         (self.counts.counts()).filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
+    }
+
+    /// For how much of the time with faults the checker has demanded service.
+    pub(crate) fn partition_time(&self) -> PartitionTime {
+        self.availability.partition_time
     }
 
     /// Records an error or a panic of the code under test.
@@ -113,10 +130,9 @@ impl Checker {
 
 impl Observer for Checker {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        self.message_log.before_event(cluster, event);
-        self.serving.before_event(cluster, event);
-        let result = self.availability.before_event(cluster, event, &self.counts);
-        self.record(cluster, result);
+        self.message_log.before_event(event);
+        self.clients.before_event(cluster, event);
+        self.availability.before_event(cluster, event);
         match event {
             Event::Replied {
                 reply: StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
@@ -135,31 +151,64 @@ impl Observer for Checker {
     fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
         self.store_model.on_request(store, call);
         self.availability.on_request(cluster, call);
+        self.request = DriverRequest::of(call).map(|it| (call.driver, it));
+        if let StoreRequest::Write(write) = &call.request {
+            let result = self.quiet.on_write(
+                cluster,
+                write,
+                call.sent_at,
+                &self.availability,
+                &self.counts,
+            );
+            self.record(cluster, result);
+        }
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
         let result = (self.store_model).on_reply(store, reply, &self.message_log, &self.counts);
         self.record(cluster, result);
-        let result = self.availability.on_reply(cluster, reply, &self.counts);
-        self.record(cluster, result);
+        if let (
+            Some((driver, request)),
+            StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
+        ) = (self.request.take(), reply)
+        {
+            let mut result =
+                self.leadership
+                    .on_committed(cluster, (driver, request), *revision, &self.counts);
+            if matches!(request, DriverRequest::Takeover(_)) {
+                result = result.and(self.quiet.on_takeover(
+                    cluster,
+                    driver,
+                    &self.availability,
+                    &self.counts,
+                ));
+            }
+            self.record(cluster, result);
+            self.availability.on_driver_write(cluster.now(), driver);
+        }
     }
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let result = (self.store_model).on_stored(cluster, update, &self.message_log, &self.counts);
         self.record(cluster, result);
-        let result =
-            (self.availability).on_stored(cluster, update, &self.message_log, &self.counts);
+        let result = self.quiet.on_stored(
+            cluster,
+            update,
+            &self.availability,
+            &self.message_log,
+            &self.counts,
+        );
         self.record(cluster, result);
-        self.liveness.on_stored(cluster, update);
     }
 
     fn on_concurrent_write(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        self.leadership.on_revision(store.revision().unwrap_or(0));
         let result = self.store_model.on_concurrent_write(store);
         self.record(cluster, result);
     }
 
     fn on_store_crash(&mut self, cluster: &Cluster, store: &dyn Metastorage, kept: Revision) {
-        self.availability.on_store_crash();
+        self.leadership.on_writes_lost(kept);
         self.counts.count(Invariant::NothingLost);
         let result = if kept < self.acknowledged {
             check_failed(
@@ -176,18 +225,30 @@ impl Observer for Checker {
 
     fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.acknowledged = self.acknowledged.min(store.revision().unwrap_or(0));
-        self.availability.on_writes_lost(cluster.now());
+        self.leadership
+            .on_writes_lost(store.revision().unwrap_or(0));
         self.store_model.on_writes_lost(cluster, store);
         self.tracker_log.on_writes_lost(cluster);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
-        self.message_log.on_cluster_event(cluster, event);
-        self.availability.on_cluster_event(event);
+        self.message_log
+            .on_cluster_event(cluster, event, self.availability.faults.has_old_release);
+        match event {
+            ClusterEvent::OperationExecuted(operation) => {
+                self.quiet.on_operation(cluster.now(), operation)
+            }
+            ClusterEvent::NodeDown(name) => {
+                self.quiet.on_node_down(cluster, name, &self.availability)
+            }
+            ClusterEvent::DriverUp(_) => self.quiet.on_driver_up(),
+            _ => {}
+        }
+        self.availability.on_cluster_event(cluster, event);
         let result = match event {
             ClusterEvent::LeasesApplied(index, id, update, changes) => {
                 let (node, counts) = ((*index, *id), &self.counts);
-                self.serving.on_applied(cluster, *index, *id, update);
+                self.clients.on_applied(cluster, *index, *id, update);
                 let received =
                     (self.store_model).check_received(cluster, *index, *id, update, counts);
                 received.and((self.tracker_log).on_changes(
@@ -198,23 +259,38 @@ impl Observer for Checker {
                     counts,
                 ))
             }
+            ClusterEvent::Driver(driver, DriverEvent::BatchStored { revision, .. }) => {
+                self.store_model.on_acknowledged(*driver, *revision)
+            }
             ClusterEvent::OfferAnswered(node, answer) => {
                 let previous = self.store_model.last_accepted_lease(answer.group);
 
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
-            ClusterEvent::Done(node, _, until) => check_done(cluster, *node, *until, &self.counts),
+            ClusterEvent::Done(node, _, until) => {
+                self.clients.on_done(cluster, *node, *until, &self.counts)
+            }
+            ClusterEvent::LongRequests(node, guards, end) => guards.iter().try_for_each(|guard| {
+                self.clients
+                    .write(cluster, *node, *guard, *end, &self.counts)
+            }),
             _ => Ok(()),
         };
         self.record(cluster, result);
     }
 
+    fn send_requests(&mut self, cluster: &mut Cluster) {
+        let result = self.clients.send_requests(cluster, &self.counts);
+        self.record(cluster, result);
+    }
+
     fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
-        self.availability.after_step(cluster);
-        let result = self.serving.check(cluster, &self.counts);
+        let result = self.availability.after_step(cluster, &self.counts);
         self.record(cluster, result);
-        let result = (self.liveness).check(cluster, self.store_model.batch(), &self.counts);
+        let result = self
+            .quiet
+            .check_moves(cluster, &self.availability, &self.counts);
         self.record(cluster, result);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use crate::cluster::Cluster;
-use crate::cluster::context::MICROS_PER_MILLI;
+use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{StoreCall, WatchedBatch};
 use crate::cluster::scenario::Process;
 use crate::codec::delta::DeltaLog;
@@ -14,6 +14,7 @@ use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::sorted::SortedMap;
@@ -65,8 +66,12 @@ pub(crate) struct StoreModel {
     lost_until: u64,
     /// Whether a crash may undo a deletion of keys, or keys are missing.
     is_incomplete: bool,
+    /// Whether the store was restored to a state with missing keys. Only the next write shows which batch that is.
+    is_latest_unknown: bool,
     /// The last delta that was stored while keys were missing, as its driver wrote it. The watch may fail to read it.
     unread: Option<StoredBatch>,
+    /// The newest batch that each driver has sent to the store, with the true time of that and its own time.
+    sent: SortedMap<usize, (Micros, HybridTimestamp, LeaseBatch)>,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +82,18 @@ struct StoredBatch {
     batch: LeaseBatch,
     /// What the history of the changed groups was before. If a crash undoes the write, it is restored.
     previous_history: Vec<(GroupId, Option<GroupHistory>)>,
+}
+
+impl StoredBatch {
+    fn of(revision: Revision, delta_log: &DeltaLog) -> Self {
+        Self {
+            revision,
+            snapshot_revision: delta_log.snapshot_revision(),
+            delta_index: delta_log.delta_index(),
+            batch: delta_log.batch().clone(),
+            previous_history: Vec::new(),
+        }
+    }
 }
 
 impl StoreModel {
@@ -112,6 +129,9 @@ impl StoreModel {
         if let Some(unread) = unread {
             self.latest = unread;
         }
+        self.is_latest_unknown |= store
+            .revision()
+            .is_ok_and(|last| last < self.latest.revision);
         // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
         if let Ok(state) = record::read(store, None) {
             let StoredState {
@@ -121,19 +141,9 @@ impl StoreModel {
                 ..
             } = state.unwrap_or_default();
             self.required_version = required_version;
-            self.latest = StoredBatch {
-                revision,
-                snapshot_revision: delta_log.snapshot_revision(),
-                delta_index: delta_log.delta_index(),
-                batch: delta_log.batch().clone(),
-                previous_history: Vec::new(),
-            };
+            self.is_latest_unknown = false;
+            self.latest = StoredBatch::of(revision, &delta_log);
         }
-    }
-
-    /// The stored leases.
-    pub fn batch(&self) -> &LeaseBatch {
-        &self.latest.batch
     }
 
     /// The last lease of a group that was accepted and has ended.
@@ -145,6 +155,14 @@ impl StoreModel {
         self.pending_write = None;
         if let StoreRequest::Write(write) = &call.request {
             self.epoch = epoch_revision(store);
+            if self
+                .sent
+                .get(&call.driver)
+                .is_none_or(|(at, ..)| *at <= call.sent_at)
+            {
+                self.sent
+                    .insert(call.driver, (call.sent_at, write.time, write.batch.clone()));
+            }
             // A driver may have deleted the remains, or a crash may have undone a deletion.
             if self.is_incomplete {
                 self.reload(store);
@@ -202,7 +220,9 @@ impl StoreModel {
             );
         }
         let delta_log = &write.delta_log;
-
+        if mem::take(&mut self.is_latest_unknown) {
+            self.latest = StoredBatch::of(write.previous_revision, delta_log);
+        }
         let (snapshot, deltas) = (self.latest.snapshot_revision, self.latest.delta_index);
         // A renewal can replace the last delta, so the number of deltas does not identify the state.
         let (last, previous) = (self.latest.revision, write.previous_revision);
@@ -269,6 +289,27 @@ impl StoreModel {
             compare(*revision, &write.batch, stored.delta_log.batch())?;
         }
         Ok(())
+    }
+
+    /// Checks a write that a driver takes for stored at a revision.
+    pub fn on_acknowledged(&self, driver: usize, revision: Revision) -> CheckResult {
+        let sent = self.sent.get(&driver).filter(|(_, time, batch)| {
+            time.physical() > self.lost_until && batch.len() <= MAX_EXHAUSTIVE_LEASES
+        });
+        if revision != self.latest.revision
+            || sent.is_none_or(|(.., batch)| *batch == self.latest.batch)
+        {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::NoLostUpdate,
+            None,
+            format!(
+                "{} takes revision {revision} for its batch",
+                Process::Driver(driver)
+            ),
+            "that revision has other leases",
+        )
     }
 
     pub fn on_concurrent_write(&mut self, store: &dyn Metastorage) -> CheckResult {

@@ -169,6 +169,10 @@ impl Transition<'_> {
         if old.accepted && old.expiration > write.write.time {
             return self.fail(Invariant::NoLostUpdate);
         }
+        // The group's next lease may start at any later time.
+        if old.accepted && old.expiration.physical() + self.skew >= write.write.time.physical() {
+            return self.fail(Invariant::DisjointLeases);
+        }
         Ok(())
     }
 
@@ -188,7 +192,9 @@ impl Transition<'_> {
             let log = self.message_log;
             if !log.is_stop_requested(old)
                 && !log.has_drained(&old.holder_name)
-                && log.ready_after(old).next().is_none()
+                && !log
+                    .ready_after(old)
+                    .any(|node| log.name_of(node) == new.proposed_candidate.as_ref())
             {
                 let first =
                     "no node had requested the end of this lease, or was ready for the next one";
@@ -241,12 +247,16 @@ impl Transition<'_> {
         if latest.is_some() {
             self.counts.count(Invariant::StartsIncrease);
         }
-        if latest.is_some_and(|latest| new.start <= latest) {
+        // A start moves the clock of its holder, so it must be a time that some clock can show.
+        let is_ahead = self
+            .write
+            .is_some_and(|it| new.start.physical() > it.write.time.physical() + self.skew);
+        if is_ahead || latest.is_some_and(|latest| new.start <= latest) {
             return self.fail(Invariant::StartsIncrease);
         }
         if let Some(last) = self.last_accepted() {
             self.counts.count(Invariant::PrimaryKept);
-            if last.expiration.after(new.start, self.skew) {
+            if last.expiration.physical() > new.start.physical() + self.skew {
                 return self.fail_after(Invariant::PrimaryKept, last, "");
             }
         }
@@ -258,7 +268,7 @@ impl Transition<'_> {
         if !ready.any(|node| node == new.holder_id) {
             return self.fail(Invariant::AnsweredAcceptance);
         }
-        self.check_holder_is_up(new, Invariant::ReachableHolder)?;
+        self.check_holder_is_up(new, Invariant::AnsweredAcceptance)?;
         self.check_disjoint(new)
     }
 
@@ -278,7 +288,7 @@ impl Transition<'_> {
         let stored_done = self
             .write
             .and_then(|it| it.stored_done.get(&last.holder_id));
-        let why = if new.start.after(last.expiration, self.skew) {
+        let why = if new.start.physical() > last.expiration.physical() + self.skew {
             return Ok(());
         } else if new.start <= last.expiration {
             ""

@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use crate::cluster::context::Micros;
+use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
 use crate::placement::rules::Rules;
-use crate::sim::transcript::{format_time, short_id};
+use crate::sim::transcript::{format_clock, format_time, short_id};
 
 /// Up to this number of leases, each check covers all of them. Above it, a check covers the leases
 /// that an event concerns, and only samples the others.
@@ -41,23 +41,36 @@ macro_rules! invariants {
 }
 
 invariants! {
+    OneServer "one-server"
+        "guards of two nodes for one partition are never valid together",
+    TokensGrow "tokens-grow"
+        "a new token is later than the previous one, and than the last write with that one",
+    NotFenced "not-fenced"
+        "a write within the deadline of its guard is never fenced off",
+    ServedInTime "served-in-time"
+        "a partition is unserved only while faults leave no working driver, store and replica for it, \
+         plus their budget",
+    DrainsEnd "drains-end"
+        "without faults, a draining node gives up all leases that another node can take",
+    EvenShares "even-shares"
+        "without faults, nodes that have all replicas get even shares of the leases",
+    Quiet "quiet"
+        "without faults, no driver takes over, and leases move only on request or for even shares",
     DisjointLeases "disjoint-leases"
         "accepted leases of a group do not overlap: the time between them exceeds the maximum clock \
          skew, unless the first holder was done and that is stored",
     PrimaryKept "primary-kept"
-        "no lease starts at a time for which `primary` can have named the previous holder",
+        "no lease starts at a time for which `primary` can have named the previous holder, or no holder",
     FinalDone "final-done"
         "a node is done with a lease only when no request runs under it, and no step of its clock can make it \
          valid again",
-    OneServer "one-server"
-        "at most one node serves a group at any true time",
     RightToServe "right-to-serve"
-        "a node serves a group only by an accepted lease of its own id that it has received from the \
-         store and that has started and not expired on its clock",
+        "a node gives a guard only under an accepted lease of its own id that it has received and that \
+         has started, and the deadline is not after its expiration on any clock",
+    RightTime "right-time"
+        "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back",
     Routed "routed"
         "while a node serves a group, the look-up for requests names that node",
-    TokensGrow "tokens-grow"
-        "the start of the lease under which a group is served never goes back",
     StartsIncrease "starts-increase"
         "each new lease of a group starts after the previous one, and the holder of a lease never \
          changes",
@@ -71,7 +84,7 @@ invariants! {
          ready",
     AnsweredAcceptance "answered-acceptance"
         "a lease is stored as accepted only after its holder has accepted the granted lease, or was ready \
-         for it",
+         for it and is still up",
     AcceptanceWaits "acceptance-waits"
         "a node accepts a lease only after the group's previous lease has expired on every clock",
     NoLostUpdate "no-lost-update"
@@ -88,23 +101,10 @@ invariants! {
     NothingLost "nothing-lost"
         "a crash of the store loses no acknowledged write",
     RenewedInTime "renewed-in-time"
-        "an accepted lease of a live holder is prolonged before it expires on any clock, while a \
-         driver runs and the store replies within the bound",
+        "without faults, a renewal is sent at the first tick after half of the lease interval",
     HealthyDriverKept "healthy-driver-kept"
         "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
          reaches more nodes",
-    ReliableHolder "reliable-holder"
-        "a new lease goes to a node with a correct clock and without recent failures, if a replica is \
-         on such a node",
-    ReachableHolder "reachable-holder"
-        "a lease offered to a node that the driver cannot reach is offered to another replica, and a \
-         prepared successor gets its lease only while it is up",
-    ServedInTime "served-in-time"
-        "no group stays without a server beyond the bound, while a driver, the store and a replica \
-         can work together",
-    Liveness "liveness"
-        "after the end of all faults, each group with a live candidate has an accepted lease within \
-         the bound",
     NoFailure "no-failure"
         "the code does not panic and can read everything that is stored",
 }
@@ -113,16 +113,9 @@ impl Invariant {
     /// Why these rules do not keep the invariant; `None` if they do. All rules keep the invariants of safety.
     pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
         match self {
-            Self::ReliableHolder if !rules.tracks_node_health => {
-                Some("any node in the topology can get a lease")
-            }
-            Self::ServedInTime if !rules.tracks_node_health => {
-                Some("a node in the topology keeps its leases, even if it can't serve")
-            }
-            Self::ReachableHolder if !rules.tracks_node_health => {
-                Some("an unanswered offer stays until the acceptance limit")
-            }
-            Self::FinalDone | Self::RequestedDenial if !rules.hands_over_leases => {
+            Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
+                if !rules.hands_over_leases =>
+            {
                 Some("there is no handover")
             }
             _ => None,
@@ -238,4 +231,9 @@ pub(crate) fn describe_lease(lease: Option<&Lease>) -> String {
         format_time(lease.start),
         format_time(lease.expiration)
     )
+}
+
+/// A true time in the text of a violation.
+pub(crate) fn format_true_time(time: Micros) -> String {
+    format_clock(time / MICROS_PER_MILLI)
 }

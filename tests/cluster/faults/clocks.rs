@@ -2,7 +2,9 @@
 
 use leasehold::internals::sim::check::Invariant;
 
-use crate::recorded_run::{CLUSTER, run_scenario, run_unchecked, run_with_operation};
+use crate::recorded_run::{
+    CLUSTER, run_scenario, run_unchecked, run_with_operation, run_with_packets,
+};
 
 #[test]
 fn clock_offsets_up_to_the_skew_are_tolerated() {
@@ -44,4 +46,39 @@ fn checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew() {
     assert_eq!(violation.invariant, Invariant::OneServer);
     // The same scenario with clocks within the skew has no violation.
     run_scenario(&text.replace("clock-bound = \"10s\"", "clock-bound = '500ms'"));
+}
+
+/// The checker would find two servers.
+#[test]
+fn frozen_node_that_is_cut_off_does_not_serve_expired_leases() {
+    let run = run_with_packets(&[
+        "at = '30s'\ndo = 'freeze-node'\nnode = 'node1'\nfor = '10s'",
+        "at = '30s'\ndo = 'partition'\nfrom = 'node1'\nfor = '20s'",
+    ]);
+    run.assert_served_within(7.5);
+}
+
+#[test]
+fn step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval() {
+    for step in ["1h", "-1h", "3s"] {
+        let run = run_with_packets(&[&format!(
+            "at = '30s 10ms'\ndo = 'wrong-clock'\ntarget = 'node1'\nstep = '{step}'\nfor = '10s'"
+        )]);
+        run.assert_no_elections_after(30.0);
+        run.assert_served_within(0.25);
+    }
+}
+
+#[test]
+fn drift_is_safe_up_to_its_bound_only() {
+    let text = |ppm| format!("{CLUSTER}[exchange]\nnodes = 3\n[clocks]\nclock-drift = {ppm}");
+    run_scenario(&text(500));
+    assert_eq!(
+        run_unchecked(&text(2_000))
+            .result
+            .violation
+            .unwrap()
+            .invariant,
+        Invariant::RightToServe
+    );
 }

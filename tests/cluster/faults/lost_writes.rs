@@ -4,7 +4,7 @@ use leasehold::internals::cluster::event::ClusterEvent;
 use leasehold::internals::placement::messages::DriverEvent;
 
 use crate::recorded_run::{
-    RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations,
+    RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations, run_with_packets,
 };
 
 const LOSSES: [&str; 5] = [
@@ -109,4 +109,24 @@ fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arri
         let is_confirmation = |event: &ClusterEvent| matches!(event, ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. }) if cause.confirmation);
         assert_eq!(run.count(is_confirmation), 0, "{delay_ms} ms");
     }
+}
+
+/// The renewal arrives after the leases have lapsed, and in another term.
+#[test]
+fn stale_leases_are_replaced_and_recorded_as_an_outage() {
+    let run = run_with_packets(&[
+        "at = '30s'\non = 'write'\nafter = '2400ms'\ndo = 'stall-store'\nfor = '3s'",
+    ]);
+    assert_eq!(run.elections_after(30.0).0.len(), run.leases().len());
+    run.assert_served_within(5.0);
+    let unserved_ms = run.result.measures.unserved.max().unwrap() / 1_000;
+    let outages = &run.result.measures.outages;
+    let recorded_ms: u64 = outages
+        .iter()
+        .map(|it| it.to_ms.unwrap() - it.from_ms)
+        .sum();
+    assert!(
+        recorded_ms.abs_diff(unserved_ms) < 600,
+        "{unserved_ms} ms: {outages:?}"
+    );
 }

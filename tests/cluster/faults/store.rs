@@ -149,7 +149,8 @@ fn drivers_halt_and_overwrite_nothing_if_all_reads_are_corrupted() {
     ));
     let is_halted = |event: &DriverEvent| matches!(event, DriverEvent::Halted(_));
     for driver in [1, 2] {
-        assert_eq!(run.driver_event_times(driver, is_halted).len(), 1);
+        // It halts again after each restart.
+        assert!(run.driver_event_times(driver, is_halted).len() > 1);
     }
     assert!(run.log.updates.last().unwrap().0 < 31.0);
 }

@@ -1,0 +1,50 @@
+//! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a successor.
+//!
+//! This is the node's part of the rule in [`lost_leases`](crate::placement::lost_leases).
+
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupMap;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::lease::LeaseId;
+use crate::placement::replica::Replica;
+
+/// The accepted leases that the node was not serving when the term changed.
+#[derive(Debug, Default)]
+pub(super) struct StaleLeases {
+    starts: GroupMap<HybridTimestamp>,
+}
+
+impl StaleLeases {
+    /// Those in the first batch of a term. The replica has not applied it yet; `time` is its clock, milliseconds.
+    pub fn find(batch: &LeaseBatch, replica: &Replica, time: u64) -> Self {
+        let stale = batch.rows().iter().filter(|row| {
+            let held = replica.batch().get(row.group());
+            let is_served = held.is_some_and(|it| it.start() == row.start())
+                && replica.serves(row.group(), time);
+            row.is_accepted() && !is_served && !bug_enabled(Bug::StaleLeaseServed)
+        });
+        let starts = stale.map(|row| (row.group(), row.start())).collect();
+        Self { starts }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.starts.is_empty()
+    }
+
+    /// Removes them from a batch of this time. Returns those that its driver would prolong.
+    pub fn remove_from(&mut self, batch: &mut LeaseBatch, time: HybridTimestamp) -> Vec<LeaseId> {
+        let mut prolongable = Vec::new();
+        self.starts.retain(|group, start| {
+            let row = batch.get(*group).filter(|row| row.start() == *start);
+            let valid = row.filter(|row| {
+                row.is_prolongable() && row.expiration(batch.common_expiration()) > time
+            });
+            prolongable.extend(valid.map(|row| row.id()));
+            row.is_some()
+        });
+        let removals: GroupMap<_> = self.starts.keys().map(|group| (*group, None)).collect();
+        batch.edit(removals.iter());
+        prolongable
+    }
+}

@@ -1,0 +1,165 @@
+//! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
+
+use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::cluster::scenario::{Action, Scenario};
+
+/// Number of leases that a driver must grant in one round.
+const GRANTS_PER_ROUND: u64 = 25_000;
+
+/// Number of heartbeat intervals after which a silent connection must be replaced.
+const IDLE_HEARTBEATS: u64 = 20;
+
+/// Allowance for timers and clocks that count in whole milliseconds.
+const ROUNDING: Micros = 10_000;
+
+/// The budgets of a cluster, in microseconds. docs/SIMULATION.md has their default values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Budgets {
+    /// A round trip to the store.
+    pub request: Micros,
+    /// From the expiration of a lease that ends as planned until its successor serves.
+    pub handover: Micros,
+    /// For a lease that has to be offered: that of a new table, or one without a prepared successor.
+    pub grant: Micros,
+    /// After a step of a node's wall clock.
+    pub heartbeat: Micros,
+    /// From the end of a fault until the last lease has expired whose renewal it has prevented.
+    pub last_expiry: Micros,
+    /// After the crash of a node.
+    pub crash: Micros,
+    /// After any other fault that stops a process or the store, or makes the store lose writes.
+    pub recovery: Micros,
+    /// After a fault that only time-outs show, such as that of a link, and after faults that overlap.
+    pub slow_recovery: Micros,
+    /// Whether the store and the network are fast enough to renew leases before they expire.
+    pub can_renew: bool,
+    /// Whether they are fast enough for that during a takeover.
+    pub can_renew_in_takeover: bool,
+    /// Whether their latency varies so little that heartbeats are never missed.
+    pub is_latency_steady: bool,
+}
+
+impl Budgets {
+    /// The budgets of a scenario at its start.
+    pub fn of(scenario: &Scenario) -> Self {
+        let groups = scenario.objects().values().map(|it| u64::from(*it)).sum();
+        Self::new(scenario, groups, 0, 0)
+    }
+
+    /// The same for a number of groups, if faults add these delays to each request of the store and to each message.
+    pub(crate) fn new(
+        scenario: &Scenario,
+        groups: u64,
+        store_delay: Micros,
+        link_delay: Micros,
+    ) -> Self {
+        let (timings, failures, network, rules) = (
+            &scenario.timings,
+            &scenario.failures,
+            &scenario.network,
+            scenario.rules(),
+        );
+        let [
+            lease,
+            tick,
+            skew,
+            takeover,
+            detection,
+            catch_up,
+            heartbeat,
+            flush,
+        ] = [
+            timings.lease_interval_ms,
+            timings.tick_ms,
+            timings.max_skew_ms,
+            timings.takeover_ms,
+            failures.detection_ms,
+            failures.catch_up_ms,
+            scenario.connection_heartbeat_ms(),
+            scenario.exchange.flush_ms,
+        ]
+        .map(|ms| ms * MICROS_PER_MILLI);
+        let message = network.max_us + link_delay;
+        let request = 2 * message + network.store_max_us() + store_delay;
+
+        // A write may wait for the one before it. The messages are Done, the batch, and the error of two clock estimates.
+        let write = 2 * request + 4 * message + ROUNDING;
+        let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
+        let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
+        let mut preparation = 2 * tick + catch_up + write;
+        let mut membership = 0;
+        if scenario.exchange.nodes < scenario.cluster.nodes {
+            // Nodes that watch the store elect leaders, redirect offers, and have a membership service.
+            let election = failures.election_ms * MICROS_PER_MILLI;
+            (round, rounds, preparation) = (
+                round + election,
+                rounds + 1,
+                preparation + election.saturating_sub(detection),
+            );
+            membership = failures.join_ms * MICROS_PER_MILLI;
+        }
+        let grant = rounds * round;
+        let is_prepared = rules.hands_over_leases && preparation + skew <= lease / 2;
+        let handover = if is_prepared { write } else { grant + skew };
+        let crash = detection + heartbeat + lease + skew + tick + handover;
+
+        // A request is repeated, two drivers take over, the second waits for lost leases and grants them twice.
+        let restart = lease / 2 + 2 * (takeover + request) + lease + 2 * skew + round + grant;
+        let recovery = restart.max(crash) + membership;
+        let timeouts =
+            (lease + lease.max(timings.scaled(5_000_000))).max(IDLE_HEARTBEATS * heartbeat);
+        let lost_offer =
+            u64::from(!rules.repeats_offers) * timings.acceptance_limit_ms * MICROS_PER_MILLI;
+
+        let do_clocks_change = scenario.has_any(&[Action::StepClock, Action::DriftClock]);
+        let clocks = if do_clocks_change {
+            skew
+        } else {
+            scenario.clocks.max_offset_ms * MICROS_PER_MILLI
+        };
+        let early_stop = clocks + u64::from(rules.stops_serving_early) * skew;
+        let left_at_renewal = lease.saturating_sub((lease / 2).next_multiple_of(tick));
+        let late_tick = u64::from(do_clocks_change) * tick;
+        let jitter = network.store_max_us() - network.store_us + 2 * (message - network.min_us);
+        Self {
+            request,
+            handover,
+            grant,
+            heartbeat: heartbeat + 2 * message + timings.safe_time_ms * MICROS_PER_MILLI + ROUNDING,
+            last_expiry: lease + detection.max(takeover) + write,
+            crash,
+            recovery,
+            slow_recovery: recovery + timeouts + lost_offer,
+            can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
+                && (message <= detection || scenario.exchange.nodes == 0),
+            can_renew_in_takeover: !rules.store_elects_driver
+                && takeover + late_tick + early_stop + 2 * write <= left_at_renewal,
+            is_latency_steady: scenario.cluster.drivers == 1
+                || jitter + tick + timings.heartbeat_ms * MICROS_PER_MILLI < takeover,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_budgets_are_those_of_the_documentation() {
+        let budgets = Budgets::of(&Scenario::parse("exchange = { nodes = 3 }").unwrap());
+        let times = [
+            budgets.handover,
+            budgets.heartbeat,
+            budgets.grant,
+            budgets.crash,
+            budgets.recovery,
+            budgets.slow_recovery,
+        ];
+        assert_eq!(
+            times.map(|it| it / 1_000),
+            [28, 514, 1_586, 7_278, 14_682, 24_682]
+        );
+        assert!(budgets.can_renew_in_takeover);
+        assert!(Budgets::new(&Scenario::default(), 1, 1_500_000, 0).can_renew);
+    }
+}
