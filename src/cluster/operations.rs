@@ -35,6 +35,16 @@ impl Cluster {
         }
     }
 
+    /// Whether an operation has never run, because its trigger has not occurred.
+    pub(crate) fn has_untriggered_operation(&self) -> bool {
+        self.waiting_operations.iter().any(|&(at, _, index)| {
+            let operation = &self.ctx.scenario.operations[index];
+            operation
+                .every
+                .is_none_or(|every| at < self.started_at() + micros(operation.at + every))
+        })
+    }
+
     /// Schedules the operations that wait for one of the outputs from this position on.
     pub(super) fn trigger_operations(&mut self, first_output: usize) {
         let ctx = &mut self.ctx;
@@ -365,7 +375,7 @@ impl Cluster {
                     operation.step_ms.unwrap_or(100),
                     now + micros(operation.duration()),
                 ),
-                _ => clock.drift(now, operation.ppm.unwrap_or(500)),
+                _ => clock.drift(now, operation.ppm()),
             }
         }
         for index in 0..self.nodes.len() {

@@ -488,20 +488,22 @@ impl Node {
         }
         let is_new_driver = held.driver.replace(driver) != Some(driver);
         let is_new_term = std::mem::replace(&mut held.term, (driver, term)) != (driver, term);
+        let had_stale = !held.stale.is_empty();
+        if is_new_term {
+            let time = held.serving_time(now).unwrap_or(u64::MAX);
+            held.stale = StaleLeases::find(&update.batch, &held.replica, time);
+        }
+        let has_stale = !held.stale.is_empty();
         let mut usable = update.clone();
         if is_new_driver
-            || !held.stale.is_empty()
+            || had_stale
+            || has_stale
             || (is_new_term && !bug_enabled(Bug::ShortenedLeaseNotReported))
         {
             // The replica must compare all leases: the changes are not those since its last batch, or omit lost renewals.
             usable.previous_revision = u64::MAX;
         }
-        if is_new_term {
-            let time = held.serving_time(now).unwrap_or(u64::MAX);
-            held.stale = StaleLeases::find(&update.batch, &held.replica, time);
-        }
-        if !held.stale.is_empty() {
-            usable.previous_revision = u64::MAX;
+        if has_stale {
             for lease in held.stale.remove_from(&mut usable.batch, update.time) {
                 let stop = StopProlongation::of_stale(lease, &self.incarnation);
                 self.outputs.push(NodeOutput::Stop(stop.clone()));

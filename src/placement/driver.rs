@@ -371,7 +371,7 @@ impl PlacementDriver {
             return;
         };
         // Before the time of this tick is drawn: new leases must start after the begin and the end of the wait.
-        self.wait_if_epoch_is_doubtful();
+        self.begin_term_if_epoch_is_doubtful();
         self.end_wait_if_safe();
         let time = self.clock.now(self.physical);
         let last_tick = self.last_tick.replace((now, time));
@@ -500,7 +500,7 @@ impl PlacementDriver {
         }
         self.leadership.heartbeat_sent(now);
         // Readers conclude from a heartbeat that all batches before its time are stored.
-        let time = self.requests.batch_time().unwrap_or(time);
+        let time = self.writer.unstored_batch_time().unwrap_or(time);
         let timer = ResendTimer::new(now, self.timings.lease_interval_ms);
         let reached_nodes = self.reach_to_report();
         let heartbeat = StoreRequest::Heartbeat {
@@ -575,7 +575,7 @@ impl PlacementDriver {
         if !self.writer.may_write(self.now) {
             return false;
         }
-        self.wait_if_epoch_is_doubtful();
+        self.begin_term_if_epoch_is_doubtful();
         // Expired leases are not prolonged, so each of them needs a decision.
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
@@ -715,19 +715,20 @@ impl PlacementDriver {
         }
         // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
         if matches!(reply, StoreReply::Unavailable(_)) && self.requests.is_repeated(id) {
-            self.wait_for_lost_leases();
+            self.begin_term();
         }
         if matches!(
             reply,
             StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
         ) && let Some(sent_at) = self.requests.record_success(id)
             && !is_probe
-            && self
-                .lost_leases
-                .confirm_epoch(sent_at, self.now, &self.timings)
-            && self.role().is_active()
         {
-            self.wait_for_lost_leases();
+            let was_doubtful = self
+                .lost_leases
+                .confirm_epoch(sent_at, self.now, &self.timings);
+            if was_doubtful && self.role().is_active() {
+                self.begin_term();
+            }
         }
         let Some(request) = self.requests.finish(id) else {
             return;
@@ -839,7 +840,7 @@ impl PlacementDriver {
         (revision, delta_log): (Revision, DeltaLog),
     ) {
         self.writer.on_stored(write.time);
-        self.wait_if_epoch_is_doubtful();
+        self.begin_term_if_epoch_is_doubtful();
         if self.renewals().is_none() {
             self.renewed_since = self.clock.peek(self.physical);
         }
@@ -940,21 +941,21 @@ impl PlacementDriver {
         self.grants.clear();
         self.send_offers(&offered);
         if !bug_enabled(Bug::no_wait_after(self.leases.revision)) {
-            self.wait_for_lost_leases();
+            self.begin_term();
         }
     }
 
     // Leases that the store may have lost
 
-    fn wait_for_lost_leases(&mut self) {
+    fn begin_term(&mut self) {
         let time = || self.clock.now(self.physical);
         self.lost_leases.begin(self.now, time, &self.timings);
         self.outages.record_term(self.time_ms());
     }
 
-    fn wait_if_epoch_is_doubtful(&mut self) {
+    fn begin_term_if_epoch_is_doubtful(&mut self) {
         if self.role().is_active() && self.lost_leases.is_epoch_doubtful(self.now, &self.timings) {
-            self.wait_for_lost_leases();
+            self.begin_term();
         }
     }
 
@@ -1100,7 +1101,8 @@ impl PlacementDriver {
         self.negotiations.clear();
         self.leaders.clear();
         self.grants = GrantWindow::default();
-        self.lost_leases.cancel();
+        self.lost_leases
+            .cancel(self.leases.batch().expirations().max());
         self.last_tick = None;
         self.view.health.clear_pending_offers();
         self.handovers.clear();
@@ -1110,10 +1112,7 @@ impl PlacementDriver {
         for stop in std::mem::take(&mut self.stops).values() {
             self.outputs.push(stop_answer(stop, None));
         }
-        self.lost_leases.known_until = self
-            .lost_leases
-            .known_until
-            .max(self.leases.batch().expirations().max());
+
         self.leases = LeaseTable::default();
         self.emit(DriverEvent::SteppedDown);
     }
@@ -1391,8 +1390,7 @@ impl PlacementDriver {
         self.requests.finish(id);
         if record.outage.to_ms.is_some() {
             if record.outage.number.is_multiple_of(PRUNE_EVERY) {
-                let id = self.requests.next_id();
-                (self.outputs).push(Output::Store(id, StoreRequest::PruneOutages));
+                self.send_once(StoreRequest::PruneOutages);
             }
             self.emit(DriverEvent::Outage(record));
         }

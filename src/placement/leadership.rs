@@ -268,3 +268,21 @@ impl Leadership {
         self.heartbeat_sent_at = Some(now);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standby_with_an_epoch_from_before_a_restore_does_not_wait_twice() {
+        let (mut standby, timings) = (Leadership::default(), Timings::default());
+        standby.become_standby(50, 60, 0);
+        standby.observe(None, Some(20), 0);
+        assert!(!standby.correct_epoch(7, 21), "it has missed a heartbeat");
+        assert!(standby.correct_epoch(7, 20));
+        assert_eq!(
+            standby.takeover_due_to_silence(timings.takeover_ms, &timings),
+            Some((7, 20))
+        );
+    }
+}

@@ -3,12 +3,13 @@
 //! A store that was restored from a backup, or whose keys were deleted, has lost leases under which nodes still serve. It can
 //! also accept an old write that prolongs a lease which was replaced meanwhile. A driver can see neither in the store. So
 //! whenever it can't be sure that it knows every write, it begins a new **term**. Each batch for a node names its term.
+//! Unlike the epoch, a term is not stored, and one epoch can have many terms.
 //!
 //! 1. **A node takes into another term only the leases that it is serving.** These have had no successor. It does not serve
 //!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`node/stale.rs`).
 //! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait ends when all
 //!    nodes have confirmed a batch of this term, or when the lease interval and twice the maximum skew have passed. It never
-//!    ends before a lost lease that a node has reported.
+//!    ends before a lost lease that a node has reported has expired.
 //!
 //! New leases are granted and offered during the wait, but granted again if they start before the end of a lease that may be
 //! lost. So fencing tokens still grow.
@@ -42,24 +43,25 @@ pub struct Members {
 }
 
 impl Members {
-    /// Time after which all leases have expired on every clock that were stored before it began, milliseconds.
+    /// Length of the wait, milliseconds. After it, each lease that was stored before it has expired on every clock.
     pub const fn wait_ms(timings: &Timings) -> u64 {
         timings.lease_interval_ms + 2 * timings.max_skew_ms + 1
     }
 }
 
-/// Decides which accepted leases may be published.
+/// Decides which accepted leases may be published. `now` is the driver's monotonic clock in milliseconds, `time` its hybrid clock.
 #[derive(Debug, Default)]
 pub(crate) struct LostLeases {
     /// `None` if the store is trusted never to lose a write. Then there is no wait.
     pub members: Option<Members>,
     /// The time at which the term began, packed.
     pub term: u64,
-    /// Of the last request that has confirmed this driver's epoch: when it was sent, and when its reply arrived. On the
-    /// monotonic clock.
-    confirmed: (u64, u64),
+    /// When the last request was sent that has confirmed this driver's epoch, on the monotonic clock.
+    epoch_requested_at: u64,
+    /// When its reply arrived.
+    epoch_confirmed_at: u64,
     /// The latest expiration of the leases that this driver has known in earlier terms.
-    pub known_until: Option<HybridTimestamp>,
+    last_known_expiration: Option<HybridTimestamp>,
     /// Whether all nodes that have reported so far watch the store. `None` before the first report.
     do_all_nodes_watch: Option<bool>,
     wait: Option<Wait>,
@@ -95,8 +97,8 @@ impl LostLeases {
         let Some(members) = &self.members else { return };
         let time = time();
         (self.term, self.held_until) = (time.packed(), Some(time));
-        // They last longer than the wait if the lease interval was shortened.
-        let known_ms = self.known_until.map_or(0, |it| {
+        // Known leases last longer than the wait if the lease interval was shortened.
+        let known_ms = self.last_known_expiration.map_or(0, |it| {
             (it.physical() + timings.max_skew_ms + 1).saturating_sub(time.physical())
         });
         self.wait = Some(Wait {
@@ -112,8 +114,9 @@ impl LostLeases {
         });
     }
 
-    /// Ends the wait without a result, because the driver is no longer active.
-    pub fn cancel(&mut self) {
+    /// Ends the wait without a result, because the driver is no longer active. Its leases last until `last_expiration`.
+    pub fn cancel(&mut self, last_expiration: Option<HybridTimestamp>) {
+        self.last_known_expiration = self.last_known_expiration.max(last_expiration);
         (self.wait, self.held_until) = (None, None);
     }
 
@@ -121,18 +124,17 @@ impl LostLeases {
     /// meanwhile, and the store may have lost its takeover.
     pub fn is_epoch_doubtful(&self, now: u64, timings: &Timings) -> bool {
         (self.members.as_ref()).is_some_and(|members| members.has_other_drivers)
-            && now >= self.confirmed.1 + timings.takeover_ms
+            && now >= self.epoch_confirmed_at + timings.takeover_ms
     }
 
     /// Records a request that has confirmed the epoch. Returns whether the epoch was doubtful since the previous one. Replies can be
     /// held back, so the time between the requests counts too.
     pub fn confirm_epoch(&mut self, sent_at: u64, now: u64, timings: &Timings) -> bool {
-        let (last_sent_at, replied_at) = self.confirmed;
-        let was_doubtful = self.is_epoch_doubtful(
-            now.max(replied_at + sent_at.saturating_sub(last_sent_at)),
-            timings,
-        );
-        self.confirmed = (sent_at.max(last_sent_at), now);
+        let between_requests = sent_at.saturating_sub(self.epoch_requested_at);
+        let was_doubtful =
+            self.is_epoch_doubtful(now.max(self.epoch_confirmed_at + between_requests), timings);
+        self.epoch_requested_at += between_requests;
+        self.epoch_confirmed_at = now;
         was_doubtful
     }
 

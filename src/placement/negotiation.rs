@@ -105,7 +105,7 @@ impl ClusterView {
 }
 
 /// The number of leases of each node. Those that are moving count for their next holder.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Shares {
     pub counts: BTreeMap<NodeId, usize>,
     /// The number that each node has if the shares are even, rounded up.

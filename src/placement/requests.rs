@@ -4,7 +4,6 @@
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
 
-use crate::model::hlc::HybridTimestamp;
 use crate::model::sorted::SortedMap;
 use crate::placement::messages::{Output, RequestId, StoreRequest};
 
@@ -105,16 +104,6 @@ impl PendingRequests {
         if let Some(request) = self.get(id) {
             out.push(Output::Store(id, request.clone()));
         }
-    }
-
-    /// Time of the pending batch write.
-    pub fn batch_time(&self) -> Option<HybridTimestamp> {
-        self.pending
-            .values()
-            .find_map(|pending| match &pending.request {
-                StoreRequest::Write(batch) => Some(batch.time),
-                _ => None,
-            })
     }
 
     /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.

@@ -76,7 +76,7 @@ impl ShareBalancer {
             let mut shares = input.handovers.count_shares(input.leases, view);
             moves = self.drain(input, &mut shares);
             if moves.is_empty() {
-                moves = even_out(input, &mut shares);
+                moves = even_out(input, &shares);
             }
         }
         self.settled = (moves.is_empty()).then(|| (batch.clone(), nodes));
@@ -133,7 +133,7 @@ impl WaveInput<'_> {
     }
 }
 
-fn even_out(input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
+fn even_out(input: WaveInput<'_>, shares: &Shares) -> Vec<Move> {
     let trusted = input.trusted.iter().map(|node| shares.of(*node));
     let (Some(min), Some(&max)) = (trusted.clone().min(), shares.counts.values().max()) else {
         return Vec::new();
@@ -151,19 +151,23 @@ fn even_out(input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
         return Vec::new();
     }
     let (rows, mut moves) = (input.leases.batch().rows().contiguous(), GroupMap::new());
+    // Any move can fail. Each must be useful without the others, or the next wave would take it back. So a holder's share
+    // counts only the leases that it gives, and a successor's only those that it gets.
+    let (mut after_giving, mut after_getting) = (shares.clone(), shares.clone());
     let mut pass = |only_old: bool, may_move: &dyn Fn(usize, usize) -> bool| {
         for row in scattered(&rows) {
             let holder = input.leases.holder(row);
-            let from = shares.of(holder);
+            let from = after_giving.of(holder);
             if may_move(from, min)
                 && (!only_old || row.start() <= input.old_until)
                 && moves.len() < MAX_WAVE
                 && !moves.contains_key(&row.group())
                 && input.is_movable(row)
-                && let Some(to) = input.emptiest(row.group(), shares)
-                && may_move(from, shares.of(to.id))
+                && let Some(to) = input.emptiest(row.group(), &after_getting)
+                && may_move(from, after_getting.of(to.id))
             {
-                shares.transfer(Some(holder), Some(to.id));
+                after_giving.transfer(Some(holder), None);
+                after_getting.transfer(None, Some(to.id));
                 moves.insert(row.group(), (row.id(), to));
             }
         }

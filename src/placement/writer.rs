@@ -28,8 +28,8 @@ pub(crate) struct BatchWriter {
     failures: u32,
     /// No batch is written before this time.
     retry_at: u64,
-    /// Time of the first write since the last stored batch.
-    unstored_since: Option<u64>,
+    /// The first write since the last stored batch: when it was sent, and the time of its batch.
+    first_unstored: Option<(u64, HybridTimestamp)>,
 }
 
 impl BatchWriter {
@@ -43,7 +43,7 @@ impl BatchWriter {
             pending: None,
             failures: 0,
             retry_at: 0,
-            unstored_since: None,
+            first_unstored: None,
         }
     }
 
@@ -63,14 +63,20 @@ impl BatchWriter {
 
     /// Time of the first write since the last stored batch.
     pub fn unstored_since(&self) -> Option<u64> {
-        self.unstored_since
+        self.first_unstored.map(|(sent_at, _)| sent_at)
+    }
+
+    /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive later and succeed.
+    pub fn unstored_batch_time(&self) -> Option<HybridTimestamp> {
+        self.first_unstored.map(|(_, time)| time)
     }
 
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
     /// heartbeats, so that another driver takes over, which may reach the store.
     pub fn is_stuck(&self, now: u64, timings: &Timings) -> bool {
         let timeout = 2 * timings.lease_interval_ms;
-        (self.unstored_since).is_some_and(|since| now >= since + timeout)
+        self.unstored_since()
+            .is_some_and(|since| now >= since + timeout)
             && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
@@ -112,7 +118,7 @@ impl BatchWriter {
             naive_bytes,
         };
         self.pending = Some(plan);
-        self.unstored_since.get_or_insert(now);
+        self.first_unstored.get_or_insert((now, time));
         write
     }
 
@@ -122,7 +128,7 @@ impl BatchWriter {
     }
 
     pub fn on_stored(&mut self, time: HybridTimestamp) {
-        (self.failures, self.unstored_since, self.batch_time) = (0, None, time);
+        (self.failures, self.first_unstored, self.batch_time) = (0, None, time);
     }
 
     /// Delays the next write by half a tick, doubled with each failure, at most an eighth of the lease interval.
@@ -135,7 +141,7 @@ impl BatchWriter {
 
     /// Forgets all writes, because the driver is no longer active.
     pub fn cancel(&mut self) {
-        (self.pending, self.unstored_since) = (None, None);
+        (self.pending, self.first_unstored) = (None, None);
         (self.snapshot_requested, self.failures, self.retry_at) = (false, 0, 0);
     }
 }

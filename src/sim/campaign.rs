@@ -12,7 +12,7 @@ use crate::cluster::context::Micros;
 use crate::cluster::scenario::{Action, Scenario};
 use crate::metastorage::store::{CrashableStore, StoreError};
 use crate::model::sorted::SortedMap;
-use crate::sim::check::{Budgets, Checker, Invariant, PartitionTime, Violation};
+use crate::sim::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::observer::Observer;
 use crate::sim::simulation::{Simulation, SimulationError};
@@ -73,6 +73,8 @@ pub struct RunResult {
     pub checks: SortedMap<Invariant, u64>,
     /// For how much of the time with faults the checker has demanded service.
     pub partition_time: PartitionTime,
+    /// What was not checked.
+    pub omissions: Vec<Omission>,
     /// Measured values.
     pub measures: RunMetrics,
     /// The first violation, which ended the run.
@@ -136,6 +138,7 @@ pub fn run(
         operations: std::mem::take(&mut metrics.operations),
         checks: checker.checks().collect(),
         partition_time: checker.partition_time(),
+        omissions: checker.omissions(cluster),
         measures: metrics.finish(cluster),
         is_stopped_early: !has_ended(&simulation) && checker.violation().is_none(),
         violation: checker.into_violation(),
@@ -239,6 +242,8 @@ pub struct Summary {
     pub checks: SortedMap<Invariant, (u64, u64)>,
     /// For how much of the time with faults the checker has demanded service.
     pub partition_time: PartitionTime,
+    /// What was not checked, and in how many seeds.
+    pub omissions: SortedMap<Omission, u64>,
     /// Measured values.
     pub measures: RunMetrics,
     /// The totals of each run, by seed.
@@ -263,6 +268,9 @@ impl Summary {
     pub fn add(&mut self, result: RunResult) {
         self.seeds += 1;
         self.events += result.events;
+        for omission in &result.omissions {
+            *self.omissions.get_or_default(*omission) += 1;
+        }
         self.partition_time.total_ms += result.partition_time.total_ms;
         self.partition_time.demanded_ms += result.partition_time.demanded_ms;
         self.elapsed_us += result.elapsed_us;

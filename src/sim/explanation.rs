@@ -215,7 +215,7 @@ impl Observer for Explanation {
                 None => self.servers.remove(&index),
             };
             if old != token {
-                let what = token.map_or("stops serving".to_owned(), |it| {
+                let what = token.map_or("gives no new guards".to_owned(), |it| {
                     format!("serves with token {}", format_time(it))
                 });
                 self.add(

@@ -188,7 +188,12 @@ impl OutageLog {
             let cause = overlaps.max().map(|(_, cause)| cause);
             score.long_periods += 1;
             score.listed += u64::from(cause.is_some());
-            if let Some((action, _, 1)) = self.operations {
+            // A process can crash when the faults end, which is a second cause.
+            if let Some((action, _, 1)) = self.operations
+                && cluster
+                    .healed_at()
+                    .is_none_or(|healed_at| period.from < healed_at)
+            {
                 *score.causes.get_or_default((action, cause)) += 1;
             }
         }

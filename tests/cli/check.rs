@@ -58,6 +58,27 @@ fn usage_error(folder: &Path, arguments: &str) -> String {
 }
 
 #[test]
+fn report_says_what_was_not_checked() {
+    let folder = folder();
+    let scenario = "duration = '1m'\ncluster = { tables = 2 }\nexchange = { nodes = 3 }";
+    std::fs::write(folder.path().join("s.toml"), scenario).unwrap();
+    assert!(!stdout_of(folder.path(), 0, "check s.toml").contains("NOT CHECKED"));
+    for (flags, omission) in [
+        ("--network-delay 2s", "slow-settings"),
+        ("--do upgrade+reader_version+compact-v1", "no-driver"),
+        ("--do crash-node+on+denial", "no-trigger"),
+    ] {
+        let report = stdout_of(folder.path(), 0, &format!("check s.toml {flags}"));
+        assert!(
+            report.contains("no violation, but a part was NOT CHECKED"),
+            "{report}"
+        );
+        let report = json(folder.path(), 0, &format!("check s.toml {flags} --json"));
+        assert_eq!(report["omissions"], serde_json::json!({ omission: 1 }));
+    }
+}
+
+#[test]
 fn report_of_a_single_fault_recommends_to_repeat_it() {
     let folder = folder();
     let one =

@@ -16,13 +16,17 @@ fn swarm() -> Scenario {
 }
 
 fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> Summary {
+    run_seeds(scenario, 0..seeds, jobs)
+}
+
+fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> Summary {
     let campaign = Campaign {
         scenario,
         store_factory: MemoryStore::new_crashable,
         jobs,
         stop: &AtomicBool::new(false),
     };
-    campaign.run(0..seeds, |_| true).unwrap()
+    campaign.run(seeds, |_| true).unwrap()
 }
 
 #[test]
@@ -105,7 +109,7 @@ fn scenarios_with_tight_limits_meet_them() {
     for file in std::fs::read_dir(folder).unwrap() {
         let scenario =
             Scenario::parse(&std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
-        let summary = run_campaign(&scenario, 5, 1);
+        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + 5, 1);
         assert_eq!(summary.failed, None, "{}", scenario.description);
         assert!(
             evaluate(&scenario.expectations, &summary)

@@ -252,6 +252,12 @@ impl Check {
         let scenario = &basis.scenario;
         let interrupt = Interrupt::on_signal()?;
         let seeds = self.seeds(scenario);
+        if seeds.is_empty() {
+            return Err(CommandError::Usage(format!(
+                "the highest seed can only be replayed: add --replay {}",
+                seeds.start
+            )));
+        }
         let seed_count = seeds.end - seeds.start;
         let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
         let max_jobs = usize::try_from(seed_count).unwrap_or(usize::MAX);

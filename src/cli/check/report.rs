@@ -14,8 +14,7 @@ use crate::cli::output::{
 use crate::cluster::scenario::{Action, Scenario};
 use crate::placement::rules::{Model, StoreMajority};
 use crate::sim::campaign::{RunResult, Summary};
-use crate::sim::check::Invariant;
-use crate::sim::check::Violation;
+use crate::sim::check::{Invariant, Omission, Violation};
 use crate::sim::expectations::ExpectationResult;
 use crate::sim::explanation::{Entry, Explanation};
 use crate::sim::shrink::ShrinkResult;
@@ -202,6 +201,9 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
         _ if info.expectations.iter().any(|it| !it.is_met) => {
             "no violation, but an expectation is NOT MET"
         }
+        _ if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) => {
+            "no violation, but a part was NOT CHECKED"
+        }
         _ => "no violation",
     };
     let _ = writeln!(
@@ -216,12 +218,21 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
         counted(info.jobs as u64, "thread"),
         summary.trace_hash,
     );
+    for (omission, seeds) in omissions(info, summary) {
+        let line = format!(
+            "NOT CHECKED in {}: {}.",
+            counted(seeds, "seed"),
+            omission.description()
+        );
+        let _ = writeln!(text, "{}", wrapped_text(&line));
+    }
     let time = summary.partition_time;
     if time.total_ms > 0 {
         let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
         let _ = writeln!(
             text,
-            "Service was demanded for {percent} % of partition time from first fault to healing."
+            "The checker demanded service for {percent} % of partition time, from the first fault\n\
+             until healing. For the rest, faults allowed an interruption."
         );
     }
     if summary.seeds > 0 {
@@ -276,6 +287,15 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
     text
 }
 
+/// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
+fn omissions(info: &CampaignInfo<'_>, summary: &Summary) -> impl Iterator<Item = (Omission, u64)> {
+    let all = summary
+        .omissions
+        .iter()
+        .map(|(omission, seeds)| (*omission, *seeds));
+    all.filter(|(it, _)| *it != Omission::NoTrigger || !info.has_random_schedule)
+}
+
 /// A warning if the real store would have stopped. Otherwise empty.
 fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String {
     let verb = match info.store_majority {
@@ -299,7 +319,9 @@ fn has_few_outages(summary: &Summary) -> bool {
         .iter()
         .filter(|(action, _)| action.is_fault());
     let faults: u64 = faults.map(|(_, (times, _))| times).sum();
-    summary.measures.unserved.count() > 0 && faults < MIN_FAULTS * summary.seeds
+    summary.measures.unserved.count() > 0
+        && !summary.operations.is_empty()
+        && faults < MIN_FAULTS * summary.seeds
 }
 
 /// How often each of the selected operations was executed.
@@ -385,6 +407,7 @@ pub(crate) fn to_json(
         "operations": operations,
         "checks": checks,
         "partition_time": summary.partition_time,
+        "omissions": omissions(info, summary).collect::<std::collections::BTreeMap<_, _>>(),
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
         "measures": metrics::to_json(&summary.measures),

@@ -181,6 +181,11 @@ impl Operation {
         self.down.unwrap_or(Duration::from_secs(default))
     }
 
+    /// Drift of a clock. The default is 500.
+    pub fn ppm(&self) -> i64 {
+        self.ppm.unwrap_or(500)
+    }
+
     /// Age of a backup. The default is 1 minute.
     pub fn age(&self) -> Duration {
         self.age.unwrap_or(Duration::from_secs(60))

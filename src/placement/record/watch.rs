@@ -57,6 +57,8 @@ impl LeaseEvent {
 #[derive(Debug, Default)]
 pub struct WatchDecoder {
     state: StoredState,
+    /// The latest time in a heartbeat of this epoch.
+    latest_heartbeat: Option<HybridTimestamp>,
 }
 
 impl WatchDecoder {
@@ -64,6 +66,7 @@ impl WatchDecoder {
     pub fn from_state(state: &StoredState) -> Self {
         Self {
             state: state.clone(),
+            latest_heartbeat: None,
         }
     }
 
@@ -93,6 +96,12 @@ impl WatchDecoder {
                 && event.changes.iter().any(|change| change.entry.is_none()),
             ..LeaseEvent::default()
         };
+        if decoded.is_new_epoch || decoded.heartbeat >= self.latest_heartbeat {
+            self.latest_heartbeat = decoded.heartbeat;
+        } else {
+            // The number in a delayed heartbeat is outdated.
+            decoded.reached_nodes = None;
+        }
         // Reading the leases again can be ahead of the watch.
         if event.revision <= self.state.revision {
             return Ok(decoded);

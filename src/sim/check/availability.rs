@@ -71,6 +71,10 @@ pub(crate) struct AvailabilityCheck {
     /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
     unassigned: GroupMap<Micros>,
     dropped_acks: u32,
+    /// Until this time, a takeover may be due to a connection that a link's fault has broken.
+    reconnected_at: Micros,
+    /// The highest rate at which a wall clock has run fast. A node can't tell that from many short freezes.
+    drift_ppm: u64,
     has_begun_faults: bool,
     /// Whether the current event may begin or end a fault, and whether it is the periodic one.
     may_change: bool,
@@ -149,9 +153,21 @@ impl AvailabilityCheck {
     }
 
     /// The store has accepted a write of a driver.
-    pub fn on_driver_write(&mut self, now: Micros, driver: usize) {
-        if mem::replace(&mut self.active, driver) != driver
-            && self.faults.driver(driver).health != Working
+    pub fn on_driver_write(&mut self, cluster: &Cluster, driver: usize) {
+        let now = cluster.now();
+        let is_new = mem::replace(&mut self.active, driver) != driver;
+        // Broken connections can make a takeover necessary although the links work again.
+
+        let is_cut_off = |index: usize, _: &_| {
+            now < self.reconnected_at
+                && self
+                    .nodes
+                    .get(index)
+                    .is_some_and(|it| now < it.delays_until)
+        };
+        if is_new
+            && (self.faults.driver(driver).health != Working
+                || self.may_need_other_driver(cluster, is_cut_off))
         {
             self.allow(now, None, self.budgets.slow_recovery, true);
         }
@@ -214,6 +230,9 @@ impl AvailabilityCheck {
                 self.allow(now, None, budgets.recovery, true)
             }
             Action::MoveAssignments => self.allow_new_choice(now),
+            Action::DriftClock => {
+                self.drift_ppm = self.drift_ppm.max(operation.ppm().max(0).unsigned_abs())
+            }
             Action::StepClock => {
                 let target = scenario
                     .all_process_names()
@@ -224,7 +243,7 @@ impl AvailabilityCheck {
                     .enumerate()
                     .filter(|(it, _)| target.covers(Process::Node(*it)))
                 {
-                    node.extend(now + budgets.heartbeat, true);
+                    node.extend(now + budgets.clock_step, true);
                 }
                 self.allow_new_choice(now);
             }
@@ -290,8 +309,8 @@ impl AvailabilityCheck {
         if old != self.faults {
             self.on_change(cluster, &old);
         }
-        let has_no_driver = self.faults.drivers.iter().all(|it| it.health != Working);
-        if self.faults.is_store_down || !budgets.can_renew || has_no_driver {
+
+        if self.faults.is_store_down || !budgets.can_renew || !self.faults.has_driver() {
             self.allow(now, None, budgets.recovery, true);
         }
         for (node, allowance) in self.faults.nodes.iter().zip(&mut self.nodes) {
@@ -301,7 +320,7 @@ impl AvailabilityCheck {
         }
         // A driver that gets no replies in time may still store renewals, which nodes that watch the store receive.
         let (health, scenario) = (self.faults.driver(self.active).health, cluster.scenario());
-        if self.may_need_other_driver(cluster)
+        if self.may_need_other_driver(cluster, |_, node| node.link(self.active) != Working)
             || health == Unreliable
             || (health == Blocked && scenario.exchange.nodes < scenario.cluster.nodes)
         {
@@ -336,13 +355,18 @@ impl AvailabilityCheck {
         }
     }
 
-    /// Whether links of the active driver have failed, and it may reach no replica of some group.
-    fn may_need_other_driver(&self, cluster: &Cluster) -> bool {
-        let nodes = || self.faults.nodes.iter();
+    /// Whether nodes are cut off, so that the active driver may reach no replica of some group.
+    fn may_need_other_driver(
+        &self,
+        cluster: &Cluster,
+        is_cut_off: impl Fn(usize, &NodeFaults) -> bool,
+    ) -> bool {
+        let nodes = || self.faults.nodes.iter().enumerate();
+        let missing =
+            nodes().filter(|(index, it)| is_cut_off(*index, it) || !it.works_with(self.active));
         self.faults.drivers.len() > 1
-            && nodes().any(|it| it.link(self.active) != Working)
-            && nodes().filter(|it| !it.works_with(self.active)).count()
-                >= cluster.scenario().cluster.replicas as usize
+            && nodes().any(|(index, it)| is_cut_off(index, it))
+            && missing.count() >= cluster.scenario().cluster.replicas as usize
     }
 
     fn on_change(&mut self, cluster: &Cluster, old: &Faults) {
@@ -395,7 +419,7 @@ impl AvailabilityCheck {
                     (budgets.recovery, true)
                 }
                 () if old.clock != new.clock => {
-                    self.nodes[index].extend(now + budgets.heartbeat, true);
+                    self.nodes[index].extend(now + budgets.clock_step, true);
                     (budgets.recovery, false)
                 }
                 // A driver without nodes does not become active.
@@ -406,6 +430,9 @@ impl AvailabilityCheck {
                 ),
             };
             self.allow(now, Some(index), budget, interrupts);
+            if old.links != new.links {
+                self.reconnected_at = now + budgets.reconnect;
+            }
             if old.links != new.links
                 || self.faults.has_partial_faults()
                 || now < self.cluster.delays_until
@@ -514,7 +541,9 @@ impl AvailabilityCheck {
             let budget = match server {
                 _ if is_impaired || !self.budgets.is_latency_steady => self.budgets.slow_recovery,
                 None => self.budgets.grant,
-                Some(_) => self.budgets.handover,
+                Some(_) => {
+                    self.budgets.handover + 2 * self.budgets.clock_step * self.drift_ppm / 1_000_000
+                }
             };
             let until = (first + budget)
                 .max(allowance.delays_until)

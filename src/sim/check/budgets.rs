@@ -9,6 +9,9 @@ const GRANTS_PER_ROUND: u64 = 25_000;
 /// Number of heartbeat intervals after which a silent connection must be replaced.
 const IDLE_HEARTBEATS: u64 = 20;
 
+/// Time without a message after which a node must count as unreachable, unless a lease interval is longer.
+const UNREACHABLE: Micros = 5_000_000;
+
 /// Allowance for timers and clocks that count in whole milliseconds.
 const ROUNDING: Micros = 10_000;
 
@@ -22,7 +25,9 @@ pub struct Budgets {
     /// For a lease that has to be offered: that of a new table, or one without a prepared successor.
     pub grant: Micros,
     /// After a step of a node's wall clock.
-    pub heartbeat: Micros,
+    pub clock_step: Micros,
+    /// From the end of a link's fault until a connection that it has broken is replaced, and the standbys know that.
+    pub reconnect: Micros,
     /// From the end of a fault until the last lease has expired whose renewal it has prevented.
     pub last_expiry: Micros,
     /// After the crash of a node.
@@ -84,6 +89,7 @@ impl Budgets {
 
         // A write may wait for the one before it. The messages are Done, the batch, and the error of two clock estimates.
         let write = 2 * request + 4 * message + ROUNDING;
+        // One round of offers: from the grant until the holder serves.
         let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
         let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
         let mut preparation = 2 * tick + catch_up + write;
@@ -103,11 +109,11 @@ impl Budgets {
         let handover = if is_prepared { write } else { grant + skew };
         let crash = detection + heartbeat + lease + skew + tick + handover;
 
-        // A request is repeated, two drivers take over, the second waits for lost leases and grants them twice.
+        // A request is repeated, and two drivers take over. The second waits for lost leases, and then repeats the offers of that time.
         let restart = lease / 2 + 2 * (takeover + request) + lease + 2 * skew + round + grant;
         let recovery = restart.max(crash) + membership;
         let timeouts =
-            (lease + lease.max(timings.scaled(5_000_000))).max(IDLE_HEARTBEATS * heartbeat);
+            (lease + lease.max(timings.scaled(UNREACHABLE))).max(IDLE_HEARTBEATS * heartbeat);
         let lost_offer =
             u64::from(!rules.repeats_offers) * timings.acceptance_limit_ms * MICROS_PER_MILLI;
 
@@ -117,23 +123,31 @@ impl Budgets {
         } else {
             scenario.clocks.max_offset_ms * MICROS_PER_MILLI
         };
+        // A node can stop serving by this time before the expiration.
         let early_stop = clocks + u64::from(rules.stops_serving_early) * skew;
         let left_at_renewal = lease.saturating_sub((lease / 2).next_multiple_of(tick));
+        // If the driver's clock is set back, a renewal becomes due one tick later.
         let late_tick = u64::from(do_clocks_change) * tick;
+        // The driver dies before a renewal, or after storing one that it has not sent. A standby acts only at its ticks.
+        let replacement =
+            takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
         let jitter = network.store_max_us() - network.store_us + 2 * (message - network.min_us);
         Self {
             request,
             handover,
             grant,
-            heartbeat: heartbeat + 2 * message + timings.safe_time_ms * MICROS_PER_MILLI + ROUNDING,
+            reconnect: IDLE_HEARTBEATS * heartbeat + tick + takeover + 2 * request,
+            clock_step: heartbeat
+                + 2 * message
+                + timings.safe_time_ms * MICROS_PER_MILLI
+                + ROUNDING,
             last_expiry: lease + detection.max(takeover) + write,
             crash,
             recovery,
             slow_recovery: recovery + timeouts + lost_offer,
             can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
                 && (message <= detection || scenario.exchange.nodes == 0),
-            can_renew_in_takeover: !rules.store_elects_driver
-                && takeover + late_tick + early_stop + 2 * write <= left_at_renewal,
+            can_renew_in_takeover: !rules.store_elects_driver && replacement <= left_at_renewal,
             is_latency_steady: scenario.cluster.drivers == 1
                 || jitter + tick + timings.heartbeat_ms * MICROS_PER_MILLI < takeover,
         }
@@ -149,7 +163,7 @@ mod tests {
         let budgets = Budgets::of(&Scenario::parse("exchange = { nodes = 3 }").unwrap());
         let times = [
             budgets.handover,
-            budgets.heartbeat,
+            budgets.clock_step,
             budgets.grant,
             budgets.crash,
             budgets.recovery,

@@ -59,11 +59,12 @@ pub(crate) struct Clients {
 struct Register {
     /// The highest token, with the latest deadline and expiration of its guards.
     guard: Guard,
-    /// Index and id of the node that gave them.
-    node: (usize, NodeId),
+    /// Index of the node that gave them.
+    node: usize,
+    node_id: NodeId,
     /// True time of the last write.
     written_at: Micros,
-    /// Until this time, a client keeps such a guard within its deadline.
+    /// End of the longest request with such a guard, or its deadline if that is earlier. Done does not end such a guard.
     kept_until: Micros,
 }
 
@@ -196,7 +197,7 @@ impl Clients {
                 let previous = self
                     .registers
                     .get(&group)
-                    .map(|it| it.node.0)
+                    .map(|it| it.node)
                     .filter(|it| *it != node);
                 if let Some(previous) = previous
                     && let Some(guard) = cluster.request(previous, group)
@@ -250,8 +251,10 @@ impl Clients {
         kept_until: Micros,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let id_of = |index: usize| cluster.nodes().get(index)?.id();
-        let (now, Some(id)) = (cluster.now(), id_of(index)) else {
+        let (now, Some(id)) = (
+            cluster.now(),
+            cluster.nodes().get(index).and_then(|it| it.id()),
+        ) else {
             return Ok(());
         };
         self.check_right(cluster, (index, id), (group, guard), counts)?;
@@ -260,7 +263,8 @@ impl Clients {
         }
         let new = Register {
             guard,
-            node: (index, id),
+            node: index,
+            node_id: id,
             written_at: now,
             kept_until: kept_until.min(guard.deadline),
         };
@@ -273,7 +277,7 @@ impl Clients {
         let register = self.registers.get_or_insert_with(group, || new);
         let old = mem::replace(register, new);
         counts.count(Invariant::OneServer);
-        if (old.node, old.guard.token) == (new.node, guard.token) {
+        if (old.node_id, old.guard.token) == (id, guard.token) {
             register.guard.deadline = guard.deadline.max(old.guard.deadline);
             register.guard.expiration = guard.expiration.max(old.guard.expiration);
             register.kept_until = new.kept_until.max(old.kept_until);
@@ -281,21 +285,36 @@ impl Clients {
         }
         counts.count(Invariant::TokensGrow);
         counts.count(Invariant::NotFenced);
+        self.check_succession(cluster, group, old, new)
+    }
+
+    /// Checks a write with another token or of another node than the last one: the last guard has ended, and the token is later.
+    fn check_succession(
+        &self,
+        cluster: &Cluster,
+        group: GroupId,
+        old: Register,
+        new: Register,
+    ) -> CheckResult {
+        let (now, guard) = (cluster.now(), new.guard);
         let is_done = self
             .node_views
-            .get(&old.node.0)
+            .get(&old.node)
             .is_some_and(|it| it.done_until >= Some(old.guard.expiration));
         let valid_until = if is_done {
             old.kept_until
         } else {
             old.guard.deadline
         };
-        let is_valid = id_of(old.node.0) == Some(old.node.1) && now + ROUNDING < valid_until;
-        // No clock is behind true time, so an earlier token would claim a time at which the last one was in use.
+        let is_running = cluster.nodes().get(old.node).and_then(|it| it.id()) == Some(old.node_id);
+        let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
+        // A token is the start of its lease, and no clock is behind true time. So it must not be before the last write.
         let is_early =
             !self.may_time_lag && guard.token.physical() < old.written_at / MICROS_PER_MILLI;
-        let (invariant, when, time) = match is_valid {
-            true if old.node != new.node => (Invariant::OneServer, "valid until", valid_until),
+        let (invariant, when, time) = match is_old_guard_valid {
+            true if old.node_id != new.node_id => {
+                (Invariant::OneServer, "valid until", valid_until)
+            }
             true if guard.token > old.guard.token => {
                 (Invariant::NotFenced, "valid until", valid_until)
             }
@@ -310,13 +329,13 @@ impl Clients {
             Some(group),
             format!(
                 "{} gave a guard with token {}, {when} {}",
-                name(old.node.0),
+                name(old.node),
                 format_time(old.guard.token),
                 format_true_time(time)
             ),
             format!(
                 "{} gave one with token {} at {}",
-                name(index),
+                name(new.node),
                 format_time(guard.token),
                 format_true_time(now)
             ),

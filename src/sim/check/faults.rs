@@ -50,6 +50,7 @@ pub(crate) struct NodeFaults {
     pub health: Health,
     /// Its links that don't work, by driver.
     pub links: Vec<(usize, Health)>,
+    /// How often it has crashed or was paused.
     pub stops: u64,
     pub is_paused: bool,
     /// Whether it is stopping as planned, has stopped so, or was removed.
@@ -194,6 +195,11 @@ impl Faults {
 
     pub fn driver(&self, index: usize) -> DriverFaults {
         self.drivers.get(index).copied().unwrap_or_default()
+    }
+
+    /// Whether any driver works.
+    pub fn has_driver(&self) -> bool {
+        self.drivers.iter().any(|it| it.health == Working)
     }
 
     /// Whether a fault lasts that does more than keep a process down.

@@ -48,6 +48,33 @@ pub use crate::sim::check::availability::PartitionTime;
 pub use crate::sim::check::budgets::Budgets;
 pub use crate::sim::check::violation::{Invariant, Violation};
 
+/// What a run has not checked, although a user would expect it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Omission {
+    /// Even without faults, renewals may be too late.
+    SlowSettings,
+    /// No driver works at the end.
+    NoDriver,
+    /// An operation has not run.
+    NoTrigger,
+}
+
+impl Omission {
+    /// What was not checked, and why.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::SlowSettings => {
+                "availability, because store-latency, network-delay and clock-skew leave too little time for renewals"
+            }
+            Self::NoDriver => {
+                "availability at the end, because each driver is down, is cut off, has a wrong clock, or can't read the stored format"
+            }
+            Self::NoTrigger => "an operation with `on`, because its event did not occur",
+        }
+    }
+}
+
 /// The checker of one run. It keeps the first violation.
 #[derive(Debug, Default)]
 pub struct Checker {
@@ -100,6 +127,19 @@ impl Checker {
     /// For how much of the time with faults the checker has demanded service.
     pub(crate) fn partition_time(&self) -> PartitionTime {
         self.availability.partition_time
+    }
+
+    /// What the run has not checked. Call it at the end.
+    pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
+        let all = [
+            (!Budgets::of(cluster.scenario()).can_renew).then_some(Omission::SlowSettings),
+            (!self.availability.faults.has_driver() && cluster.unserved_count() > 0)
+                .then_some(Omission::NoDriver),
+            cluster
+                .has_untriggered_operation()
+                .then_some(Omission::NoTrigger),
+        ];
+        all.into_iter().flatten().collect()
     }
 
     /// Records an error or a panic of the code under test.
@@ -184,7 +224,7 @@ impl Observer for Checker {
                 ));
             }
             self.record(cluster, result);
-            self.availability.on_driver_write(cluster.now(), driver);
+            self.availability.on_driver_write(cluster, driver);
         }
     }
 

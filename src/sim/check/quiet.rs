@@ -56,12 +56,21 @@ impl QuietCheck {
             *self.stops.get_or_default(node.index) += 1;
         }
         let (drivers, ..) = cluster.environment();
+        let was_working = |index: usize| {
+            availability
+                .faults
+                .nodes
+                .get(index)
+                .is_some_and(|it| !it.is_paused)
+        };
         let is_seen = availability.quiet_since() <= cluster.now()
             && drivers.iter().all(|it| !it.mailbox.is_paused());
-        if let Some(node) = cluster
-            .node(name)
-            .filter(|it| is_seen && it.leaving_since.is_none() && cluster.is_member(it.index))
-        {
+        if let Some(node) = cluster.node(name).filter(|it| {
+            is_seen
+                && was_working(it.index)
+                && it.leaving_since.is_none()
+                && cluster.is_member(it.index)
+        }) {
             self.crashes.insert(node.index, cluster.now());
         }
     }
@@ -204,7 +213,7 @@ impl QuietCheck {
         Ok(())
     }
 
-    /// Checks that a draining node serves only groups that no other node can take, and that shares become even.
+    /// Checks that a draining or stopping node serves only groups that no other node can take, and that shares become even.
     pub fn check_moves(
         &mut self,
         cluster: &Cluster,
@@ -221,8 +230,14 @@ impl QuietCheck {
         }
         self.moves_checked_at = now;
         self.has_unknown_stops |= availability.faults.has_old_release;
+        // A node of an older release never gets ready, which only a time-out shows.
+        let wave = if availability.faults.has_old_release {
+            budgets.slow_recovery
+        } else {
+            budgets.recovery
+        };
         // Another wave may have begun just before.
-        let budget = budgets.recovery * (1 + cluster.group_count().div_ceil(MOVES_PER_WAVE));
+        let budget = wave * (1 + cluster.group_count().div_ceil(MOVES_PER_WAVE));
         let since = availability.quiet_since().max(self.changed_at);
         if now < since.saturating_add(budget) {
             return Ok(());
@@ -238,16 +253,27 @@ impl QuietCheck {
                     .get(*index)
                     .is_some_and(|it| states.of(&it.name) == MemberState::Member)
         };
-        for name in states.draining() {
+        let stopping = cluster
+            .nodes()
+            .iter()
+            .filter(|it| it.id().is_some() && it.leaving_since.is_some_and(|at| at + budget < now));
+        for name in states
+            .draining()
+            .into_iter()
+            .chain(stopping.map(|it| it.name.clone()))
+        {
             counts.count(Invariant::DrainsEnd);
-            let replica = cluster.node(&name).and_then(|it| it.replica(now));
+            let replica = cluster
+                .node(&name)
+                .filter(|it| !it.is_paused())
+                .and_then(|it| it.replica(now));
             let mut served = replica
                 .into_iter()
                 .flat_map(|(it, time)| it.served_rows(time))
                 .map(|row| row.group());
             if let Some(group) = served.find(|it| replicas_of(cluster, *it).iter().any(can_take)) {
                 let first = format!(
-                    "{name} is draining, without faults since {}",
+                    "{name} is draining or stopping, without faults since {}",
                     format_true_time(since)
                 );
                 return check_failed(

@@ -51,7 +51,7 @@ invariants! {
         "a partition is unserved only while faults leave no working driver, store and replica for it, \
          plus their budget",
     DrainsEnd "drains-end"
-        "without faults, a draining node gives up all leases that another node can take",
+        "without faults, a draining or stopping node gives up all leases that another node can take",
     EvenShares "even-shares"
         "without faults, nodes that have all replicas get even shares of the leases",
     Quiet "quiet"
