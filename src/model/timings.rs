@@ -129,6 +129,11 @@ impl Timings {
         self.lease_interval_ms.max(self.scaled(5_000))
     }
 
+    /// Time after which a driver that can't read or store the leases stops its heartbeats, milliseconds.
+    pub(crate) const fn stuck_after_ms(&self) -> u64 {
+        2 * self.lease_interval_ms
+    }
+
     /// Checks the constraints. The error contains the violated formula.
     pub fn validate(&self) -> Result<(), TimingsError> {
         self.validate_with(true)
@@ -188,6 +193,14 @@ impl Timings {
             acceptance_limit > skew.saturating_mul(2) || skew >= interval / 2,
             format!(
                 "acceptance-limit = {} must be above 2 x max-skew: otherwise no node may accept a lease in time",
+                text(acceptance_limit)
+            ),
+        )?;
+        // A lease is published after two writes, and a store that renews in time can take almost half an interval for each.
+        check(
+            acceptance_limit >= interval || !is_restricted,
+            format!(
+                "acceptance-limit = {} must be at least {given}: otherwise a slow store lets all offers expire",
                 text(acceptance_limit)
             ),
         )?;
@@ -285,6 +298,17 @@ mod tests {
         let short = default.with_lease_interval(3_000, 100);
         let times = (short.tick_ms, short.heartbeat_ms, short.takeover_ms);
         assert_eq!(times, (300, 300, 1_100));
+    }
+
+    #[test]
+    fn acceptance_limit_is_at_least_the_lease_interval() {
+        let with = |acceptance_limit_ms| Timings {
+            acceptance_limit_ms,
+            ..Timings::default().with_lease_interval(20_000, 500)
+        };
+        assert_eq!(with(20_000).validate(), Ok(()));
+        assert!(with(19_999).validate().is_err());
+        assert_eq!(with(5_000).validate_with(false), Ok(()));
     }
 
     #[test]

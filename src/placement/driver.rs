@@ -491,7 +491,9 @@ impl PlacementDriver {
     /// A heartbeat does not wait for earlier replies, so that a slow store causes no takeover.
     fn send_heartbeat_if_due(&mut self, epoch: Epoch, time: HybridTimestamp) {
         let now = self.now;
+        let reading_since = self.requests.oldest_sent_at(is_about_role);
         if self.writer.is_stuck(now, &self.timings)
+            || reading_since.is_some_and(|since| now >= since + self.timings.stuck_after_ms())
             || !self
                 .leadership
                 .heartbeat_due(now, self.heartbeat_interval_ms())
@@ -781,8 +783,11 @@ impl PlacementDriver {
         let Some(plan) = self.writer.take_pending() else {
             return;
         };
-        // A conflict with equal leases can also come from another writer's batch.
-        self.writer.is_batch_own = matches!(reply, StoreReply::Written { .. });
+        self.writer.last_stored = match &reply {
+            StoreReply::Written { revision, .. } => Some((*revision, write.time)),
+            StoreReply::Conflict(stored) => stored.batch_time.map(|time| (stored.revision, time)),
+            _ => self.writer.last_stored,
+        };
         match reply {
             StoreReply::Written {
                 revision,
@@ -916,7 +921,7 @@ impl PlacementDriver {
         self.required_version = stored.required_version;
         self.view.topology = self.eligible_nodes();
         self.are_all_groups_reached = None;
-        (self.leases.revision, self.writer.is_batch_own) = (stored.revision, false);
+        self.leases.revision = stored.revision;
         self.leases.snapshot_format = stored.snapshot_format;
         self.leases.load_stored(stored.delta_log, &self.view);
         (self.outages).load(self.leases.batch(), self.time_ms());
@@ -1041,7 +1046,7 @@ impl PlacementDriver {
     /// Reads the leases that other drivers have stored, before this driver becomes active.
     fn on_epoch_acquired(&mut self, epoch: Revision, time: HybridTimestamp) {
         if self.leadership.epoch_acquired(epoch, time, self.now) {
-            self.writer.batch_time = time;
+            (self.writer.batch_time, self.writer.last_stored) = (time, None);
             if self.leadership.read_due(self.now) {
                 self.send(StoreRequest::Read);
             }

@@ -21,7 +21,7 @@
 //!
 //! A driver without standbys sends a heartbeat only if no renewal has carried one in time.
 //!
-//! A driver that has stored no batch for two lease intervals sends no more heartbeats (`is_stuck` in `writer.rs`).
+//! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Revision;

@@ -163,7 +163,7 @@ pub struct BatchWrite {
     pub epoch: Epoch,
     /// Revision of the previous batch; 0 if there is none.
     pub previous_revision: Revision,
-    /// Time of the previous batch, if this driver has certainly written it.
+    /// Time of the previous batch, if it was written in this epoch. A restore that loses an earlier one loses the epoch too.
     pub previous_time: Option<HybridTimestamp>,
     /// The stored leases that the new batch is made of.
     pub delta_log: DeltaLog,
@@ -316,6 +316,8 @@ pub struct StoreContents {
     pub outages: StoredOutages,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
+    /// Time of the last batch, if it was written in this epoch. Only the reply to [`StoreRequest::Write`] has it.
+    pub batch_time: Option<HybridTimestamp>,
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,
     /// Format of their snapshot; `None` if no batch is stored.

@@ -1,6 +1,7 @@
 //! [`BatchWriter`]: when a driver may write its next batch, and in which form.
 
 use crate::injected_bugs::{Bug, bug_enabled};
+use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::timings::Timings;
@@ -20,8 +21,8 @@ pub(crate) struct BatchWriter {
     pub is_next_due: bool,
     /// Time of the newest batch that this driver has written, or of its takeover.
     pub batch_time: HybridTimestamp,
-    /// Whether this driver has certainly written the stored batch, at `batch_time`.
-    pub is_batch_own: bool,
+    /// Revision and time of the last batch of this epoch, according to the store's last reply to a write.
+    pub last_stored: Option<(Revision, HybridTimestamp)>,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
     /// Number of successive failed writes.
@@ -39,7 +40,7 @@ impl BatchWriter {
             snapshot_requested: false,
             is_next_due: false,
             batch_time: HybridTimestamp::MIN,
-            is_batch_own: false,
+            last_stored: None,
             pending: None,
             failures: 0,
             retry_at: 0,
@@ -74,9 +75,8 @@ impl BatchWriter {
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
     /// heartbeats, so that another driver takes over, which may reach the store.
     pub fn is_stuck(&self, now: u64, timings: &Timings) -> bool {
-        let timeout = 2 * timings.lease_interval_ms;
         self.unstored_since()
-            .is_some_and(|since| now >= since + timeout)
+            .is_some_and(|since| now >= since + timings.stuck_after_ms())
             && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
@@ -101,7 +101,9 @@ impl BatchWriter {
         let write = BatchWrite {
             epoch,
             previous_revision: leases.revision,
-            previous_time: self.is_batch_own.then_some(self.batch_time),
+            previous_time: self
+                .last_stored
+                .and_then(|(revision, time)| (revision == leases.revision).then_some(time)),
             delta_log: leases.delta_log.clone(),
             record_kind: match storage.snapshot_every {
                 ..=1 => RecordKind::Full,

@@ -50,7 +50,7 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
 const CLUSTERS: [&str; 3] = [
     "tables = 3\npartitions = 4\nzones = 2\nzone_partitions = 3\nnodes = 5\ndrivers = 3",
     "tables = 2\npartitions = 3\nnodes = 2\nreplicas = 2\n[timings]\nlease-interval = '20s'\n\
-     acceptance-limit = '5s'\nmax-skew = '50ms'\ntick = '250ms'\nheartbeat = '250ms'\ntakeover = '5s'",
+     acceptance-limit = '20s'\nmax-skew = '50ms'\ntick = '250ms'\nheartbeat = '250ms'\ntakeover = '5s'",
     "tables = 60\npartitions = 10\nnodes = 9\nreplicas = 5\ndrivers = 2\n[timings]\n\
      max-skew = '1s'\nlease-interval = '8s'\ntakeover = '1200ms'",
 ];

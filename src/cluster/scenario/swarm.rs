@@ -294,7 +294,9 @@ impl Generator {
             .set_store_us(self.log_uniform(100..=50_000));
         let limit = scenario.timings.acceptance_limit_ms;
         // The shortest limit covers the wait for the previous lease, an election and the catch-up.
-        let shortest = (2 * skew + 4_000).max(5_000);
+        let shortest = (2 * skew + 4_000)
+            .max(5_000)
+            .max(scenario.timings.lease_interval_ms);
         let limits = [limit, shortest, shortest + 5_000];
         scenario.timings.acceptance_limit_ms = self.one_of(&limits).unwrap_or(limit);
         let has_zones = scenario.cluster.zones > 0;

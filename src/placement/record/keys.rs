@@ -67,9 +67,13 @@ fn first_timestamp(time: u64) -> HybridTimestamp {
 
 /// Returns the time in the key of a size row or a bucket, milliseconds since the Unix epoch.
 pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
+    timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
+}
+
+/// The same, with its logical part.
+pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimestamp> {
     let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
-    let time = HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?);
-    Some(time.ok()?.physical())
+    HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
 }
 
 /// Returns the range of the size rows or buckets from `since` until before `until`, milliseconds since the Unix epoch.

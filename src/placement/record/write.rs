@@ -5,16 +5,17 @@ use crate::codec::record::encode_record;
 use crate::codec::{self, Format};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::{
-    Condition, Entry, Metastorage, Op, Revision, StoreError, Transaction,
+    Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
 };
 use crate::model::batch::LeaseBatch;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::topology::ReaderVersion;
 use crate::placement::messages::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
 use crate::placement::record::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
-    decode_time, delta_key, encode_done, encode_time, size_key,
+    SIZE_PREFIX, decode_time, delta_key, encode_done, encode_time, size_key, timestamp_in_key,
 };
 use crate::placement::record::outages::{self, OUTAGE_PREFIX};
 use crate::placement::record::read::{ReadError, StoredState, read_entries};
@@ -151,6 +152,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         missing_key,
         outages: outages::decode_stored(&outages),
         revision: state.as_ref().map_or(0, |state| state.revision),
+        batch_time: None,
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
         required_version: state.as_ref().map(|state| state.required_version),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
@@ -228,7 +230,19 @@ fn write_batch(
             required_version: encoded.required_version(),
             delta_log: encoded.delta_log(outcome.revision),
         }),
-        Ok(outcome) => Ok(contents_reply(&outcome.reads, reader, StoreReply::Conflict)),
+        Ok(mut outcome) => {
+            let own_row = outcome.reads.pop().flatten();
+            let mut reply = contents_reply(&outcome.reads, reader, StoreReply::Conflict);
+            if let StoreReply::Conflict(stored) = &mut reply
+                && stored.epoch == write.epoch
+            {
+                stored.batch_time = match own_row {
+                    Some(row) if row.mod_revision == stored.revision => Some(write.time),
+                    _ => read_batch_time(store, write, stored.revision)?,
+                };
+            }
+            Ok(reply)
+        }
         Err(StoreError::TooLarge { limit, hint, .. }) => {
             let reason = describe_too_large(write, &encoded, limit, hint);
             Ok(StoreReply::Unencodable(reason))
@@ -282,8 +296,37 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     Transaction {
         conditions,
         success: operations,
-        failure: read_contents(),
+        failure: [read_contents(), vec![Op::Get(size_key(write.time))]].concat(),
     }
+}
+
+/// The time of the batch that was stored at a revision in place of `write`. `None` if it is older than the epoch, or its size
+/// row is not the last one.
+fn read_batch_time(
+    store: &dyn Metastorage,
+    write: &BatchWrite,
+    revision: Revision,
+) -> Result<Option<HybridTimestamp>, StoreError> {
+    if revision < write.epoch.revision {
+        return Ok(None);
+    }
+    let mut range = Range {
+        limit: Some(1),
+        reverse: true,
+        ..Range::prefix(SIZE_PREFIX)
+    };
+    // etcd sorts a whole range to read it backwards.
+    if let Some(time) = write
+        .previous_time
+        .filter(|_| revision > write.previous_revision)
+    {
+        range.start = size_key(time).to_vec();
+    }
+    let row = store
+        .range(&range)?
+        .pop()
+        .filter(|row| row.mod_revision == revision);
+    Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
 }
 
 /// Whether an injected bug leaves out a condition of [`write_transaction`].

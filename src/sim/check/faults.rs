@@ -197,9 +197,11 @@ impl Faults {
         self.drivers.get(index).copied().unwrap_or_default()
     }
 
-    /// Whether any driver works.
+    /// Whether any driver works, and is not cut off from all nodes.
     pub fn has_driver(&self) -> bool {
-        self.drivers.iter().any(|it| it.health == Working)
+        let has_link = |driver| self.nodes.iter().any(|it| it.link(driver) < Blocked);
+        let mut drivers = self.drivers.iter().enumerate();
+        drivers.any(|(index, it)| it.health == Working && has_link(index))
     }
 
     /// Whether a fault lasts that does more than keep a process down.

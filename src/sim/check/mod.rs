@@ -303,7 +303,9 @@ impl Observer for Checker {
                 self.store_model.on_acknowledged(*driver, *revision)
             }
             ClusterEvent::OfferAnswered(node, answer) => {
-                let previous = self.store_model.last_accepted_lease(answer.group);
+                let previous = self
+                    .store_model
+                    .last_accepted_lease(answer.group, answer.start);
 
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }

@@ -146,9 +146,15 @@ impl StoreModel {
         }
     }
 
-    /// The last lease of a group that was accepted and has ended.
-    pub fn last_accepted_lease(&self, group: GroupId) -> Option<&Lease> {
-        self.history.get(&group)?.last_accepted.as_ref()
+    /// The last lease of a group that was accepted and has ended. `None` if the store may have lost the grant of the lease that
+    /// starts at `next_start`: that one followed other leases than the stored ones.
+    pub fn last_accepted_lease(
+        &self,
+        group: GroupId,
+        next_start: HybridTimestamp,
+    ) -> Option<&Lease> {
+        let last = self.history.get(&group)?.last_accepted.as_ref();
+        last.filter(|_| next_start.physical() > self.lost_until)
     }
 
     pub fn on_request(&mut self, store: &dyn Metastorage, call: &StoreCall) {
