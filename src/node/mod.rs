@@ -381,6 +381,7 @@ impl Node {
             {
                 clock.add_unmeasured(step);
                 if step / MICROS_PER_MILLI > welcome.max_skew_ms {
+                    // A request of this same instant would count as one from before the step.
                     link.connection.request_heartbeat(now + 1);
                 }
             }

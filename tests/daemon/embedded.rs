@@ -58,7 +58,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
             }
         };
         assert!(next.token() > request.token());
-        assert!(request.deadline() <= std::time::Instant::now());
+        assert!(std::time::Instant::now() > request.deadline());
         assert!(a.begin_request(group).is_none() && !leaving.is_finished());
         drop(request);
         assert_eq!(leaving.await.unwrap(), Ok(()));

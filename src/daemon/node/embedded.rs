@@ -283,10 +283,15 @@ impl RequestGuard {
     /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
     pub fn deadline(&self) -> Instant {
         let now = monotonic();
-        let left = self.expires_at.saturating_sub(uptime());
-        now + Duration::from_micros(
-            left.min(self.expires_on_wall_clock.saturating_sub(wall_clock())),
-        )
+        let until = |end: u64, time: u64| end.wrapping_sub(time).cast_signed();
+        let left =
+            until(self.expires_at, uptime()).min(until(self.expires_on_wall_clock, wall_clock()));
+        let distance = Duration::from_micros(left.unsigned_abs());
+        // A deadline that has passed must also be before an instant that the caller has read just before this call.
+        match left {
+            0.. => now + distance,
+            _ => now.checked_sub(distance).unwrap_or(now),
+        }
     }
 }
 

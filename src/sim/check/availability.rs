@@ -157,7 +157,6 @@ impl AvailabilityCheck {
         let now = cluster.now();
         let is_new = mem::replace(&mut self.active, driver) != driver;
         // Broken connections can make a takeover necessary although the links work again.
-
         let is_cut_off = |index: usize, _: &_| {
             now < self.reconnected_at
                 && self

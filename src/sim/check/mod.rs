@@ -21,7 +21,6 @@ mod faults;
 mod leadership;
 mod messages;
 mod quiet;
-
 mod stored;
 mod tracker;
 mod transitions;
