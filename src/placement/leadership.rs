@@ -83,7 +83,7 @@ pub(crate) struct Leadership {
     reached_by_active: Option<(u32, u64)>,
     /// Since when this standby reaches more nodes.
     reaches_more_since: Option<u64>,
-    /// Time from the requested takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
+    /// Time from the reply to a takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
     /// moment, and must find its epoch doubtful if a restore undoes that.
     pub activation_delay_ms: u64,
     /// The end of that time.
@@ -272,6 +272,15 @@ impl Leadership {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn activation_delay_counts_from_the_reply_to_the_takeover() {
+        let mut standby = Leadership::default();
+        standby.become_standby(1, 2, 0);
+        standby.activation_delay_ms = 1_500;
+        assert!(standby.epoch_acquired(3, HybridTimestamp::MIN, 100));
+        assert!(!standby.read_due(1_599) && standby.read_due(1_600));
+    }
 
     #[test]
     fn standby_with_an_epoch_from_before_a_restore_does_not_wait_twice() {

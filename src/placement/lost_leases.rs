@@ -226,3 +226,29 @@ impl LostLeases {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unconfirmed_wait_lasts_the_lease_interval_and_twice_the_skew() {
+        let members = Members {
+            nodes: ["node1".into()].into(),
+            node_count: 1,
+            removed: [].into(),
+            removals: 0,
+            has_other_drivers: true,
+            min_wait_ms: 0,
+        };
+        let mut lost = LostLeases {
+            members: Some(members),
+            ..LostLeases::default()
+        };
+        let time = |ms| HybridTimestamp::MIN.plus_millis(ms);
+        lost.begin(0, || time(0), &Timings::default());
+        assert!(!lost.end_if_safe(6_000, || time(6_000)));
+        assert!(lost.end_if_safe(6_001, || time(6_001)));
+        assert!(lost.is_too_early(time(6_001)) && !lost.is_too_early(time(6_002)));
+    }
+}
