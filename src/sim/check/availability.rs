@@ -118,6 +118,10 @@ impl AvailabilityCheck {
     }
 
     pub fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        // An equal fault may have ended since the last comparison. This one would then look like no change.
+        if self.has_begun_faults && matches!(event, Event::Operation(_)) {
+            self.update_faults(cluster);
+        }
         self.is_sample_due = matches!(event, Event::SafeTime);
         self.may_change |= match event {
             // Some faults end without an event, and a clock can drift beyond the skew.
@@ -224,10 +228,7 @@ impl AvailabilityCheck {
             Action::Resign if scenario.rules().writes_only_at_ticks => {
                 self.allow_lost_write(cluster)
             }
-            // Its last pause may have ended since the faults were compared.
-            Action::PauseDriver if self.faults.driver(self.active).health == Down => {
-                self.allow(now, None, budgets.recovery, true)
-            }
+
             Action::MoveAssignments => self.allow_new_choice(now),
             Action::DriftClock => {
                 self.drift_ppm = self.drift_ppm.max(operation.ppm().max(0).unsigned_abs())
