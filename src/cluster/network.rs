@@ -70,11 +70,11 @@ pub(crate) enum FaultKind {
 }
 
 impl FaultKind {
-    /// The longest delay that it adds to a message.
+    /// The longest delay that it adds to a message or to its copy.
     pub fn max_delay(self) -> Micros {
         match self {
             Self::Slow(delay) | Self::Reorder(delay) | Self::LagWatch(delay) => delay,
-            Self::Lose(_) => MAX_RETRANSMITS * RETRANSMIT_DELAY,
+            Self::Lose(_) | Self::Duplicate(_) => MAX_RETRANSMITS * RETRANSMIT_DELAY,
             _ => 0,
         }
     }
@@ -375,7 +375,7 @@ impl Network {
                 }
                 FaultKind::Duplicate(percent) => {
                     if rng.random_range(0..100) < percent {
-                        duplicate = Some(rng.random_range(0..RETRANSMIT_DELAY * 10));
+                        duplicate = Some(rng.random_range(0..MAX_RETRANSMITS * RETRANSMIT_DELAY));
                     }
                 }
                 FaultKind::Reorder(max) => {

@@ -462,6 +462,13 @@ impl Node {
                 served: (0, 0),
             }
         });
+        // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
+        if held.driver != Some(driver)
+            && clock.unmeasured() / MICROS_PER_MILLI > welcome.max_skew_ms
+        {
+            link.pending = Some((update, term));
+            return;
+        }
         let behind_ms = held
             .clock
             .ahead_of(&clock)

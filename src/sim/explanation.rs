@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::cluster::event::ClusterEvent;
+use crate::cluster::network::FaultKind;
 use crate::cluster::scenario::{Action, Process};
 use crate::metastorage::store::Metastorage;
 use crate::model::diff::LeaseUpdate;
@@ -113,6 +114,7 @@ fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
     let delay = |driver| {
         network
             .effects_on(Process::Store, Process::Driver(driver), cluster.now())
+            .filter(|it| !matches!(it, FaultKind::Duplicate(_)))
             .map(|it| it.max_delay())
             .sum()
     };

@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::cluster::Cluster;
 use crate::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::{ClusterEvent, Event, StoreCall};
+use crate::cluster::network::FaultKind;
 use crate::cluster::scenario::{Action, Operation, Process};
 use crate::cluster::serving::LastServer;
 use crate::model::group_map::GroupMap;
@@ -205,6 +206,9 @@ impl AvailabilityCheck {
                     .for_each(|it| it.extend(last_expiration, false));
             }
             ClusterEvent::ServingStarted(starts) => {
+                // A holder can lose its replica while its lease is on the way.
+                self.have_replicas_moved |= now < self.cluster.delays_until
+                    && cluster.scenario().has_any(&[Action::MoveAssignments]);
                 self.ended.extend(
                     starts
                         .iter()
@@ -387,8 +391,11 @@ impl AvailabilityCheck {
         {
             let is_hit = index == self.active && old.health != driver.health;
             let has_standby = new.drivers.contains(&DriverFaults::default());
-            let is_replaced_in_time =
-                driver.health == Down && was_quiet && has_standby && budgets.can_renew_in_takeover;
+            let is_replaced_in_time = driver.health == Down
+                && was_quiet
+                && has_standby
+                && budgets.can_renew_in_takeover
+                && !has_late_heartbeats(cluster, index);
             let budget = if driver.health == Blocked {
                 budgets.slow_recovery
             } else {
@@ -585,6 +592,14 @@ impl AvailabilityCheck {
             && !self.faults.driver(self.active).is_watch_late
             && self.faults.can_serve(replicas)
     }
+}
+
+/// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes them for new ones.
+fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
+    let (_, network, _) = cluster.environment();
+    network
+        .effects_on(Process::Driver(driver), Process::Store, cluster.now())
+        .any(|it| matches!(it, FaultKind::Duplicate(_)))
 }
 
 /// Indexes of the nodes that may hold the lease of a group.

@@ -77,8 +77,14 @@ impl Faults {
             (cluster.now(), cluster.scenario(), cluster.environment());
         let max_delay =
             scenario.timings.tick_ms.min(scenario.failures.detection_ms) * MICROS_PER_MILLI / 8;
-        let blocking_delay =
-            (scenario.timings.lease_interval_ms / 2 + scenario.timings.tick_ms) * MICROS_PER_MILLI;
+        // A driver with a shorter delay still sends some leases before they expire.
+        let blocking_delay = |from| {
+            MICROS_PER_MILLI
+                * match from {
+                    Process::Driver(_) => scenario.timings.lease_interval_ms,
+                    _ => scenario.timings.lease_interval_ms / 2 + scenario.timings.tick_ms,
+                }
+        };
         let mut link_delay = 0;
         // A stream keeps the order of its messages.
         let mut link = |from, to, is_stream: bool| {
@@ -102,7 +108,7 @@ impl Faults {
                     _ => {}
                 }
             }
-            if delay > blocking_delay {
+            if delay > blocking_delay(from) {
                 return Blocked;
             } else if delay + jitter > max_delay {
                 return Unreliable;
@@ -197,11 +203,9 @@ impl Faults {
         self.drivers.get(index).copied().unwrap_or_default()
     }
 
-    /// Whether any driver works, and is not cut off from all nodes.
+    /// Whether any driver works.
     pub fn has_driver(&self) -> bool {
-        let has_link = |driver| self.nodes.iter().any(|it| it.link(driver) < Blocked);
-        let mut drivers = self.drivers.iter().enumerate();
-        drivers.any(|(index, it)| it.health == Working && has_link(index))
+        self.drivers.iter().any(|it| it.health == Working)
     }
 
     /// Whether a fault lasts that does more than keep a process down.
