@@ -406,7 +406,12 @@ impl Driver {
                 self.step_placement(clocks, Input::NodeReport(report), out)
             }
             _ if has_time => self.placement.record_heartbeat(node.id),
-            _ => {}
+            _ => {
+                if let Some(status) = heartbeat.status {
+                    self.placement
+                        .record_leases_without_time(node.id, &status.leases);
+                }
+            }
         }
     }
 

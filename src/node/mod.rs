@@ -283,7 +283,15 @@ impl Node {
     /// The node tells the driver how far their clocks differ.
     pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Bytes> {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
-            let status = self.status(now, wall_clock, driver).unwrap_or_default();
+            let status = self
+                .status(now, wall_clock, driver)
+                .unwrap_or_else(|| NodeStatus {
+                    leases: self
+                        .replica(now)
+                        .map(|(it, time)| it.report(time).leases)
+                        .unwrap_or_default(),
+                    ..NodeStatus::default()
+                });
             open_link(&mut self.links, driver)?
                 .connection
                 .set_status(self.node_count, status);

@@ -13,7 +13,8 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
-    GrantDecision, LeaseGrantedResponse, NodeReport, StopProlongation, StopProlongationResponse,
+    AppliedLeases, GrantDecision, LeaseGrantedResponse, NodeReport, StopProlongation,
+    StopProlongationResponse,
 };
 use crate::model::row::Row;
 use crate::model::sorted::SortedSet;
@@ -222,6 +223,16 @@ impl PlacementDriver {
     /// Records that a node is up which sends no [`NodeReport`].
     pub fn record_heartbeat(&mut self, node: NodeId) {
         self.view.health.record_progress(node, Some(true), self.now);
+    }
+
+    /// Records the leases of a node whose round trip is too long to know the time. Only expired ones count.
+    pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
+        let time = self.clock.peek(self.physical);
+        if has_valid_leases(leases, time, self.renewals(), &self.timings) == Some(false) {
+            self.view
+                .health
+                .record_progress(node, Some(false), self.now);
+        }
     }
 
     /// The driver's role.
@@ -1204,7 +1215,8 @@ impl PlacementDriver {
             self.renew_soon();
         }
         self.view.health.report_arrived(report);
-        let is_valid = has_valid_leases(report, self.renewals(), &self.timings);
+        let is_valid =
+            has_valid_leases(&report.leases, report.sent, self.renewals(), &self.timings);
         (self.view.health).record_progress(report.node, is_valid, self.now);
         self.on_reported_leases(report);
         match clock_error_ms(report, self.physical, self.timings.max_skew_ms) {

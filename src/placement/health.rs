@@ -28,7 +28,7 @@
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::lease::NodeReport;
+use crate::model::lease::{AppliedLeases, NodeReport};
 use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::Timings;
 use crate::model::topology::Topology;
@@ -59,6 +59,9 @@ pub(crate) struct NodeHealth {
     pending_offers: SortedMap<NodeId, PendingOffers>,
     /// All nodes that are up.
     progress: SortedMap<NodeId, Progress>,
+    /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
+    /// between two renewals.
+    absent_progress: SortedMap<NodeId, (Progress, u64)>,
 }
 
 /// Whether a node's reports arrive, and whether they show valid leases.
@@ -83,12 +86,27 @@ enum ProgressState {
 }
 
 impl Progress {
+    /// The time of an absence does not count as time without expired leases.
+    fn after_absence(self, absent_ms: u64) -> Self {
+        Self {
+            silent_ticks: 0,
+            expired: self
+                .expired
+                .map(|(first, last)| (first + absent_ms, last + absent_ms)),
+            ..self
+        }
+    }
+
     /// The state at a tick.
     fn next_state(&mut self, now: u64, timings: &Timings) -> ProgressState {
         let silent_ms = self.silent_ticks * timings.tick_ms;
-        self.expired = self
-            .expired
-            .filter(|(_, last)| now < last + timings.lease_interval_ms);
+        // A stalled node stays so until its last leases are replaced. Otherwise it could get the next ones.
+        let remembered_ms = timings.lease_interval_ms
+            + match self.state {
+                ProgressState::Stalled => timings.max_skew_ms + 2 * timings.tick_ms,
+                _ => 0,
+            };
+        self.expired = self.expired.filter(|(_, last)| now < last + remembered_ms);
         let is_repeated = self
             .expired
             .is_some_and(|(first, last)| last >= first + timings.scaled(STALL_CONFIRMATION_MS));
@@ -196,19 +214,20 @@ pub(crate) struct Renewals {
     pub since: HybridTimestamp,
 }
 
-/// Whether a report shows that renewals reach the node in time. `None` if the node could not have valid leases.
+/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could not have valid leases.
 pub(crate) fn has_valid_leases(
-    report: &NodeReport,
+    leases: &AppliedLeases,
+    time: HybridTimestamp,
     renewals: Option<Renewals>,
     timings: &Timings,
 ) -> Option<bool> {
     // The first of these batches has as long to arrive as each later one.
-    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= report.sent;
+    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= time;
     let Some(stored) = renewals.filter(is_due) else {
-        return (report.leases.expiration > Some(report.sent)).then_some(true);
+        return (leases.expiration > Some(time)).then_some(true);
     };
-    let until = (report.leases).valid_until(stored.expiration, timings.lease_interval_ms);
-    Some(until > Some(report.sent))
+    let until = leases.valid_until(stored.expiration, timings.lease_interval_ms);
+    Some(until > Some(time))
 }
 
 impl NodeHealth {
@@ -252,7 +271,16 @@ impl NodeHealth {
 
     /// Counts an absence for each node that has left without an announcement, or has another id.
     pub fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
-        let known = |id| self.progress.get(&id).copied().unwrap_or_default();
+        let absent = self
+            .progress
+            .iter()
+            .filter(|(id, it)| it.expired.is_some() && !new.is_alive(**id));
+        self.absent_progress
+            .extend(absent.map(|(id, it)| (*id, (*it, now))));
+        let mut known = |id| match self.absent_progress.remove(&id) {
+            Some((progress, left_at)) => progress.after_absence(now - left_at),
+            None => self.progress.get(&id).copied().unwrap_or_default(),
+        };
         self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
 
         for node in old.nodes() {
@@ -390,6 +418,8 @@ impl NodeHealth {
 
     /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
     pub fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
+        self.absent_progress
+            .retain(|_, (_, left_at)| now < *left_at + timings.lease_interval_ms);
         let mut changed = Vec::new();
         for (node, progress) in self.progress.iter_mut() {
             progress.silent_ticks += 1;

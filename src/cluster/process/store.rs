@@ -27,8 +27,8 @@ pub(crate) struct StoreProcess {
     compacted_revision: Revision,
     /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
     synced: VecDeque<(Micros, Revision)>,
-    /// Revision of the last change of the epoch.
-    epoch: Revision,
+    /// Revisions of the changes of the epoch, ascending.
+    epochs: Vec<Revision>,
     /// The last batch that watchers were sent.
     latest: Option<WatchedBatch>,
     pub mailbox: Mailbox,
@@ -63,7 +63,7 @@ impl StoreProcess {
     }
 
     pub fn epoch(&self) -> Revision {
-        self.epoch
+        self.epochs.last().copied().unwrap_or(0)
     }
 
     pub fn compacted_revision(&self) -> Revision {
@@ -229,7 +229,7 @@ impl StoreProcess {
     pub fn on_watch(&mut self, event: &LeaseEvent) -> Option<WatchedBatch> {
         self.durable_revision = self.durable_revision.max(event.revision);
         if event.is_new_epoch {
-            self.epoch = event.revision;
+            self.epochs.push(event.revision);
         }
         let batch = WatchedBatch {
             update: event.update.clone()?,
@@ -263,7 +263,7 @@ impl StoreProcess {
         self.durable_revision = revision
             .max(self.compacted_revision)
             .min(self.durable_revision);
-        self.epoch = self.epoch.min(self.durable_revision);
+        self.epochs.retain(|it| *it <= self.durable_revision);
         ctx.outputs
             .push(ClusterOutput::RestoreStore(self.durable_revision));
     }

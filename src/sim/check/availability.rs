@@ -17,6 +17,7 @@ use crate::cluster::scenario::{Action, Operation, Process};
 use crate::cluster::serving::LastServer;
 use crate::model::group_map::GroupMap;
 use crate::model::ids::GroupId;
+use crate::model::sorted::SortedSet;
 use crate::placement::messages::StoreRequest;
 use crate::sim::check::budgets::Budgets;
 use crate::sim::check::faults::Health::{Blocked, Down, Unreliable, Working};
@@ -74,6 +75,8 @@ pub(crate) struct AvailabilityCheck {
     dropped_acks: u32,
     /// Until this time, a takeover may be due to a connection that a link's fault has broken.
     reconnected_at: Micros,
+    /// The paused nodes that may have such a connection. Its time-out begins only when they continue.
+    paused_while_cut_off: SortedSet<usize>,
     /// The highest rate at which a wall clock has run fast. A node can't tell that from many short freezes.
     drift_ppm: u64,
     has_begun_faults: bool,
@@ -415,12 +418,14 @@ impl AvailabilityCheck {
         let was_any_up = old.nodes.iter().any(|it| it.works_with(self.active));
         for (index, new) in new.nodes.iter().enumerate() {
             let old = old.nodes.get(index).unwrap_or(&added);
+            let must_reconnect = !new.is_paused && self.paused_while_cut_off.remove(&index);
             let (budget, interrupts) = match () {
                 () if old == new => continue,
                 () if old.links != new.links => (
                     budgets.slow_recovery,
                     old.link(self.active) != new.link(self.active) || old.stops != new.stops,
                 ),
+                () if must_reconnect => (budgets.slow_recovery, true),
                 () if old.stops != new.stops => (budgets.crash, true),
                 () if old.is_paused || matches!(old.health, Unreliable | Blocked) => {
                     (budgets.recovery, true)
@@ -437,8 +442,11 @@ impl AvailabilityCheck {
                 ),
             };
             self.allow(now, Some(index), budget, interrupts);
-            if old.links != new.links {
+            if old.links != new.links || must_reconnect {
                 self.reconnected_at = now + budgets.reconnect;
+            }
+            if new.is_paused && old.links != new.links {
+                self.paused_while_cut_off.insert(index);
             }
             if old.links != new.links
                 || self.faults.has_partial_faults()

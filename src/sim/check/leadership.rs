@@ -44,6 +44,8 @@ pub(crate) struct LeadershipCheck {
     written_at: Option<Micros>,
     /// The latest time in a heartbeat of this epoch.
     heartbeat: Option<HybridTimestamp>,
+    /// The latest time of a batch of this epoch. After a restore, a copy of a lost batch can be stored again.
+    batch: Option<HybridTimestamp>,
     /// The highest revision so far, and the highest that a restored store may use again.
     revisions: (Revision, Option<Revision>),
 }
@@ -73,7 +75,7 @@ impl LeadershipCheck {
         match (request, self.takeovers.last()) {
             (DriverRequest::Takeover(heartbeat), _) => {
                 self.takeovers.push((revision, driver));
-                self.heartbeat = None;
+                (self.heartbeat, self.batch) = (None, None);
                 let Some(last) = last.filter(|_| heartbeat > self.revisions.1) else {
                     return Ok(());
                 };
@@ -117,7 +119,9 @@ impl LeadershipCheck {
                         format!("{name} stored a batch of {}", format_time(time)),
                     );
                 }
-                if let Some(heartbeat) = self.heartbeat.filter(|it| *it > time) {
+                let is_new = Some(time) > self.batch;
+                self.batch = self.batch.max(Some(time));
+                if let Some(heartbeat) = self.heartbeat.filter(|it| is_new && *it > time) {
                     let first = format!(
                         "a heartbeat said that all batches before {} were stored",
                         format_time(heartbeat)
