@@ -158,8 +158,7 @@ impl Simulation {
     ) -> Result<(), SimulationError> {
         match output {
             ClusterOutput::RestoreStore(revision) => {
-                // A compaction may have been executed whose reply is not sent yet.
-                self.truncate_store(revision.max(self.store.compacted_revision()?))?;
+                self.truncate_store(revision)?;
                 // Watchers read the leases again.
                 let event = WatchDecoder::default().catch_up(&*self.store)?;
                 self.cluster
@@ -258,15 +257,17 @@ impl Simulation {
         kept: Revision,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        self.truncate_store(kept)?;
+        let kept = self.truncate_store(kept)?;
         for observer in observers.iter_mut() {
             observer.on_store_crash(&self.cluster, &*self.store, kept);
         }
         Ok(())
     }
 
-    /// Discards all revisions after `kept`, and restarts the watch.
-    fn truncate_store(&mut self, kept: Revision) -> Result<(), SimulationError> {
+    /// Discards all revisions after `kept`, and restarts the watch. Returns the last revision that is left.
+    fn truncate_store(&mut self, kept: Revision) -> Result<Revision, SimulationError> {
+        // A compaction may have been executed whose reply was never sent.
+        let kept = kept.max(self.store.compacted_revision()?);
         self.store.truncate_to(kept)?;
         self.watch = self.store.watch(LEASE_PREFIX, kept + 1)?;
         self.decoder = self
@@ -274,7 +275,7 @@ impl Simulation {
             .as_ref()
             .map(WatchDecoder::from_state)
             .unwrap_or_default();
-        Ok(())
+        Ok(kept)
     }
 
     /// The stored leases; `None` also if some of their keys are missing.
