@@ -492,6 +492,11 @@ impl Node {
             }
             return;
         }
+        // The driver may have no reason for another batch. Without its heartbeats, the node's clock would drift until it counts as wrong.
+        if held.replica.is_latest(&update) && held.term.0 == driver {
+            (held.driver, held.clock, held.served) = (Some(driver), clock, (0, 0));
+            return;
+        }
         if !held.replica.is_newer(&update) {
             held.driver.take_if(|followed| *followed == driver);
             return;

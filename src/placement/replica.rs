@@ -473,6 +473,11 @@ impl Replica {
         (Some(update.time), update.revision) > (self.batch_time, self.revision)
     }
 
+    /// Whether an update is the one that was applied last.
+    pub fn is_latest(&self, update: &LeaseUpdate) -> bool {
+        (Some(update.time), update.revision) == (self.batch_time, self.revision)
+    }
+
     /// Takes over newer leases. Returns the changes since those that the node has applied last: none if the update is
     /// not newer.
     pub fn apply(&mut self, update: &LeaseUpdate) -> LeaseChanges {
