@@ -25,6 +25,9 @@ use crate::model::sorted::SortedSet;
 use crate::model::timings::Timings;
 use crate::placement::messages::DriverEvent;
 
+/// Number of gaps in the store's replies that may restart one wait. A single outage of the store can cause two.
+const MAX_RESTARTS: u32 = 2;
+
 /// The processes of a cluster, whether they are up or not.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Members {
@@ -80,6 +83,8 @@ struct Wait {
     /// Times of the batches that the driver has written since.
     batches: Vec<HybridTimestamp>,
     confirmed: SortedSet<NodeName>,
+    /// How often the wait has begun again after a gap in the store's replies.
+    restarts: u32,
     /// Whether [`LostLeases::take_warning`] has returned its event.
     is_reported: bool,
 }
@@ -110,6 +115,7 @@ impl LostLeases {
                     .max(known_ms),
             batches: Vec::new(),
             confirmed: SortedSet::new(),
+            restarts: self.wait.as_ref().map_or(0, |it| it.restarts),
             is_reported: false,
         });
     }
@@ -135,7 +141,17 @@ impl LostLeases {
             self.is_epoch_doubtful(now.max(self.epoch_confirmed_at + between_requests), timings);
         self.epoch_requested_at += between_requests;
         self.epoch_confirmed_at = now;
+        if let Some(wait) = &mut self.wait {
+            wait.restarts = wait.restarts.saturating_add(was_doubtful.into());
+        }
         was_doubtful
+    }
+
+    /// Whether lost replies restart the wait so often that this driver may never publish a lease.
+    pub fn is_wait_repeated(&self) -> bool {
+        self.wait
+            .as_ref()
+            .is_some_and(|it| it.restarts > MAX_RESTARTS)
     }
 
     /// Whether no lease may be published.
