@@ -531,7 +531,7 @@ impl PlacementDriver {
             let pause = self.heartbeat_interval_ms().saturating_sub(timings.tick_ms);
             let max_age = timings.due_within_ms() + pause;
             let is_slow = !self.requests.has_recent_success(now, max_age)
-                || self.lost_leases.is_wait_repeated();
+                || self.lost_leases.is_wait_repeated(&timings);
             if std::mem::replace(&mut self.is_store_slow, is_slow) != is_slow {
                 self.emit(DriverEvent::StoreSlow(is_slow));
             }

@@ -25,7 +25,7 @@ use crate::model::sorted::SortedSet;
 use crate::model::timings::Timings;
 use crate::placement::messages::DriverEvent;
 
-/// Number of gaps in the store's replies that may restart one wait. A single outage of the store can cause two.
+/// Number of gaps in the store's replies that may restart one wait.
 const MAX_RESTARTS: u32 = 2;
 
 /// The processes of a cluster, whether they are up or not.
@@ -85,6 +85,8 @@ struct Wait {
     confirmed: SortedSet<NodeName>,
     /// How often the wait has begun again after a gap in the store's replies.
     restarts: u32,
+    /// When the first of these gaps ended, and the time from then until the end of the last.
+    restarted: Option<(u64, u64)>,
     /// Whether [`LostLeases::take_warning`] has returned its event.
     is_reported: bool,
 }
@@ -116,6 +118,7 @@ impl LostLeases {
             batches: Vec::new(),
             confirmed: SortedSet::new(),
             restarts: self.wait.as_ref().map_or(0, |it| it.restarts),
+            restarted: self.wait.as_ref().and_then(|it| it.restarted),
             is_reported: false,
         });
     }
@@ -141,17 +144,23 @@ impl LostLeases {
             self.is_epoch_doubtful(now.max(self.epoch_confirmed_at + between_requests), timings);
         self.epoch_requested_at += between_requests;
         self.epoch_confirmed_at = now;
-        if let Some(wait) = &mut self.wait {
-            wait.restarts = wait.restarts.saturating_add(was_doubtful.into());
+        if let Some(wait) = self.wait.as_mut().filter(|_| was_doubtful) {
+            let first = wait.restarted.map_or(now, |(first, _)| first);
+            wait.restarted = Some((first, now - first));
+            wait.restarts = wait.restarts.saturating_add(1);
         }
         was_doubtful
     }
 
     /// Whether lost replies restart the wait so often that this driver may never publish a lease.
-    pub fn is_wait_repeated(&self) -> bool {
-        self.wait
-            .as_ref()
-            .is_some_and(|it| it.restarts > MAX_RESTARTS)
+    /// The end of a single outage can restart it several times too, but within a short time.
+    pub fn is_wait_repeated(&self, timings: &Timings) -> bool {
+        self.wait.as_ref().is_some_and(|it| {
+            it.restarts > MAX_RESTARTS
+                && it
+                    .restarted
+                    .is_some_and(|(_, span)| span >= timings.lease_interval_ms)
+        })
     }
 
     /// Whether no lease may be published.
