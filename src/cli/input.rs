@@ -57,7 +57,7 @@ impl Input {
         self.path == Path::new("-")
     }
 
-    pub(crate) fn open(&self) -> Result<Box<dyn Read>, CommandError> {
+    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, CommandError> {
         if !self.is_stdin() {
             return Ok(Box::new(File::open(&self.path).context(self.name())?));
         }
@@ -66,7 +66,7 @@ impl Input {
             let message = "no input: name a file, or pipe one into standard input";
             return Err(CommandError::Usage(message.to_owned()));
         }
-        Ok(Box::new(stdin.lock()))
+        Ok(Box::new(stdin))
     }
 
     /// Reads the whole input. Fails above 1 GiB.

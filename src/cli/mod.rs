@@ -20,6 +20,7 @@ mod output;
 mod output_queue;
 mod plan;
 mod query;
+mod replay;
 mod run;
 mod scenarios;
 mod service;
@@ -47,6 +48,7 @@ use crate::cli::query::nodes::Nodes;
 use crate::cli::query::outages::Outages;
 use crate::cli::query::sizes::Sizes;
 use crate::cli::query::verify::Verify;
+use crate::cli::replay::Replay;
 use crate::cli::run::Run;
 use crate::cli::scenarios::{Completions, Manual, Scenarios};
 use crate::cli::store_bench::StoreBench;
@@ -69,6 +71,7 @@ enum Command {
     Run(Box<Run>),
     Driver(Box<Driver>),
     Node(Node),
+    Replay(Replay),
     Check(Check),
     Plan(Plan),
     Scenarios(Scenarios),
@@ -96,6 +99,7 @@ impl Command {
             Self::Run(command) => command.run(given),
             Self::Driver(command) => command.run(&given),
             Self::Node(command) => command.run(),
+            Self::Replay(command) => command.run(),
             Self::Check(command) => command.run(given),
             Self::Plan(command) => command.run(&given),
             Self::Scenarios(command) => command.run(),

@@ -12,7 +12,7 @@ use crate::cli::output::{CommandError, count, counted, print_message};
 use crate::daemon::node::NodeError;
 use crate::daemon::node::embedded::{EmbeddedNode, NodeOptions};
 use crate::daemon::node::handle::NodeSummary;
-use crate::exchange::packet::{BINARY_STATISTICS_VERSION, SUPPORTED_VERSIONS};
+use crate::exchange::packet::SUPPORTED_VERSIONS;
 use crate::server::node::{NodeService, serve};
 
 /// Run one node of a cluster of real processes
@@ -87,7 +87,8 @@ impl Node {
         let service = NodeService {
             node: handle.clone(),
             access,
-            supports_binary: versions.max >= BINARY_STATISTICS_VERSION,
+            versions,
+            requests: Default::default(),
         };
         let result = runtime.block_on(async {
             let shown = handle.clone();

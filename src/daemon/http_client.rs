@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, UPGRADE};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderMap, UPGRADE};
 use hyper::http::request::Builder;
 use hyper::upgrade::{self, Upgraded};
 use hyper::{Method, Request, Response, StatusCode, Uri};
@@ -102,7 +102,10 @@ impl fmt::Display for ServerUrl {
 /// Why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum HttpError {
-    /// There is no connection, or no response in time.
+    /// No connection could be opened, so the request was not sent.
+    #[error("{0}")]
+    NoConnection(String),
+    /// The connection broke, or there is no response in time. The server may have got the request.
     #[error("{0}")]
     Unreachable(String),
     /// The server has refused the request with this status and reason.
@@ -143,7 +146,7 @@ impl HttpError {
     /// Whether the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Unreachable(_) => true,
+            Self::NoConnection(_) | Self::Unreachable(_) => true,
             Self::Refused(status, _) | Self::Status(status) => status.is_server_error(),
         }
     }
@@ -216,6 +219,21 @@ impl HttpClient {
         self.request(Method::GET, server, path).await
     }
 
+    /// Sends a POST request, at most once.
+    ///
+    /// # Errors
+    /// Those of [`get`](Self::get).
+    pub async fn post(
+        &self,
+        server: &ServerUrl,
+        path: &str,
+        content_type: &str,
+        body: Vec<u8>,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let request = Request::post(format!("{server}{path}")).header(CONTENT_TYPE, content_type);
+        self.send(request, body.into()).await
+    }
+
     /// Sends a request without a body.
     async fn request(
         &self,
@@ -262,7 +280,10 @@ impl HttpClient {
         let request = request.map_err(|error| HttpError::unreachable(&error))?;
         let response = async {
             let response = self.client.request(request).await;
-            let response = response.map_err(|error| HttpError::unreachable(&error))?;
+            let response = response.map_err(|error| match HttpError::unreachable(&error) {
+                HttpError::Unreachable(why) if error.is_connect() => HttpError::NoConnection(why),
+                other => other,
+            })?;
             match response.status() {
                 StatusCode::SWITCHING_PROTOCOLS => Ok(response),
                 status if status.is_success() => Ok(response),

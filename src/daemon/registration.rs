@@ -169,7 +169,10 @@ fn is_reachable(url: &str, tls: &Tls) -> bool {
     let client = BlockingHttpClient::new(None, tls, RESPONSE_TIMEOUT);
     client.is_ok_and(|client| {
         let response = client.get(&server, "/healthz");
-        !matches!(response, Err(HttpError::Unreachable(_)))
+        !matches!(
+            response,
+            Err(HttpError::NoConnection(_) | HttpError::Unreachable(_))
+        )
     })
 }
 

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::exchange::packet::{MAX_BODY, PacketError};
+use crate::exchange::packet::{PacketError, check_size};
 use crate::exchange::zstandard;
 
 /// Smaller bodies are not compressed, bytes.
@@ -25,17 +25,17 @@ const NO_ZSTD: &str = "it is compressed by Zstandard. Build this side with lease
 /// Size of what precedes the compressed bytes of a body.
 const BODY_HEADER_SIZE: usize = 5;
 
-/// How much CPU time to spend on compression.
+/// How much CPU time to spend on compression. The value is the code in a `welcome` packet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CompressionLevel {
     /// No compression.
-    None,
+    None = 0,
     /// LZ4.
-    #[default]
-    Fast,
+    Fast = 1,
     /// Zstandard, level 1. LZ4 in a build without the feature `zstd`.
-    High,
+    #[default]
+    High = 2,
 }
 
 impl CompressionLevel {
@@ -170,12 +170,12 @@ pub struct DecompressedBody<'a> {
     pub raw: Cow<'a, [u8]>,
 }
 
-/// Decompresses a body written by [`compress_body`]. Allocates at most [`MAX_BODY`] bytes.
+/// Decompresses a body written by [`compress_body`]. Allocates at most `limit` bytes.
 ///
 /// # Errors
-/// If the method is unknown or not part of this build, the uncompressed size exceeds [`MAX_BODY`], or the bytes
+/// If the method is unknown or not part of this build, the uncompressed size exceeds `limit`, or the bytes
 /// are damaged.
-pub fn decompress_body(body: &[u8]) -> Result<DecompressedBody<'_>, PacketError> {
+pub fn decompress_body(body: &[u8], limit: usize) -> Result<DecompressedBody<'_>, PacketError> {
     let (code, rest) = (body.split_first()).ok_or(PacketError::Decompression("it is empty"))?;
     let mut known = Compression::ALL.into_iter();
     let compression = (known.find(|method| *method as u8 == *code))
@@ -190,10 +190,7 @@ pub fn decompress_body(body: &[u8]) -> Result<DecompressedBody<'_>, PacketError>
     let (size, compressed) = (rest.split_first_chunk::<4>())
         .ok_or(PacketError::Decompression("its size is incomplete"))?;
     let size = u32::from_le_bytes(*size) as usize;
-    if size > MAX_BODY {
-        let (size, limit) = (size as u64, MAX_BODY);
-        return Err(PacketError::TooLarge { size, limit });
-    }
+    check_size(size, limit)?;
     let raw = decompress(compression, compressed, size).filter(|raw| raw.len() == size);
     let raw = raw.ok_or(PacketError::Decompression("the compressed data is damaged"))?;
     Ok(DecompressedBody {
@@ -223,6 +220,7 @@ fn decompress(compression: Compression, compressed: &[u8], max_size: usize) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exchange::packet::MAX_BODY;
     use crate::model::workload::SplitMix64;
 
     /// Compresses and decompresses; returns the method, the compressor's input and the body's size.
@@ -233,7 +231,7 @@ mod tests {
     ) -> (Compression, usize, usize) {
         let mut body = Vec::new();
         let result = compress_body(level, locality, raw, &mut body);
-        let decompressed = decompress_body(&body).unwrap();
+        let decompressed = decompress_body(&body, MAX_BODY).unwrap();
         assert_eq!(
             (decompressed.compression, &*decompressed.raw),
             (result.compression, raw)
@@ -269,31 +267,35 @@ mod tests {
     #[cfg(not(feature = "zstd"))]
     #[test]
     fn error_without_zstandard_names_the_feature() {
-        let error = decompress_body(&[Compression::Zstd as u8, 1, 0, 0, 0, 7]).unwrap_err();
+        let error =
+            decompress_body(&[Compression::Zstd as u8, 1, 0, 0, 0, 7], MAX_BODY).unwrap_err();
         assert!(error.to_string().contains("feature `zstd`"), "{error}");
     }
 
     #[test]
     fn damaged_body_is_an_error() {
-        assert!(decompress_body(&[]).is_err());
+        assert!(decompress_body(&[], MAX_BODY).is_err());
         assert_eq!(
-            decompress_body(&[3, 1]),
+            decompress_body(&[3, 1], MAX_BODY),
             Err(PacketError::UnknownCompression(3))
         );
         let huge = [Compression::Lz4 as u8, 0, 0, 0, 0xFF, 1];
         let (size, limit) = (0xFF00_0000, MAX_BODY);
         assert_eq!(
-            decompress_body(&huge),
+            decompress_body(&huge, MAX_BODY),
             Err(PacketError::TooLarge { size, limit })
         );
         for level in [CompressionLevel::Fast, CompressionLevel::High] {
             let mut body = Vec::new();
             compress_body(level, Locality::Remote, &[7; 5000], &mut body);
             for end in 1..body.len() {
-                assert!(decompress_body(&body[..end]).is_err(), "{level}, {end}");
+                assert!(
+                    decompress_body(&body[..end], MAX_BODY).is_err(),
+                    "{level}, {end}"
+                );
             }
             body[1] -= 1;
-            assert!(decompress_body(&body).is_err(), "{level}");
+            assert!(decompress_body(&body, MAX_BODY).is_err(), "{level}");
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::exchange::compression::CompressionLevel;
 use crate::exchange::packet::VersionRange;
 
 /// Rows that fill a packet if `min_rows` is −1.
-const DEFAULT_PACKET_ROWS: u64 = 8192;
+pub const DEFAULT_PACKET_ROWS: u64 = 8192;
 
 /// Bytes that fill a packet if `min_bytes` is −1: 1 MiB.
 const DEFAULT_PACKET_BYTES: u64 = 1 << 20;

@@ -5,12 +5,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::exchange::compression::{Compression, CompressionLevel, Locality, compress_body};
+use crate::exchange::compression::{Compression, CompressionLevel, Locality};
 use crate::exchange::config::BatchingConfig;
-use crate::exchange::message::{Body, Heartbeat, MAX_ROWS_PER_PACKET, write_close};
+use crate::exchange::message::{Body, Encoding, Heartbeat, MAX_ROWS_PER_PACKET, write_close};
 use crate::exchange::packet::{
     HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
-    encode_packet,
 };
 use crate::exchange::stats::{Direction, PacketStats};
 use crate::model::sorted::SortedMap;
@@ -43,7 +42,7 @@ pub(crate) struct Connection {
     /// The negotiated version.
     pub version: Option<Version>,
     pub locality: Locality,
-    compression_level: CompressionLevel,
+    pub compression_level: CompressionLevel,
     heartbeat_interval: u64,
     next_heartbeat_at: u64,
     pub last_received_at: u64,
@@ -97,26 +96,18 @@ impl Connection {
         let mut body = Vec::with_capacity(INITIAL_BODY_CAPACITY);
         write(&mut body);
         let version = self.version.filter(|_| !kind.has_fixed_layout());
-        let version = version.unwrap_or(0);
-        let mut stats = PacketStats {
-            packets: 1,
-            raw_bytes: body.len() as u64,
-            ..PacketStats::default()
+        let encoding = Encoding {
+            version: version.unwrap_or(0),
+            level: self.compression_level,
+            locality: self.locality,
         };
-        let mut compression = Compression::None;
-        if version > 0 {
-            let raw = std::mem::take(&mut body);
-            let result = compress_body(self.compression_level, self.locality, &raw, &mut body);
-            compression = result.compression;
-            stats.compressor_input_bytes = result.compressor_input_bytes as u64;
+        match encoding.packet(kind, body) {
+            Ok(packet) => {
+                self.count(Direction::Sent, kind, packet.compression, &packet.stats);
+                self.packets.push_back(packet.bytes.into());
+            }
+            Err(error) => self.cancel(CloseReason::ProtocolError(error.to_string())),
         }
-        let mut packet = Vec::new();
-        if let Err(error) = encode_packet(version, kind, &body, &mut packet) {
-            return self.cancel(CloseReason::ProtocolError(error.to_string()));
-        }
-        stats.wire_bytes = packet.len() as u64;
-        self.count(Direction::Sent, kind, compression, &stats);
-        self.packets.push_back(packet.into());
     }
 
     fn count(
@@ -178,13 +169,8 @@ impl Connection {
         while self.is_open() {
             let handled = match self.packet_reader.next_packet() {
                 Ok(None) => return,
-                Ok(Some(packet)) => Body::decode(&packet).and_then(|body| {
-                    let stats = PacketStats {
-                        packets: 1,
-                        raw_bytes: body.bytes.len() as u64,
-                        compressor_input_bytes: 0,
-                        wire_bytes: (HEADER_SIZE + packet.body.len()) as u64,
-                    };
+                Ok(Some(packet)) => Body::decode(&packet, MAX_BODY).and_then(|body| {
+                    let stats = PacketStats::one(body.bytes.len(), HEADER_SIZE + packet.body.len());
                     self.count(Direction::Received, packet.kind, body.compression, &stats);
                     handle(self, &body)
                 }),

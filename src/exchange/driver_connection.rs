@@ -224,7 +224,7 @@ fn accept(
             names.join(", ")
         ));
     }
-    let version = negotiate(config.versions, hello.versions)
+    let version = negotiate("driver", config.versions, hello.versions)
         .map_err(|incompatible| incompatible.to_string())?;
     if hello.host == config.host {
         connection.locality = Locality::Local;
@@ -236,6 +236,7 @@ fn accept(
         catch_up_ms: config.catch_up_ms,
         heartbeat_ms: config.heartbeat_ms,
         lease_interval_ms: config.lease_interval_ms,
+        compression: Some(config.batching.compression),
     };
     connection.send(PacketKind::Welcome, |out| welcome.write(out));
     connection.set_version(version);

@@ -14,10 +14,12 @@
 //! * [`driver_connection`], [`node_connection`]: the two sides of a connection; [`connection`]: what they share
 //! * [`message`]: messages and their layouts
 //! * [`packet`]: packet header, checksums and protocol versions; [`compression`]: packet bodies
+//! * [`partition_writer`], [`chunk`]: client requests on their way to the leaseholders. They do not use these connections
 //! * [`config`]: settings; [`stats`]: peers and traffic
 //!
 //! docs/FORMATS.md specifies all bytes.
 
+pub mod chunk;
 pub mod compression;
 pub mod config;
 pub mod connection;
@@ -26,6 +28,7 @@ pub mod endpoint;
 pub mod message;
 pub mod node_connection;
 pub mod packet;
+pub mod partition_writer;
 pub mod stats;
 #[cfg(feature = "zstd")]
 mod zstandard;

@@ -22,7 +22,8 @@ use thiserror::Error;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 
-const MAGIC: [u8; 2] = *b"\x89X";
+/// The first bytes of each packet. No JSON text begins with them.
+pub(crate) const MAGIC: [u8; 2] = *b"\x89X";
 
 /// Size of the header in bytes.
 pub(crate) const HEADER_SIZE: usize = 16;
@@ -51,8 +52,8 @@ pub enum PacketKind {
     StopProlongations = 7,
     /// Node → driver: the node is shutting down. It serves until its leases expire.
     Leaving = 8,
-    /// Reserved: earlier releases of the library could encode columnar blocks.
-    Block = 9,
+    /// Client → node, as the body of an HTTP request: client requests in columns.
+    Chunk = 9,
     /// Reserved: earlier releases sent it between processes that no longer exist.
     Messages = 10,
     /// Driver → node: leases whose successor the node is to be.
@@ -73,7 +74,7 @@ impl PacketKind {
         Self::OfferAnswers,
         Self::StopProlongations,
         Self::Leaving,
-        Self::Block,
+        Self::Chunk,
         Self::Messages,
         Self::Prepare,
         Self::Ready,
@@ -91,7 +92,7 @@ impl PacketKind {
             Self::OfferAnswers => "answers",
             Self::StopProlongations => "stops",
             Self::Leaving => "leaving",
-            Self::Block => "block",
+            Self::Chunk => "chunk",
             Self::Messages => "messages",
             Self::Prepare => "prepare",
             Self::Ready => "ready",
@@ -364,42 +365,45 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// The driver and the node have no protocol version in common.
+/// A node and its peer have no protocol version in common.
 ///
 /// The text is sent to the node in a `Close` packet and is part of trace hashes, see [`PacketError`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
-    "the driver speaks exchange versions {driver}, the node {node}: upgrade the {}",
+    "the {role} speaks exchange versions {peer}, the node {node}: upgrade the {}",
     self.older()
 )]
 pub struct IncompatibleVersions {
-    /// Versions of the driver.
-    pub driver: VersionRange,
+    /// What the peer is: `driver` or `client`.
+    pub role: &'static str,
+    /// Versions of the peer.
+    pub peer: VersionRange,
     /// Versions of the node.
     pub node: VersionRange,
 }
 
 impl IncompatibleVersions {
     const fn older(&self) -> &'static str {
-        if self.driver.max < self.node.min {
-            "driver"
+        if self.peer.max < self.node.min {
+            self.role
         } else {
             "node"
         }
     }
 }
 
-/// Returns the newest version that both the driver and the node support.
+/// Returns the newest version that both a node and its peer support. `role` names the peer in the error.
 ///
 /// # Errors
 /// If there is none.
 pub fn negotiate(
-    driver: VersionRange,
+    role: &'static str,
+    peer: VersionRange,
     node: VersionRange,
 ) -> Result<Version, IncompatibleVersions> {
-    let version = driver.max.min(node.max);
-    if version < driver.min.max(node.min) {
-        return Err(IncompatibleVersions { driver, node });
+    let version = peer.max.min(node.max);
+    if version < peer.min.max(node.min) {
+        return Err(IncompatibleVersions { role, peer, node });
     }
     Ok(version)
 }
@@ -473,9 +477,9 @@ mod tests {
 
     #[test]
     fn newest_common_version_is_negotiated() {
-        assert_eq!(negotiate(range(0, 1), range(0, 1)), Ok(1));
-        assert_eq!(negotiate(range(0, 0), range(0, 1)), Ok(0));
-        assert_eq!(negotiate(range(1, 4), range(2, 3)), Ok(3));
+        assert_eq!(negotiate("driver", range(0, 1), range(0, 1)), Ok(1));
+        assert_eq!(negotiate("driver", range(0, 0), range(0, 1)), Ok(0));
+        assert_eq!(negotiate("driver", range(1, 4), range(2, 3)), Ok(3));
     }
 
     #[test]
@@ -492,7 +496,7 @@ mod tests {
                 "0, the node 1: upgrade the driver",
             ),
         ] {
-            let error = negotiate(driver, node).unwrap_err().to_string();
+            let error = negotiate("driver", driver, node).unwrap_err().to_string();
             assert_eq!(error, format!("the driver speaks exchange versions {text}"));
         }
     }

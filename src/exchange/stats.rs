@@ -90,6 +90,16 @@ pub struct PacketStats {
 }
 
 impl PacketStats {
+    /// One packet with these sizes.
+    pub fn one(raw_bytes: usize, wire_bytes: usize) -> Self {
+        Self {
+            packets: 1,
+            raw_bytes: raw_bytes as u64,
+            compressor_input_bytes: 0,
+            wire_bytes: wire_bytes as u64,
+        }
+    }
+
     /// Adds other counts.
     pub fn add(&mut self, other: &Self) {
         self.packets += other.packets;

@@ -366,11 +366,11 @@ impl LoadReport {
 
 /// A client's request to a leaseholder.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Request {
+pub struct Request<K = Vec<u8>> {
     /// The group of the key.
     pub group: GroupId,
     /// The key.
-    pub key: Vec<u8>,
+    pub key: K,
     /// Cost of serving the request, in any unit.
     pub cost: u64,
 }

@@ -654,7 +654,7 @@ impl Node {
     }
 
     /// Serves a client's request. Returns false if the node may not serve its group.
-    pub fn serve(&mut self, now: u64, request: &Request) -> bool {
+    pub fn serve(&mut self, now: u64, request: &Request<impl AsRef<[u8]>>) -> bool {
         self.close_window(now);
         let is_served = self
             .replica(now)

@@ -57,8 +57,21 @@ pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
         .await
 }
 
+/// Totals of the client requests to a node. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct ClientRequestMetrics {
+    pub served: Counter,
+    pub refused: Counter,
+    pub chunks: Counter,
+    pub raw_bytes: Counter,
+    pub wire_bytes: Counter,
+}
+
 /// `GET /metrics` of a node process.
-pub fn node_metrics(node: &NodeSummary) -> Result<Response, ApiError> {
+pub fn node_metrics(
+    node: &NodeSummary,
+    requests: &ClientRequestMetrics,
+) -> Result<Response, ApiError> {
     respond(|registry| {
         registry.register(
             "node_groups_served",
@@ -96,6 +109,31 @@ pub fn node_metrics(node: &NodeSummary) -> Result<Response, ApiError> {
                 "node_received_bytes",
                 "Bytes received from drivers",
                 node.totals.received,
+            ),
+            (
+                "node_requests_served",
+                "Client requests that this node has counted",
+                requests.served.get(),
+            ),
+            (
+                "node_requests_refused",
+                "Client requests for partitions that this node did not serve",
+                requests.refused.get(),
+            ),
+            (
+                "node_chunks",
+                "Valid chunks of client requests",
+                requests.chunks.get(),
+            ),
+            (
+                "node_chunk_raw_bytes",
+                "Bytes of these chunks without compression",
+                requests.raw_bytes.get(),
+            ),
+            (
+                "node_chunk_wire_bytes",
+                "Bytes of these chunks as received",
+                requests.wire_bytes.get(),
             ),
         ] {
             registry.register(name, help, ConstCounter::new(value));

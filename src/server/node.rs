@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::Uri;
+use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -16,12 +18,11 @@ use tokio::net::TcpListener;
 
 use crate::daemon::clock::uptime;
 use crate::daemon::node::handle::NodeHandle;
-use crate::daemon::node::statistics::{
-    ClientRequest, KEY_STATISTICS, LEASES, REQUESTS, ServeResult, ServedLeases, Windows,
-};
+use crate::daemon::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
 use crate::daemon::view::MAX_STALL;
+use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
+use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
-use crate::model::lease::Request;
 use crate::server::api::load::{SketchEncoding, WindowParameters};
 use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;
@@ -29,11 +30,11 @@ use crate::server::auth::Access;
 use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory::{self, MemoryBudget};
-use crate::server::metrics;
+use crate::server::metrics::{self, ClientRequestMetrics};
 use crate::server::routes::with_layers;
 
-/// Largest body of client requests, bytes: about 10,000 requests, which do not delay lease renewals.
-const MAX_BODY_BYTES: usize = 1024 * 1024;
+/// Client requests that are served at once. The node handles no packet meanwhile.
+const REQUESTS_PER_CALL: usize = 512;
 
 /// Maximum number of leases in a response.
 const MAX_LEASES: usize = 10_000;
@@ -45,8 +46,10 @@ pub struct NodeService {
     pub node: NodeHandle,
     /// Authentication and permissions.
     pub access: Access,
-    /// Whether key statistics can be requested in the binary encoding. False emulates older releases.
-    pub supports_binary: bool,
+    /// Protocol versions of the node. With only version 0, chunks and key statistics are JSON.
+    pub versions: VersionRange,
+    /// Totals for `/metrics`.
+    pub requests: ClientRequestMetrics,
 }
 
 /// Serves requests until the future is dropped.
@@ -55,9 +58,9 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
     service.access.allow_faults = true;
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
-    let account_body = from_fn_with_state((memory.clone(), MAX_BODY_BYTES), memory::account_body);
+    let account_body = from_fn_with_state((memory.clone(), MAX_CHUNK_BYTES), memory::account_body);
     let requests = post(requests)
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(DefaultBodyLimit::max(MAX_CHUNK_BYTES))
         .layer(account_body);
     let routes = Router::new()
         .route("/healthz", get(health))
@@ -92,7 +95,7 @@ async fn health(State(service): State<NodeService>) -> Health {
 }
 
 async fn metrics(State(service): State<NodeService>) -> Result<Response, ApiError> {
-    metrics::node_metrics(&service.node.summary())
+    metrics::node_metrics(&service.node.summary(), &service.requests)
 }
 
 #[derive(Deserialize)]
@@ -136,7 +139,7 @@ async fn window(
     Path(window): Path<NumberOrLatest>,
     Query(mut parameters): Query<WindowParameters>,
 ) -> Result<Response, ApiError> {
-    if !service.supports_binary {
+    if service.versions.max < BINARY_STATISTICS_VERSION {
         parameters.encoding = SketchEncoding::Json;
     }
     parameters.respond(&service.node.windows(), window)
@@ -144,20 +147,33 @@ async fn window(
 
 async fn requests(
     State(service): State<NodeService>,
-    Json(requests): Json<Vec<ClientRequest>>,
-) -> Result<Json<ServeResult>, ApiError> {
-    let requests = requests.into_iter().map(Request::try_from);
-    let requests = requests.collect::<Result<Vec<_>, _>>();
-    let requests = requests.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let result = service.node.call(|node, now| {
-        let served = requests
-            .iter()
-            .filter(|request| node.serve(now, request))
-            .count() as u64;
-        ServeResult {
-            served,
-            unserved: requests.len() as u64 - served,
-        }
-    });
-    Ok(Json(result))
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<ChunkReply>, ApiError> {
+    let body = body.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
+    let (chunk, stats) = Chunk::decode(&body, service.versions).map_err(|error| {
+        let status = match error {
+            ChunkError::Packet(PacketError::UnsupportedVersion { .. }) => {
+                StatusCode::UNSUPPORTED_MEDIA_TYPE
+            }
+            _ => StatusCode::BAD_REQUEST,
+        };
+        ApiError::new(status, format!("request body: {error}"))
+    })?;
+    let (mut rows, mut refused) = (chunk.rows().enumerate(), Vec::new());
+    while rows.len() > 0 {
+        service.node.call(|node, now| {
+            let rows = rows.by_ref().take(REQUESTS_PER_CALL);
+            refused.extend(
+                rows.filter(|(_, row)| !node.serve(now, row))
+                    .map(|(number, _)| number),
+            );
+        });
+    }
+    let (reply, totals) = (ChunkReply::new(chunk.len(), refused), &service.requests);
+    totals.served.inc_by(reply.served as u64);
+    totals.refused.inc_by(reply.unserved as u64);
+    totals.chunks.inc();
+    totals.raw_bytes.inc_by(stats.raw_bytes);
+    totals.wire_bytes.inc_by(stats.wire_bytes);
+    Ok(Json(reply))
 }

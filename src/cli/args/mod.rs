@@ -203,10 +203,10 @@ pub(crate) fn read_token(file: &Path) -> Result<String, CommandError> {
     Ok(token.to_owned())
 }
 
-/// Exchange protocol versions and host name of this process. `driver` and `node` have these flags.
+/// Exchange protocol versions and host name of this process. `driver`, `node` and `replay` have these flags.
 #[derive(Debug, Args)]
 pub(crate) struct ProtocolArgs {
-    /// Use exactly this version of the exchange protocol between driver and nodes
+    /// Use exactly this version of the exchange protocol
     #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version, conflicts_with = "max_exchange_version")]
     exchange_version: Option<Version>,
     /// Use no newer version of the exchange protocol. For upgrades, until all processes are

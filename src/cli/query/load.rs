@@ -120,7 +120,7 @@ impl Hot {
                 out,
                 "No statistics yet. Nodes report their requests every 10 s of cluster time. To \
                  simulate clients, use `leasehold run --requests 2000`, or send requests to \
-                 /v1/requests of a node process."
+                 node processes with `leasehold replay`."
             ),
             HotResponse::All(hot) => print_all(out, hot, self.wide),
             HotResponse::One(hot) => print_one(out, hot, self.parts),

@@ -29,7 +29,9 @@ use crate::cli::args::store::EtcdSource;
 use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
 use crate::cli::output::CommandError;
-use crate::daemon::http_client::{BlockingHttpClient, BodyReader, HttpError, ServerUrl};
+use crate::daemon::http_client::{
+    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
+};
 use crate::daemon::metadata::ClusterMetadata;
 use crate::daemon::recovery::{Instance, check_readable, store_path};
 use crate::daemon::tls::Tls;
@@ -361,8 +363,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// HTTP client for one running instance.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Client {
+    token: Option<String>,
+    tls: Tls,
     server: ServerUrl,
     http: BlockingHttpClient,
 }
@@ -393,6 +397,8 @@ impl Client {
         let server = server_url(url, token.as_deref(), tls)?;
         let http = BlockingHttpClient::new(token.as_deref(), tls, RESPONSE_TIMEOUT);
         Ok(Self {
+            token,
+            tls: tls.clone(),
             server,
             http: http.map_err(|error| {
                 CommandError::with_context("can't start the async runtime", error)
@@ -402,6 +408,15 @@ impl Client {
 
     pub(crate) fn url(&self) -> &str {
         self.server.as_str()
+    }
+
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    /// A client with the same token and certificates, for the nodes of the instance.
+    pub(crate) fn async_client(&self) -> HttpClient {
+        HttpClient::new(self.token.as_deref(), &self.tls, RESPONSE_TIMEOUT)
     }
 
     /// Connects to the instance of an instance file. Fails if it does not answer; a response that

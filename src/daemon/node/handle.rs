@@ -20,6 +20,9 @@ pub struct NodeHandle(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     node: Mutex<Node>,
+    /// Held by the node's thread while it waits for `node`. A mutex is not fair, so a series of calls could otherwise delay
+    /// renewals for any time.
+    priority: Mutex<()>,
     /// Wakes the node's thread.
     changed: Notify,
     summary: watch::Sender<NodeSummary>,
@@ -76,6 +79,7 @@ impl NodeHandle {
         };
         Self(Arc::new(Shared {
             node: Mutex::new(node),
+            priority: Mutex::new(()),
             changed: Notify::new(),
             summary: watch::Sender::new(summary),
             windows: watch::Sender::default(),
@@ -109,7 +113,8 @@ impl NodeHandle {
 
     /// Runs a function with the node and its local time. The node handles no packet meanwhile.
     pub fn call<T>(&self, function: impl FnOnce(&mut Node, u64) -> T) -> T {
-        let mut node = self.lock();
+        drop(self.0.priority.lock());
+        let mut node = self.lock_node();
         let result = function(&mut node, uptime());
         if node.has_outputs() || node.is_leaving() {
             self.0.changed.notify_one();
@@ -117,7 +122,13 @@ impl NodeHandle {
         result
     }
 
+    /// Locks the node for its own thread, before any further [`call`](Self::call).
     pub(super) fn lock(&self) -> MutexGuard<'_, Node> {
+        let _priority = self.0.priority.lock();
+        self.lock_node()
+    }
+
+    fn lock_node(&self) -> MutexGuard<'_, Node> {
         let mut node = self.0.node.lock().unwrap_or_else(PoisonError::into_inner);
         node.on_wall_clock(uptime(), wall_clock());
         node

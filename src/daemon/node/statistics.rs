@@ -6,8 +6,8 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::model::ids::{IdError, Incarnation, ObjectId};
-use crate::model::lease::{Lease, Request};
+use crate::model::ids::{Incarnation, ObjectId};
+use crate::model::lease::Lease;
 use crate::sketch::statistics::KeySnapshot;
 
 /// Path of the list of windows with key statistics. The statistics of a window are at `{KEY_STATISTICS}/{window}`.
@@ -95,44 +95,6 @@ impl From<&KeySnapshot> for WindowSummary {
                 .collect(),
         }
     }
-}
-
-/// A client request in JSON.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ClientRequest {
-    /// The group of the key, such as `table/7/3`.
-    pub group: String,
-    /// The key.
-    pub key: String,
-    /// Cost of the request, in any unit.
-    #[serde(default = "default_cost")]
-    pub cost: u64,
-}
-
-const fn default_cost() -> u64 {
-    1
-}
-
-impl TryFrom<ClientRequest> for Request {
-    type Error = IdError;
-
-    fn try_from(request: ClientRequest) -> Result<Self, IdError> {
-        Ok(Self {
-            group: request.group.parse()?,
-            key: request.key.into_bytes(),
-            cost: request.cost,
-        })
-    }
-}
-
-/// The result of client requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ServeResult {
-    /// Number of served requests.
-    pub served: u64,
-    /// Number of requests to groups that the node may not serve.
-    pub unserved: u64,
 }
 
 /// The leases under which a node serves.

@@ -65,7 +65,7 @@ pub enum NodeClientError {
 impl From<HttpError> for NodeClientError {
     fn from(error: HttpError) -> Self {
         match error {
-            HttpError::Unreachable(why) => Self::Unreachable(why),
+            HttpError::NoConnection(why) | HttpError::Unreachable(why) => Self::Unreachable(why),
             error => Self::Refused(error.to_string()),
         }
     }

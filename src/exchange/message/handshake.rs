@@ -5,6 +5,7 @@
 
 use crate::codec::DecodeError;
 use crate::codec::reader::Reader;
+use crate::exchange::compression::CompressionLevel;
 use crate::exchange::message::fields::{
     put_id, put_optional_timestamp, put_text, put_u64, read_id, read_optional_timestamp,
     read_plain_name, read_text,
@@ -80,6 +81,8 @@ pub struct Welcome {
     pub heartbeat_ms: u64,
     /// Duration of a lease, milliseconds. 0 from an older release.
     pub lease_interval_ms: u64,
+    /// Compression that the node is to use. `None` if it is missing or unknown.
+    pub compression: Option<CompressionLevel>,
 }
 
 impl Welcome {
@@ -90,6 +93,7 @@ impl Welcome {
         }
         if self.lease_interval_ms > 0 {
             put_u64(out, self.lease_interval_ms);
+            out.extend(self.compression.map(|level| level as u8));
         }
     }
 
@@ -102,6 +106,8 @@ impl Welcome {
             catch_up_ms: reader.u64("catch-up time")?,
             heartbeat_ms: reader.u64("heartbeat interval")?,
             lease_interval_ms: read_appended(reader, "lease interval")?,
+            compression: (CompressionLevel::ALL.into_iter())
+                .find(|level| reader.rest().first() == Some(&(*level as u8))),
         })
     }
 }

@@ -11,12 +11,17 @@ mod negotiation;
 use std::borrow::Cow;
 
 use crate::codec::DecodeError;
-use crate::exchange::compression::{Compression, decompress_body};
+use crate::exchange::compression::{
+    Compression, CompressionLevel, Locality, compress_body, decompress_body,
+};
 use crate::exchange::message::handshake::read_close;
 use crate::exchange::message::negotiation::{
     read_lease_ids, read_offer_answers, read_offers, read_prepare, read_stop_prolongations,
 };
-use crate::exchange::packet::{HANDOVER_VERSION, Packet, PacketError, PacketKind, Version};
+use crate::exchange::packet::{
+    HANDOVER_VERSION, Packet, PacketError, PacketKind, Version, encode_packet,
+};
+use crate::exchange::stats::PacketStats;
 use crate::model::ids::{Incarnation, NodeId};
 use crate::model::lease::{LeaseGrantedResponse, Prepare, Ready, StopProlongation};
 
@@ -65,6 +70,52 @@ pub enum NodeMessage {
     Close(String),
 }
 
+/// How messages to one receiver are encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Encoding {
+    /// Protocol version. Version 0 has no compression.
+    pub version: Version,
+    /// Compression if the receiver is remote.
+    pub level: CompressionLevel,
+    /// Whether the receiver is on the same machine.
+    pub locality: Locality,
+}
+
+/// A message that is ready to be sent.
+#[derive(Clone, Debug)]
+pub struct Encoded {
+    /// The bytes to send.
+    pub bytes: Vec<u8>,
+    /// The method that was used.
+    pub compression: Compression,
+    /// Sizes before and after compression.
+    pub stats: PacketStats,
+}
+
+impl Encoding {
+    /// Makes a packet of an uncompressed body.
+    ///
+    /// # Errors
+    /// If the body is too large.
+    pub fn packet(self, kind: PacketKind, mut body: Vec<u8>) -> Result<Encoded, PacketError> {
+        let (mut compression, mut stats) = (Compression::None, PacketStats::one(body.len(), 0));
+        if self.version > 0 {
+            let raw = std::mem::take(&mut body);
+            let result = compress_body(self.level, self.locality, &raw, &mut body);
+            compression = result.compression;
+            stats.compressor_input_bytes = result.compressor_input_bytes as u64;
+        }
+        let mut bytes = Vec::new();
+        encode_packet(self.version, kind, &body, &mut bytes)?;
+        stats.wire_bytes = bytes.len() as u64;
+        Ok(Encoded {
+            bytes,
+            compression,
+            stats,
+        })
+    }
+}
+
 /// The decompressed body of a packet.
 pub(crate) struct Body<'a> {
     pub version: Version,
@@ -74,12 +125,13 @@ pub(crate) struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    pub fn decode(packet: &'a Packet) -> Result<Self, PacketError> {
+    /// `limit` is the maximum size after decompression, bytes.
+    pub fn decode(packet: &'a Packet, limit: usize) -> Result<Self, PacketError> {
         let (version, kind) = (packet.version, packet.kind);
         let (compression, bytes) = if version == 0 || kind.has_fixed_layout() {
             (Compression::None, Cow::Borrowed(&*packet.body))
         } else {
-            let body = decompress_body(&packet.body)?;
+            let body = decompress_body(&packet.body, limit)?;
             (body.compression, body.raw)
         };
         Ok(Self {
@@ -90,7 +142,7 @@ impl<'a> Body<'a> {
         })
     }
 
-    fn error(&self, error: DecodeError) -> PacketError {
+    pub fn error(&self, error: DecodeError) -> PacketError {
         PacketError::Body {
             kind: self.kind,
             version: self.version,

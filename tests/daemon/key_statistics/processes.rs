@@ -28,7 +28,10 @@ fn driver_shows_the_key_statistics_of_a_node() {
     requests.push(json!({"group": "zone/1/0", "key": "é"}));
     let response = ureq::post(format!("http://{address}/v1/requests")).send_json(requests);
     let served: Value = response.unwrap().body_mut().read_json().unwrap();
-    assert_eq!(served, json!({"served": 100, "unserved": 1}));
+    assert_eq!(
+        served,
+        json!({"served": 100, "unserved": 1, "refused": [100]})
+    );
 
     let url = format!("{}/v1/nodes/{holder}/key-statistics", instance.url);
     let statistics = eventually("the driver has the statistics", || {

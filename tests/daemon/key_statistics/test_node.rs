@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold::internals::daemon::clock::uptime;
 use leasehold::internals::daemon::node::handle::NodeHandle;
 use leasehold::internals::exchange::config::BatchingConfig;
-use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
+use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold::internals::model::lease::LoadReport;
 use leasehold::internals::node::{Node, NodeConfig};
@@ -49,7 +49,11 @@ impl TestNode {
         let service = NodeService {
             node: handle.clone(),
             access,
-            supports_binary,
+            versions: VersionRange {
+                min: 0,
+                max: supports_binary.into(),
+            },
+            requests: Default::default(),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         Self {
