@@ -99,6 +99,8 @@ mod retry;
 mod server;
 mod sim;
 mod sketch;
+#[cfg(feature = "program")]
+mod timing;
 
 /// The private modules, for this crate's tests and benchmarks.
 #[cfg(feature = "internals")]
@@ -113,7 +115,7 @@ pub mod internals {
     }
     expose!(cluster codec driver exchange metastorage model node placement sim sketch);
     #[cfg(feature = "program")]
-    expose!(daemon server);
+    expose!(daemon server timing);
 }
 
 #[cfg(feature = "program")]

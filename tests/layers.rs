@@ -26,6 +26,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("cluster", 7),
     ("sim", 8),
     ("metastorage", 8),
+    ("timing", 8),
     ("daemon", 9),
     ("plan", 9),
     ("import", 10),

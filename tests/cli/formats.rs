@@ -336,7 +336,7 @@ fn compare_has_the_published_sizes() {
         assert_eq!(entry["bytes"], bytes);
         assert_eq!(entry["bytes_per_day"], bytes * 34_560);
         for time in ["serialize_us", "deserialize_us"] {
-            assert!(entry[time].as_f64().unwrap() > 0.0);
+            assert!(entry[time]["min"].as_f64().unwrap() > 0.0);
         }
     }
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);

@@ -1,20 +1,22 @@
 //! `leasehold compare`: compares size and speed of all formats on one batch.
 
+mod times;
+
 use std::hint::black_box;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use crate::cli::args::given::Given;
 use crate::cli::basis::Basis;
+use crate::cli::formats::compare::times::{measure, micros, micros_json, print_results};
 use crate::cli::input::{Input, Payload};
 use crate::cli::live;
 use crate::cli::output::{
     CommandError, Context, Table, bytes, count, counted, decimal, fraction_of_naive, print,
-    print_json, short_duration,
+    short_duration,
 };
 use crate::cluster::scenario::{ClusterShape, Scenario};
 use crate::codec::delta::DeltaLog;
@@ -26,6 +28,7 @@ use crate::model::workload::{GeneratedRenewal, RenewalGenerator, WorkloadConfig}
 use crate::placement::record::SizeRow;
 use crate::placement::rules::Rules;
 use crate::plan::storage::renewal_delta_bytes;
+use crate::timing::{Timing, task};
 
 /// Compare size and speed of the formats on one batch
 ///
@@ -36,7 +39,8 @@ use crate::plan::storage::renewal_delta_bytes;
 /// not change a batch.
 ///
 /// +zstd means that the format is compressed with zstd, level 1. --brief, --wide and --json measure
-/// times too, which takes some seconds. They are medians of interleaved runs.
+/// times too, which takes some seconds. Each time is the minimum of interleaved rounds, followed by
+/// their median.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare batch.bin
@@ -142,7 +146,7 @@ impl Compare {
         if self.json {
             let mut json = comparison.json();
             json["delta"] = renewals.json();
-            print_json(&basis.add_to_json(SETTINGS, json))
+            print_results(basis.add_to_json(SETTINGS, json))
         } else {
             let note = match data {
                 Some(_) => {
@@ -271,17 +275,15 @@ struct Comparison {
     entropy_bytes: u64,
     writes_per_day: f64,
     rules: Rules,
-    /// Seconds for one copy of the rows. All times are 0 if they were not measured.
-    copy_s: f64,
+    /// One copy of the rows. All times are 0 if they were not measured.
+    copy: Timing,
     entries: Vec<(FormatVariant, Result<Entry, String>)>,
 }
 
 struct Entry {
     bytes: usize,
-    /// Seconds.
-    serialize_s: f64,
-    /// Seconds.
-    deserialize_s: f64,
+    serialize: Timing,
+    deserialize: Timing,
 }
 
 impl Comparison {
@@ -299,16 +301,14 @@ impl Comparison {
             tasks.push(task(move || variant.serialize(black_box(batch))));
             tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
         }
-        let medians = with_times.then(|| measure_medians(&tasks, MAX_MEASURING_TIME));
-        drop(tasks);
-        let mut medians = medians.unwrap_or_default().into_iter();
-        let mut next = || medians.next().unwrap_or(0.0);
+        let mut times = with_times.then(|| measure(tasks, MAX_MEASURING_TIME));
+        let mut next = || times.as_mut().map(|next| next()).unwrap_or_default();
         let copy = next();
         let entries = serialized.into_iter().map(|(variant, bytes)| {
             let entry = bytes.map(|bytes| Entry {
                 bytes: bytes.len(),
-                serialize_s: next(),
-                deserialize_s: next(),
+                serialize: next(),
+                deserialize: next(),
             });
             (variant, entry)
         });
@@ -320,7 +320,7 @@ impl Comparison {
             entropy_bytes: breakdown::estimate_size(batch),
             writes_per_day: 86_400_000.0 / scenario.timings.renewal_interval_ms() as f64,
             rules: scenario.model.rules(),
-            copy_s: copy,
+            copy,
             entries,
         }
     }
@@ -340,7 +340,6 @@ impl Comparison {
             .filter_map(|(variant, entry)| Some((variant.format, entry.as_ref().ok()?)))
             .collect();
         rows.dedup_by_key(|(format, _)| (*format == Format::Naive, *format == Format::Columnar));
-        let time = |seconds: f64| format!("{} µs", decimal(seconds * 1e6, 1));
         let title = counted(self.leases as u64, "lease");
         Table::of(&rows)
             .left(&title, |(format, _)| format.to_string())
@@ -348,8 +347,8 @@ impl Comparison {
             .right("of naive", |(_, it)| {
                 fraction_of_naive(it.bytes as u64, self.naive_bytes as u64)
             })
-            .right("serialize", |(_, it)| time(it.serialize_s))
-            .right("deserialize", |(_, it)| time(it.deserialize_s))
+            .time("write µs", |(_, it)| it.serialize)
+            .time("read µs", |(_, it)| it.deserialize)
             .text()
     }
 
@@ -361,12 +360,8 @@ impl Comparison {
                     "bytes": entry.bytes,
                     "bytes_per_lease": self.per_lease(entry.bytes as f64),
                     "ratio_to_naive": entry.bytes as f64 / self.naive_bytes as f64,
-                    "serialize_us": entry.serialize_s * 1e6,
-                    "deserialize_us": entry.deserialize_s * 1e6,
-                    "serialize_ns_per_lease": self.per_lease(entry.serialize_s * 1e9),
-                    "deserialize_ns_per_lease": self.per_lease(entry.deserialize_s * 1e9),
-                    "serialize_per_copy_of_rows": entry.serialize_s / self.copy_s,
-                    "deserialize_per_copy_of_rows": entry.deserialize_s / self.copy_s,
+                    "serialize_us": micros_json(entry.serialize),
+                    "deserialize_us": micros_json(entry.deserialize),
                     "bytes_per_day": (entry.bytes as f64 * self.writes_per_day).round() as u64,
                     "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
                 }),
@@ -378,7 +373,7 @@ impl Comparison {
             "granted_within_ms": self.granted_within_ms,
             "naive_bytes": self.naive_bytes,
             "entropy_bytes": self.entropy_bytes,
-            "copy_of_rows_us": self.copy_s * 1e6,
+            "copy_of_rows_us": micros_json(self.copy),
             "writes_per_day": self.writes_per_day,
             "formats": formats,
         })
@@ -422,30 +417,18 @@ impl Comparison {
                 bytes(it.bytes as f64 * self.writes_per_day)
             })
             .right("sent\nper day", |(_, it)| bytes(self.sent_per_day(it)))
-            .only_if(sends_more)
-            .right("serialize\nµs", |(_, it)| decimal(it.serialize_s * 1e6, 1))
-            .only_if(wide)
-            .right("ns per\nlease", |(_, it)| each(it.serialize_s * 1e9))
-            .only_if(wide)
-            .right("×\ncopy", |(_, it)| {
-                decimal(it.serialize_s / self.copy_s, 2)
-            })
-            .only_if(wide)
-            .right("deserialize\nµs", |(_, it)| {
-                decimal(it.deserialize_s * 1e6, 1)
-            })
-            .only_if(wide)
-            .right("ns per\nlease", |(_, it)| each(it.deserialize_s * 1e9))
-            .only_if(wide)
-            .right("×\ncopy", |(_, it)| {
-                decimal(it.deserialize_s / self.copy_s, 2)
-            })
-            .only_if(wide);
+            .only_if(sends_more);
+        let table = match wide {
+            true => table
+                .time("write µs", |(_, it)| it.serialize)
+                .time("read µs", |(_, it)| it.deserialize),
+            false => table,
+        };
         let copy = match wide {
             true => format!(
-                "copy of rows: {} µs, {} ns per lease\n",
-                decimal(self.copy_s * 1e6, 2),
-                each(self.copy_s * 1e9),
+                "copy of rows: {} µs, median {}\n",
+                micros(self.copy.min),
+                micros(self.copy.median)
             ),
             false => String::new(),
         };
@@ -485,10 +468,8 @@ struct RenewalSeries {
     mean_delta_bytes: f64,
     /// Includes the snapshot.
     mean_renewal_bytes: f64,
-    /// Seconds.
-    make_s: f64,
-    /// Seconds.
-    apply_s: f64,
+    make: Timing,
+    apply: Timing,
 }
 
 impl RenewalSeries {
@@ -518,18 +499,17 @@ impl RenewalSeries {
             last = Some((delta_log, renewal, frame));
             delta_log = next;
         }
-        let medians = match &last {
-            None => Vec::new(),
-            Some(_) if !with_times => Vec::new(),
-            Some((delta_log, GeneratedRenewal { batch, changed }, frame)) => measure_medians(
-                &[
-                    task(|| black_box(delta_log).make_delta(batch.clone(), changed)),
-                    task(|| black_box(delta_log).apply(frame)),
-                ],
-                MAX_SERIES_TIME,
-            ),
+        let [make, apply] = match &last {
+            Some((delta_log, GeneratedRenewal { batch, changed }, frame)) if with_times => {
+                let tasks = vec![
+                    task(|| delta_log.make_delta(batch.clone(), changed)),
+                    task(|| delta_log.apply(frame)),
+                ];
+                let mut next = measure(tasks, MAX_SERIES_TIME);
+                [next(), next()]
+            }
+            _ => Default::default(),
         };
-        let mut medians = medians.into_iter();
         let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
             // These deltas replace each other, and no snapshot follows.
             Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
@@ -543,8 +523,8 @@ impl RenewalSeries {
             snapshot_bytes: snapshot.len(),
             mean_delta_bytes,
             mean_renewal_bytes,
-            make_s: medians.next().unwrap_or(0.0),
-            apply_s: medians.next().unwrap_or(0.0),
+            make,
+            apply,
         })
     }
 }
@@ -594,8 +574,8 @@ impl RenewalComparison {
                     "snapshot_bytes": one.snapshot_bytes,
                     "mean_delta_bytes": one.mean_delta_bytes,
                     "mean_renewal_bytes": one.mean_renewal_bytes,
-                    "make_us": one.make_s * 1e6,
-                    "apply_us": one.apply_s * 1e6,
+                    "make_us": micros_json(one.make),
+                    "apply_us": micros_json(one.apply),
                     "bytes_per_day": (one.mean_renewal_bytes * self.writes_per_day).round() as u64,
                 })
             })
@@ -622,11 +602,13 @@ impl RenewalComparison {
             })
             .right("\nper day", |it| {
                 bytes(it.mean_renewal_bytes * self.writes_per_day)
-            })
-            .right("make\nµs", |it| decimal(it.make_s * 1e6, 2))
-            .only_if(wide)
-            .right("apply\nµs", |it| decimal(it.apply_s * 1e6, 2))
-            .only_if(wide);
+            });
+        let table = match wide {
+            true => table
+                .time("make µs", |it| it.make)
+                .time("apply µs", |it| it.apply),
+            false => table,
+        };
         let bookkeeping = match self.bookkeeping_bytes {
             0 => String::new(),
             _ => format!(
@@ -644,64 +626,6 @@ impl RenewalComparison {
     fn bookkeeping_bytes_per_day(&self) -> f64 {
         self.bookkeeping_bytes as f64 * self.writes_per_day
     }
-}
-
-/// Minimum and maximum number of measurements per task.
-const ROUNDS: std::ops::RangeInclusive<u64> = 3..=101;
-/// Short tasks are repeated until a sample takes about this long. This limits the effect of the
-/// caches that the previous task has filled.
-const MIN_SAMPLE_TIME: Duration = Duration::from_millis(1);
-
-/// A function to measure.
-type Task<'a> = Box<dyn Fn() + 'a>;
-
-/// Measures the median time of each task, in seconds. The tasks alternate, so that a temporary
-/// slowdown of the machine affects all of them. The minimum number of rounds can exceed `budget`.
-fn measure_medians(tasks: &[Task<'_>], budget: Duration) -> Vec<f64> {
-    // The first round warms up and determines the repetitions.
-    let repeats: Vec<u32> = (tasks.iter())
-        .map(|task| {
-            let once = measure_time(task, 1).max(1e-9);
-            (MIN_SAMPLE_TIME.as_secs_f64() / once).clamp(1.0, 10_000.0) as u32
-        })
-        .collect();
-    let mut samples = vec![Vec::new(); tasks.len()];
-    let progress = ProgressBar::new(*ROUNDS.end());
-    let begin = now();
-    for round in 1..=*ROUNDS.end() {
-        for ((task, repeat), samples) in tasks.iter().zip(&repeats).zip(&mut samples) {
-            samples.push(measure_time(task, *repeat));
-        }
-        progress.set_position(round);
-        if round >= *ROUNDS.start() && begin.elapsed() >= budget {
-            break;
-        }
-    }
-    progress.finish_and_clear();
-    samples.into_iter().map(median).collect()
-}
-
-fn measure_time(task: &Task<'_>, repeat: u32) -> f64 {
-    let begin = now();
-    for _ in 0..repeat {
-        task();
-    }
-    begin.elapsed().as_secs_f64() / f64::from(repeat)
-}
-
-fn median(mut samples: Vec<f64>) -> f64 {
-    samples.sort_by(f64::total_cmp);
-    samples.get(samples.len() / 2).copied().unwrap_or(0.0)
-}
-
-/// A task that discards the result of `run`.
-fn task<'a, T>(run: impl Fn() -> T + 'a) -> Task<'a> {
-    Box::new(move || drop(black_box(run())))
-}
-
-#[allow(clippy::disallowed_methods, reason = "this command measures time")]
-fn now() -> Instant {
-    Instant::now()
 }
 
 #[cfg(test)]
@@ -730,8 +654,8 @@ mod tests {
         let size = 177_920_194;
         let entry = |_| Entry {
             bytes: size,
-            serialize_s: 0.0,
-            deserialize_s: 0.0,
+            serialize: Timing::default(),
+            deserialize: Timing::default(),
         };
         let mut comparison = Comparison {
             leases: 1_000_000,
@@ -740,7 +664,7 @@ mod tests {
             entropy_bytes: size as u64,
             writes_per_day: 864_000.0,
             rules: Model::Leasehold.rules(),
-            copy_s: 0.0,
+            copy: Timing::default(),
             entries: FormatVariant::all()
                 .map(|variant| (variant, Ok(entry(variant))))
                 .collect(),
@@ -755,8 +679,8 @@ mod tests {
             snapshot_bytes: size,
             mean_delta_bytes: 1_696_334.5,
             mean_renewal_bytes: 1_696_334.5,
-            make_s: 0.0,
-            apply_s: 0.0,
+            make: Timing::default(),
+            apply: Timing::default(),
         };
         let renewals = RenewalComparison {
             snapshot_every: 1_024,

@@ -1,0 +1,141 @@
+//! The method behind the published times of encoders and decoders: interleaved rounds.
+//!
+//! A round runs each task once. A temporary slowdown of the machine thus affects all tasks, and the
+//! processor can't adapt its caches and branch predictions to one of them.
+
+use std::hint::black_box;
+use std::time::{Duration, Instant};
+
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use rand::seq::SliceRandom;
+
+const MIN_ROUNDS: u32 = 5;
+const MAX_ROUNDS: u32 = 301;
+
+/// A shorter task is repeated within its round, so that reading the clock adds little to its time.
+const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
+
+/// The time of one run of a task, over all rounds.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Timing {
+    /// Seconds. Other load on the machine affects it least.
+    pub min: f64,
+    /// Seconds.
+    pub median: f64,
+}
+
+impl Timing {
+    fn of(mut samples: Vec<f64>) -> Self {
+        samples.sort_by(f64::total_cmp);
+        let at = |index: usize| samples.get(index).copied().unwrap_or_default();
+        Self {
+            min: at(0),
+            median: at(samples.len() / 2),
+        }
+    }
+}
+
+/// A function to measure.
+pub type Task<'a> = Box<dyn FnMut() + 'a>;
+
+/// A task that calls `run` and drops the result. Both are measured.
+pub fn task<'a, T>(mut run: impl FnMut() -> T + 'a) -> Task<'a> {
+    Box::new(move || drop(black_box(run())))
+}
+
+/// Returns the time of each task. The minimum number of rounds can exceed `budget`. `on_progress`
+/// gets the finished share, 0 to 1, after each round.
+pub fn measure(
+    mut tasks: Vec<Task<'_>>,
+    budget: Duration,
+    mut on_progress: impl FnMut(f64),
+) -> Vec<Timing> {
+    let _heap_top = retain_freed_memory();
+    let mut samples = vec![Vec::new(); tasks.len()];
+    let mut order: Vec<_> = (tasks.iter_mut().zip(&mut samples))
+        .map(|(task, samples)| (warm_up(task), task, samples))
+        .collect();
+    let mut random = ChaCha8Rng::seed_from_u64(0);
+    let begin = now();
+    for round in 1..=MAX_ROUNDS {
+        // A task finds the caches as the previous one left them, so the order changes. The first
+        // task stays in place, so that none runs twice in a row.
+        order.get_mut(1..).unwrap_or_default().shuffle(&mut random);
+        for (repeats, task, samples) in &mut order {
+            samples.push(run(task, *repeats).as_secs_f64() / f64::from(*repeats));
+        }
+        let share_of = |rounds| f64::from(round) / f64::from(rounds);
+        let spent = begin.elapsed().div_duration_f64(budget);
+        let done = spent.min(share_of(MIN_ROUNDS)).max(share_of(MAX_ROUNDS));
+        on_progress(done.min(1.0));
+        if done >= 1.0 {
+            break;
+        }
+    }
+    samples.into_iter().map(Timing::of).collect()
+}
+
+/// Returns how often the task must run for one sample.
+fn warm_up(task: &mut Task<'_>) -> u32 {
+    let once = run(task, 1).min(run(task, 1));
+    MIN_SAMPLE_TIME.div_duration_f64(once).clamp(1.0, 1000.0) as u32
+}
+
+fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
+    let begin = now();
+    (0..repeats).for_each(|_| task());
+    begin.elapsed()
+}
+
+/// Makes glibc reuse the large buffers of the main thread, until the result is dropped.
+///
+/// By default glibc returns a large buffer to the kernel, and the page faults of the next one take
+/// longer than most encoders. It can't return free memory below a block that is in use. So this
+/// function extends the heap by 2 GiB of untouched address space, and keeps only the last block.
+pub fn retain_freed_memory() -> Option<Vec<u8>> {
+    const BLOCK_BYTES: usize = 8 << 20;
+    let allocate = |bytes| {
+        let mut block = Vec::new();
+        block.try_reserve_exact(bytes).ok()?;
+        Some(black_box(block))
+    };
+    // After a block is freed, glibc takes all smaller ones from the heap: see mallopt(3).
+    drop(allocate(2 * BLOCK_BYTES));
+    let mut blocks: Vec<_> = (0..256).map_while(|_| allocate(BLOCK_BYTES)).collect();
+    blocks.pop()
+}
+
+#[allow(clippy::disallowed_methods, reason = "this module measures time")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn timing_has_minimum_and_median() {
+        let timing = Timing::of(vec![9.0, 2.0, 100.0, 1.0, 3.0]);
+        assert_eq!((timing.min, timing.median), (1.0, 3.0));
+    }
+
+    #[test]
+    fn each_round_runs_all_tasks_in_a_new_order() {
+        let calls = &RefCell::new(Vec::new());
+        let tasks = (0..4).map(|id| task(move || calls.borrow_mut().push(id)));
+        let mut progress = Vec::new();
+        let timings = measure(tasks.collect(), Duration::ZERO, |done| progress.push(done));
+        assert_eq!(timings.len(), 4);
+        assert_eq!(progress, [0.2, 0.4, 0.6, 0.8, 1.0]);
+        let mut calls = calls.take();
+        calls.dedup();
+        assert_eq!(calls.len(), 4 * (1 + MIN_ROUNDS as usize));
+        assert!(calls.chunks(4).all(|it| BTreeSet::from_iter(it).len() == 4));
+        assert!(BTreeSet::from_iter(calls.chunks(4)).len() > 1);
+    }
+}
