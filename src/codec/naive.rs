@@ -4,8 +4,9 @@
 //! It supports tables only. It keeps the order in which leases were given, and is the only format
 //! that supports one node id under two names.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+
+use foldhash::HashMap;
 
 use crate::codec::format::{DecodeError, Decoded, EncodeError, Format};
 use crate::codec::reader::{Reader, invalid, out_of_range};
@@ -238,19 +239,19 @@ fn duplicate_error(bytes: &[u8], group: GroupId) -> DecodeError {
 }
 
 /// Collects the dictionary. Finds names and ids that occurred before by their bytes, without
-/// parsing them again.
+/// parsing them again. The hashes have a random seed, so that a file can't be made to collide.
 #[derive(Default)]
 struct NodeInterner<'a> {
     dictionary: DictionaryBuilder,
-    /// By id and name.
-    holders: BTreeMap<(&'a [u8], &'a [u8]), u32>,
-    candidates: BTreeMap<&'a [u8], u32>,
+    /// By name and id, with their lengths.
+    holders: HashMap<&'a [u8], u32>,
+    candidates: HashMap<&'a [u8], u32>,
 }
 
 impl<'a> NodeInterner<'a> {
     fn read_holder(&mut self, reader: &mut Reader<'a>) -> Result<u32, DecodeError> {
-        let name_offset = reader.offset();
-        if reader.rest().starts_with(&NO_TEXT) {
+        let (name_offset, rest) = (reader.offset(), reader.rest());
+        if rest.starts_with(&NO_TEXT) {
             let what = "the lease has no holder";
             return Err(invalid(name_offset, "holder name", what));
         }
@@ -258,7 +259,8 @@ impl<'a> NodeInterner<'a> {
         let id_offset = reader.offset();
         let size = ID_SIZE as i64;
         let id = read_bytes(reader, "holder id", size..=size)?;
-        if let Some(index) = self.holders.get(&(id, name)) {
+        let holder = rest.get(..reader.offset() - name_offset).unwrap_or(rest);
+        if let Some(index) = self.holders.get(holder) {
             return Ok(*index);
         }
         let parsed_name = parse_text(name, name_offset + 4, "holder name")?;
@@ -266,7 +268,7 @@ impl<'a> NodeInterner<'a> {
             .parse()
             .map_err(|error: IdError| invalid(id_offset + 4, "holder id", error.to_string()))?;
         let index = self.dictionary.intern_node(parsed_id, &parsed_name);
-        self.holders.insert((id, name), index);
+        self.holders.insert(holder, index);
         Ok(index)
     }
 
