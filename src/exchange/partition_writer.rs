@@ -44,6 +44,17 @@ pub enum RowError {
     LongKey(usize),
 }
 
+/// A chunk to send.
+#[derive(Clone, Debug)]
+pub struct Outgoing {
+    /// Number of the receiver.
+    pub node: usize,
+    /// Number of rows.
+    pub rows: usize,
+    /// The body of the request.
+    pub encoded: Encoded,
+}
+
 /// What has happened to a chunk.
 #[derive(Clone, Debug)]
 pub enum Delivery {
@@ -244,9 +255,9 @@ impl PartitionWriter {
         self.max_wait_ms = 0;
     }
 
-    /// Returns the chunks to send now, each with its node. `is_input_done` also sends those that are not complete. Each chunk
+    /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each chunk
     /// needs a call of [`on_delivery`](Self::on_delivery).
-    pub fn poll_chunks(&mut self, now: u64, is_input_done: bool) -> Vec<(usize, Encoded)> {
+    pub fn poll_chunks(&mut self, now: u64, is_input_done: bool) -> Vec<Outgoing> {
         let is_stuck = self.is_full()
             && self
                 .nodes
@@ -266,8 +277,12 @@ impl PartitionWriter {
                     node.queued.push_complete(chunk.rows().skip(half).collect());
                     chunk = chunk.rows().take(half).collect();
                 };
+                chunks.push(Outgoing {
+                    node: number,
+                    rows: chunk.len(),
+                    encoded,
+                });
                 node.in_flight = Some(chunk);
-                chunks.push((number, encoded));
             }
         }
         chunks

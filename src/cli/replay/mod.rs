@@ -35,7 +35,7 @@ use crate::exchange::compression::{CompressionLevel, Locality};
 use crate::exchange::config::DEFAULT_PACKET_ROWS;
 use crate::exchange::message::{Encoding, MAX_ROWS_PER_PACKET};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange, negotiate};
-use crate::exchange::partition_writer::{Holders, PartitionWriter};
+use crate::exchange::partition_writer::{Holders, Outgoing, PartitionWriter};
 use crate::exchange::stats::PacketStats;
 use crate::model::ids::ObjectId;
 use crate::server::api::{ExchangeStatus, PeerEntry, Tables};
@@ -192,8 +192,9 @@ impl Transfer<'_> {
             if is_input_done && self.writer.is_empty() {
                 return Ok(());
             }
-            for (node, chunk) in self.writer.poll_chunks(self.now(), is_input_done) {
-                let reply = self.nodes[node].send(self.http.clone(), chunk);
+            for Outgoing { node, encoded, .. } in self.writer.poll_chunks(self.now(), is_input_done)
+            {
+                let reply = self.nodes[node].send(self.http.clone(), encoded);
                 sending.spawn(async move { (node, reply.await) });
             }
             tokio::select! {
