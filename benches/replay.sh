@@ -57,6 +57,6 @@ for case in '0 none' '2 none' '2 fast' '2 high'; do
     expect 'rows counted' "$(metric leasehold_node_requests_served_total)" "$rows"
     expect 'bytes received' "$(metric leasehold_node_chunk_wire_bytes_total)" "$(jq .wire_bytes summary.json)"
     expect outages "$(curl -s "$url/v1/outages" | jq '.outages | length')" 0
-    expect 'hottest keys' "$(jq -rs '[max_by(.cost).tables[].keys.hot_keys[0].key] | unique | join(" ")' hot.json)" user1
+    expect 'hottest keys' "$(jq -rs '[max_by(.cost).tables[].keys.hot[0].key] | unique | join(" ")' hot.json)" user1
     stop
 done

@@ -141,11 +141,23 @@ impl Chunk {
 
     /// The rows in their order.
     pub fn rows(&self) -> impl ExactSizeIterator<Item = Request<&str>> {
-        (0..self.len()).map(|row| Request {
+        (0..self.len()).map(|row| self.row(row))
+    }
+
+    #[inline(always)]
+    fn row(&self, row: usize) -> Request<&str> {
+        Request {
             group: self.groups[row],
             key: self.keys_of(row..row + 1),
             cost: self.costs[row],
-        })
+        }
+    }
+
+    /// The same rows, ordered by group. They then take fewer bytes, and the node finds their leases faster.
+    pub fn sorted(&self) -> Self {
+        let mut order: Vec<_> = self.groups.iter().copied().zip(0..).collect();
+        order.sort_by_key(|(group, _)| group.packed());
+        order.into_iter().map(|(_, row)| self.row(row)).collect()
     }
 
     /// The keys of some rows, without separators.

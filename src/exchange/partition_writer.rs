@@ -3,7 +3,7 @@
 //!
 //! A row is sent again only if it is certain that no node has counted it. So each row is counted at most once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem::take;
 
 use serde::Serialize;
@@ -24,8 +24,8 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// Time after which a chunk is sent although it is not complete, milliseconds.
 const FLUSH_MS: u64 = 1_000;
 
-/// The leaseholder of each partition of each table, as the number of a node. `None` if it is unknown.
-pub type Holders = BTreeMap<ObjectId, Vec<Option<usize>>>;
+/// The leaseholder of each partition of a table, as the number of a node. `None` if it is unknown.
+pub type Holders = Vec<Option<usize>>;
 
 /// The partition of a key: its CRC-32 (IEEE), times the number of partitions, divided by 2^32.
 #[inline]
@@ -86,7 +86,8 @@ pub struct RowCounts {
 pub struct PartitionWriter {
     min_rows: usize,
     max_wait_ms: u64,
-    holders: Holders,
+    /// By the first group of each table.
+    holders: GroupMap<Holders>,
     nodes: Vec<NodeQueue>,
     /// Rows that wait for the next routes.
     deferred: ChunkQueue,
@@ -165,7 +166,7 @@ impl PartitionWriter {
         &mut self,
         now: u64,
         encodings: impl IntoIterator<Item = Encoding>,
-        mut holders: Holders,
+        tables: impl IntoIterator<Item = (ObjectId, Holders)>,
     ) {
         for (node, encoding) in encodings.into_iter().enumerate() {
             match self.nodes.get_mut(node) {
@@ -177,11 +178,13 @@ impl PartitionWriter {
                 }),
             }
         }
+        let mut holders: GroupMap<_> = tables
+            .into_iter()
+            .map(|(table, holders)| (table.first_group(), holders))
+            .collect();
         // A table that is missing now was dropped, or the driver is restarting. Its rows are not errors of the input.
-        for (table, old) in &self.holders {
-            holders
-                .entry(*table)
-                .or_insert_with(|| vec![None; old.len()]);
+        for (table, old) in self.holders.iter() {
+            holders.get_or_insert_with(*table, || vec![None; old.len()]);
         }
         if holders != self.holders {
             self.holders = holders;
@@ -200,7 +203,7 @@ impl PartitionWriter {
     pub fn retry(&mut self, now: u64) {
         for chunk in self.deferred.take_all() {
             for row in chunk.rows() {
-                let holders = self.holders.get(&row.group.into());
+                let holders = self.holders.get(&row.group.with_partition(0));
                 let holder = holders.and_then(|it| *it.get(row.group.partition() as usize)?);
                 self.enqueue(now, holder, row);
             }
@@ -222,7 +225,10 @@ impl PartitionWriter {
         if key.len() > MAX_KEY_BYTES {
             return Err(RowError::LongKey(key.len()));
         }
-        let holders = self.holders.get(&table).map_or(&[][..], Vec::as_slice);
+        let holders = self
+            .holders
+            .get(&table.first_group())
+            .map_or(&[][..], Vec::as_slice);
         let partition = partition_of(key, holders.len() as u32);
         let holder = *holders
             .get(partition as usize)
@@ -269,6 +275,7 @@ impl PartitionWriter {
             if node.in_flight.is_none()
                 && let Some(mut chunk) = node.queued.pop(flush)
             {
+                chunk = chunk.sorted();
                 let encoded = loop {
                     if let Some(encoded) = chunk.encode(node.encoding) {
                         break encoded;

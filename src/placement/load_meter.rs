@@ -4,10 +4,8 @@ use crate::model::group_map::GroupMap;
 use crate::model::ids::{GroupId, Incarnation};
 use crate::model::lease::LoadReport;
 use crate::model::workload::SplitMix64;
-use crate::sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
-
-/// Maximum size of the keys collected in a window, bytes.
-const MAX_KEY_BYTES: usize = 16 * 1024 * 1024;
+use crate::sketch::sampler::{KeySampler, divide_randomly};
+use crate::sketch::statistics::KeySnapshot;
 
 /// Measures the load of a node's groups: the cost of all requests, and the keys of a sample.
 #[derive(Debug)]
@@ -17,7 +15,7 @@ pub struct LoadMeter {
     random: SplitMix64,
     sequence: u64,
     costs: GroupMap<u64>,
-    keys: KeyStatistics,
+    keys: KeySampler,
 }
 
 impl LoadMeter {
@@ -32,7 +30,7 @@ impl LoadMeter {
             random: SplitMix64::new(first ^ second),
             sequence: 0,
             costs: GroupMap::new(),
-            keys: new_key_statistics(),
+            keys: KeySampler::default(),
         }
     }
 
@@ -40,9 +38,10 @@ impl LoadMeter {
     pub fn record<K: AsRef<[u8]>>(&mut self, group: GroupId, cost: u64, key: impl FnOnce() -> K) {
         let sum = self.costs.get_or_default(group);
         *sum = sum.saturating_add(cost);
-        let weight = cost.saturating_add(self.random.below(self.sample_every)) / self.sample_every;
+        let weight = divide_randomly(cost, self.sample_every, &mut self.random);
         if weight > 0 {
-            self.keys.add(group.into(), key().as_ref(), weight);
+            self.keys
+                .add(group.into(), key().as_ref(), weight, &mut self.random);
         }
     }
 
@@ -57,11 +56,7 @@ impl LoadMeter {
                 sequence: self.sequence,
                 costs: costs.iter().map(|(group, cost)| (*group, *cost)).collect(),
             },
-            keys: std::mem::replace(&mut self.keys, new_key_statistics()),
+            keys: std::mem::take(&mut self.keys).finish(),
         }
     }
-}
-
-fn new_key_statistics() -> KeyStatistics {
-    KeyStatistics::new(StatisticsMode::Weight, MAX_KEY_BYTES)
 }

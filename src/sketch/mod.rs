@@ -2,6 +2,7 @@
 //!
 //! * [`statistics`]: statistics of all tables, and of one table. The latter are quantiles by weight
 //!   ([`quantiles`]) or a sample of the distinct keys ([`distinct`]);
+//! * [`sampler`]: collects them from the requests of a window;
 //! * [`encoding`]: encodes the statistics of a node as binary data or as JSON, chunk by chunk;
 //! * [`split`]: merges the statistics of several nodes, finds hot keys, and proposes where to split a table.
 //!
@@ -16,5 +17,6 @@ pub mod encoding;
 mod json;
 pub mod key;
 pub mod quantiles;
+pub mod sampler;
 pub mod split;
 pub mod statistics;

@@ -117,6 +117,24 @@ impl KeyStatistics {
         }
     }
 
+    /// Removes a table from `other`, and adds it with its weights multiplied by 2^`exponent`.
+    pub(crate) fn take_scaled(&mut self, other: &mut Self, table: ObjectId, exponent: u32) {
+        let Some(mut added) = other.tables.remove(&table) else {
+            return;
+        };
+        other.memory_size -= added.memory_size();
+        for _ in 0..exponent {
+            added.merge(&added.clone());
+            if added.memory_size() > self.limit {
+                added.recount();
+            }
+        }
+        self.update_table(table, added.weight(), |statistics| {
+            statistics.merge(&added);
+            statistics.recount();
+        });
+    }
+
     /// Applies a change that adds `weight` to a table. Adds the weight to `untracked` if the table cannot be
     /// tracked.
     fn update_table(

@@ -31,6 +31,8 @@ mod outages;
 mod overload;
 mod plan;
 mod queries;
+#[cfg(unix)]
+mod replay;
 mod run;
 mod sizes;
 #[cfg(feature = "etcd")]

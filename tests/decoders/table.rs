@@ -7,12 +7,16 @@ use leasehold::internals::codec::{
     self, DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView,
     record,
 };
-use leasehold::internals::exchange::packet::{PacketReader, encode_packet};
+use leasehold::internals::exchange::chunk::Chunk;
+use leasehold::internals::exchange::compression::{CompressionLevel, Locality};
+use leasehold::internals::exchange::message::Encoding as ChunkEncoding;
+use leasehold::internals::exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
 use leasehold::internals::metastorage::store::Entry;
 use leasehold::internals::model::batch::LeaseBatch;
 use leasehold::internals::model::digest::Digest;
 use leasehold::internals::model::hlc::HybridTimestamp;
 use leasehold::internals::model::ids::GroupId;
+use leasehold::internals::model::lease::Request;
 use leasehold::internals::model::row::Row;
 use leasehold::internals::model::workload::Workload;
 use leasehold::internals::placement::messages::{Cause, RecordKind};
@@ -122,6 +126,10 @@ pub fn decoders() -> Vec<Decoder> {
             correct_checksum: Some(correct_packet),
             min_accepted: 100,
         },
+        chunks::<0, 0>("chunk, JSON"),
+        chunks::<2, 0>("chunk"),
+        chunks::<2, 1>("chunk, LZ4"),
+        chunks::<2, 2>("chunk, Zstandard"),
     ]
 }
 
@@ -317,6 +325,52 @@ fn reencode_packet(bytes: &[u8]) -> Option<Vec<u8>> {
     encode_packet(packet.version, packet.kind, &packet.body, &mut encoded).unwrap();
     // What follows the packet is the beginning of the next one.
     (encoded.len() == bytes.len()).then_some(encoded)
+}
+
+/// `LEVEL` is an index into [`CompressionLevel::ALL`].
+fn chunks<const VERSION: u8, const LEVEL: usize>(name: &'static str) -> Decoder {
+    fn encode(chunk: &Chunk, version: u8, level: usize) -> Vec<u8> {
+        let (level, locality) = (CompressionLevel::ALL[level], Locality::Remote);
+        chunk
+            .encode(ChunkEncoding {
+                version,
+                level,
+                locality,
+            })
+            .unwrap()
+            .bytes
+    }
+    let row = |group: &str, key, cost| Request {
+        group: group.parse().unwrap(),
+        key,
+        cost,
+    };
+    // Enough rows for two parts, and enough bytes to be compressed.
+    let repeated = vec![
+        row("table/1/0", if LEVEL > 0 { "a" } else { "" }, 1);
+        if VERSION > 0 { 1024 } else { 0 }
+    ];
+    let others = [
+        row("table/7/3", "user42", 2),
+        row("zone/-1/0", "é\"", u64::MAX),
+    ];
+    let samples = [
+        Chunk::from_iter(others.clone()),
+        repeated.into_iter().chain(others).collect(),
+    ];
+    Decoder {
+        name,
+        samples: samples.map(|chunk| encode(&chunk, VERSION, LEVEL)).into(),
+        reencode: |bytes| {
+            Some(encode(
+                &Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0,
+                VERSION,
+                LEVEL,
+            ))
+        },
+        correct_checksum: (VERSION > 0).then_some(correct_packet),
+        min_accepted: 50,
+    }
 }
 
 fn correct_packet(bytes: &mut [u8]) {

@@ -1,5 +1,6 @@
 //! The fields at the end of `welcome` and `beat` packets, which older releases do not send.
 
+use leasehold::internals::exchange::compression::{Compression, CompressionLevel};
 use leasehold::internals::exchange::config::ConnectionConfig;
 use leasehold::internals::exchange::connection::CloseReason;
 use leasehold::internals::exchange::message::{NodeMessage, NodeStatus};
@@ -8,7 +9,7 @@ use leasehold::internals::exchange::packet::{PacketKind, encode_packet};
 use leasehold::internals::model::lease::{AppliedLeases, Pause};
 
 use crate::golden_files::golden_file;
-use crate::harness::{CONNECTION, Harness, at};
+use crate::harness::{CONNECTION, Harness, at, offer_answer};
 
 /// Bytes of a packet's header.
 const HEADER: usize = 16;
@@ -129,5 +130,23 @@ fn status_with_an_invalid_time_closes_the_connection() {
         let mut body = packets[3].1[HEADER..].to_vec();
         body[25 + 8 * field..][..8].fill(0xFF);
         assert!(!is_accepted(PacketKind::Heartbeat, &body), "{field}");
+    }
+}
+
+#[test]
+fn node_compresses_as_the_driver_does() {
+    for (level, method) in CompressionLevel::ALL.into_iter().zip(Compression::ALL) {
+        let mut harness = Harness::new(2);
+        let mut config = harness.driver.config().clone();
+        (config.lease_interval_ms, config.batching.compression) = (5_000, level);
+        harness.driver.set_config(config);
+        harness.deliver_packets();
+        for row in 0..8_192 {
+            let mut answer = offer_answer(row);
+            answer.sent = at(70_000 + (row * row % 64) as u64);
+            harness.node.answer_offer(harness.now, answer);
+        }
+        let packet = harness.node.poll_transmit(harness.now).unwrap();
+        assert_eq!(packet[HEADER], method as u8, "{level}");
     }
 }

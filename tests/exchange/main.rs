@@ -7,6 +7,7 @@
 )]
 
 mod appended_fields;
+mod chunks;
 mod golden;
 #[allow(dead_code, reason = "the tests of other formats use the rest")]
 #[path = "../support/golden.rs"]
@@ -15,3 +16,4 @@ mod harness;
 mod lease_updates;
 mod lifecycle;
 mod malformed;
+mod partition_writer;

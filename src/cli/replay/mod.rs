@@ -35,7 +35,7 @@ use crate::exchange::compression::{CompressionLevel, Locality};
 use crate::exchange::config::DEFAULT_PACKET_ROWS;
 use crate::exchange::message::{Encoding, MAX_ROWS_PER_PACKET};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange, negotiate};
-use crate::exchange::partition_writer::{Holders, Outgoing, PartitionWriter};
+use crate::exchange::partition_writer::{Outgoing, PartitionWriter};
 use crate::exchange::stats::PacketStats;
 use crate::model::ids::ObjectId;
 use crate::server::api::{ExchangeStatus, PeerEntry, Tables};
@@ -283,7 +283,7 @@ impl Transfer<'_> {
                 None => self.nodes.push(Destination::new(peer.name, url, encoding)),
             }
         }
-        let mut holders = Holders::new();
+        let mut holders = Vec::new();
         for page in routes.pages {
             let numbers: Vec<_> = (page.nodes.iter())
                 .map(|name| self.nodes.iter().position(|node| node.name == *name))
@@ -293,13 +293,13 @@ impl Transfer<'_> {
                     .holders
                     .into_iter()
                     .map(|index| *numbers.get(index? as usize)?);
-                holders.insert(
+                holders.push((
                     ObjectId {
                         kind: table.kind,
                         id: table.id,
                     },
                     nodes.collect(),
-                );
+                ));
             }
         }
         let encodings = self.nodes.iter().map(|node| node.encoding);

@@ -66,9 +66,10 @@ pub async fn list_hot_tables(
     State(app): State<App>,
     Query(parameters): Query<HotTablesParameters>,
 ) -> Result<Response, ApiError> {
+    let has_node_processes = app.access.allow_nodes;
     app.respond_json(move |view| {
         let top = parameters.top.map_or(DEFAULT_TABLES, NonZeroUsize::get);
-        let costs = RecentCosts::collect(view);
+        let costs = RecentCosts::collect(view, has_node_processes);
         let mut tables: Vec<_> = costs.tables().map(|table| (sum(table), table)).collect();
         tables.sort_by_key(|(cost, _)| Reverse(*cost));
         tables.truncate(top.min(MAX_TABLES));
@@ -101,8 +102,9 @@ pub async fn get_hot_table(
     IdPath(object): IdPath<ObjectId>,
     Query(parameters): Query<HotTableParameters>,
 ) -> Result<Response, ApiError> {
+    let has_node_processes = app.access.allow_nodes;
     app.respond_json(move |view| {
-        let costs = RecentCosts::collect(view);
+        let costs = RecentCosts::collect(view, has_node_processes);
         let is_object = |(group, _): &(GroupId, u64)| ObjectId::from(*group) == object;
         let groups = costs
             .tables()
@@ -184,7 +186,7 @@ struct RecentCosts {
 }
 
 impl RecentCosts {
-    fn collect(view: &View) -> Self {
+    fn collect(view: &View, has_node_processes: bool) -> Self {
         let (loads, status) = (view.loads(), view.status());
         let snapshots: Vec<_> = recent_loads(&loads, &status)
             .map(|(_, load)| Arc::clone(&load.snapshot))
@@ -210,7 +212,12 @@ impl RecentCosts {
             groups,
             snapshots,
             batch: batch.unwrap_or_default(),
-            sample_every: view.scenario().load.sample_every,
+            // The setting applies only to simulated nodes.
+            sample_every: if has_node_processes {
+                1
+            } else {
+                view.scenario().load.sample_every
+            },
         }
     }
 

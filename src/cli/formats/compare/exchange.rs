@@ -33,7 +33,7 @@ const NODES: usize = 3;
 const KEYS: f64 = 1e6;
 const ZIPF_EXPONENT: f64 = 0.8;
 
-/// Prints the comparison. `brief` leaves out the leases, and the columns without compression.
+/// Prints the comparison. `brief` leaves out the leases, and the chunks without compression.
 pub(super) fn run(batch: &LeaseBatch, brief: bool, json: bool) -> Result<(), CommandError> {
     let mut requests = compare_requests()?;
     let title = counted(REQUESTS as u64, "request");
@@ -129,7 +129,7 @@ fn compare_requests() -> Result<Vec<Entry>, CommandError> {
                 .map(|it| Some(it % NODES));
             (ObjectId::table(table), nodes.collect())
         });
-        writer.set_routes(0, [encoding; NODES], holders.collect());
+        writer.set_routes(0, [encoding; NODES], holders);
         for (table, key, cost) in &requests {
             writer.push(0, *table, key, *cost).context("requests")?;
         }
