@@ -4,6 +4,7 @@ mod golden;
 mod malformed;
 mod round_trips;
 mod sizes;
+mod sweep;
 mod view;
 
 /// Corrects length and checksum, so that the decoder reads the damaged content.
