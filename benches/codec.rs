@@ -1,5 +1,5 @@
-//! Serializing and deserializing a batch in every format, with serde_json and postcard, and one copy of the rows for
-//! comparison.
+//! Serializing and deserializing a batch in every format, to compare two commits: see docs/CONTRIBUTING.md.
+//! The bench `formats` compares the formats with each other.
 //!
 //! `cargo bench --bench codec`; `-- reference/25000` for a part.
 
@@ -20,8 +20,8 @@ use leasehold::internals::codec::samples::Sample;
 use leasehold::internals::codec::{self, Format, LeaseBatchView};
 use leasehold::internals::model::batch::LeaseBatch;
 use leasehold::internals::model::ids::GroupKind;
-use leasehold::internals::model::lease::Lease;
 use leasehold::internals::model::workload::Workload;
+use leasehold::internals::timing::retain_freed_memory;
 
 const WORKLOADS: [Workload; 3] = [Workload::Reference, Workload::Steady, Workload::Churn];
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.
@@ -34,6 +34,7 @@ const FORMATS: [Format; 4] = [
 ];
 
 fn codec(criterion: &mut Criterion) {
+    let _heap_top = retain_freed_memory();
     for workload in WORKLOADS {
         for tables in TABLES {
             let batch = workload.with_tables(tables);
@@ -52,31 +53,6 @@ fn codec(criterion: &mut Criterion) {
             for format in FORMATS {
                 serialize_and_deserialize(&mut group, format, &batch);
             }
-
-            // A million leases of a general format only take longer, not differently.
-            if leases > 100_000 {
-                continue;
-            }
-            let list: Vec<Lease> = batch.leases().collect();
-            let json = serde_json::to_vec(&list).unwrap();
-            group.bench_function(id("serde_json", "serialize"), |bencher| {
-                bencher.iter(|| serde_json::to_vec(black_box(&list)).unwrap());
-            });
-            group.bench_function(id("serde_json", "deserialize"), |bencher| {
-                bencher.iter(|| serde_json::from_slice::<Vec<Lease>>(black_box(&json)).unwrap());
-            });
-            let postcard = postcard::to_allocvec(&list).unwrap();
-            group.bench_function(id("postcard", "serialize"), |bencher| {
-                bencher.iter(|| postcard::to_allocvec(black_box(&list)).unwrap());
-            });
-            group.bench_function(id("postcard", "deserialize"), |bencher| {
-                bencher.iter(|| postcard::from_bytes::<Vec<Lease>>(black_box(&postcard)).unwrap());
-            });
-            println!(
-                "{workload}/{leases}: serde_json {} bytes, postcard {} bytes",
-                json.len(),
-                postcard.len()
-            );
         }
     }
 }

@@ -12,7 +12,6 @@
 
 #[path = "support/chart.rs"]
 mod chart;
-#[allow(dead_code, reason = "the times are those of other processes")]
 mod support;
 
 use std::fs;
@@ -20,7 +19,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use chart::{Panel, Series};
-use serde_json::{Value, json};
+use serde_json::json;
 use support::{Options, median, number};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
@@ -146,12 +145,6 @@ fn main() {
         comparisons.extend([
             Comparison::of("grant 1,000,000 / baseline", leases[3].1, old_leases[3].1),
             Comparison::of("plan 1,000,000 / baseline", plan(PROGRAM), plan(baseline)),
-            Comparison {
-                name: "serialize compact-v2 / baseline",
-                unit: "µs",
-                values: serialize_us([PROGRAM, baseline]),
-                megabytes: None,
-            },
         ]);
         series[0].push(to_series("baseline", &old_leases));
         series[1].push(to_series(
@@ -204,21 +197,6 @@ fn peak_megabytes(process: u32) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let kibibytes = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
     Some(kibibytes.parse::<f64>().ok()? * 1_024e-6)
-}
-
-/// The median time of each program to serialize the reference workload. They are run in turns.
-fn serialize_us(programs: [&str; 2]) -> [f64; 2] {
-    let run = |program: &str| {
-        let arguments = ["compare", "--workload", "reference", "--json"];
-        let output = Command::new(program).args(arguments).output().unwrap();
-        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let mut formats = report["formats"].as_array().unwrap().iter();
-        let format = formats.find(|it| it["format"] == "compact-v2").unwrap();
-        assert_eq!(format["bytes"], 126_504);
-        format["serialize_us"].as_f64().unwrap()
-    };
-    let rounds = [(); 5].map(|()| programs.map(run));
-    [0, 1].map(|program| median(&mut rounds.map(|it| it[program])))
 }
 
 fn print(options: &Options, comparisons: &[Comparison]) {

@@ -11,7 +11,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "a real server takes real time")]
 
-#[allow(dead_code, reason = "this bench measures real time")]
 mod support;
 #[path = "../tests/support/mod.rs"]
 mod test_support;

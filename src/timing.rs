@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
+use serde::Serialize;
 
 const MIN_ROUNDS: u32 = 5;
 const MAX_ROUNDS: u32 = 301;
@@ -17,7 +18,7 @@ const MAX_ROUNDS: u32 = 301;
 const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 
 /// The time of one run of a task, over all rounds.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Timing {
     /// Seconds. Other load on the machine affects it least.
     pub min: f64,

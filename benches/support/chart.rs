@@ -36,7 +36,7 @@ pub struct Series {
     pub points: Vec<(f64, f64)>,
 }
 
-/// Draws panels side by side into a file in Cargo's target directory. Returns its path.
+/// Draws panels side by side, with the same y axis, into a file in Cargo's target directory. Returns its path.
 pub fn write(file_name: &str, panels: &[Panel]) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(file_name);
     let size = (PANEL_SIZE.0 * panels.len() as u32, PANEL_SIZE.1);
@@ -44,16 +44,20 @@ pub fn write(file_name: &str, panels: &[Panel]) -> PathBuf {
     // Keeps the chart legible on a dark page.
     root.fill(&WHITE).unwrap();
     for (area, panel) in root.split_evenly((1, panels.len())).iter().zip(panels) {
-        draw(area, panel);
+        draw(area, panel, panels);
     }
     root.present().unwrap();
     path.clone()
 }
 
-fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
+fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
     let points = || panel.series.iter().flat_map(|series| &series.points);
     let (x_range, x_labels) = decades(points().map(|point| point.0));
-    let (y_range, y_labels) = decades(points().map(|point| point.1));
+    let all_points = all
+        .iter()
+        .flat_map(|it| &it.series)
+        .flat_map(|it| &it.points);
+    let (y_range, y_labels) = decades(all_points.map(|point| point.1));
     let mut chart = ChartBuilder::on(area)
         .caption(panel.title, (FONT, 20))
         .margin(12)

@@ -1,6 +1,4 @@
-//! Options, CPU time and output of the benches that print a table.
-
-use std::hint::black_box;
+//! Options and output of the benches that print a table.
 
 use serde_json::Value;
 
@@ -39,28 +37,6 @@ impl Options {
             println!();
         }
     }
-}
-
-/// Runs something; returns its result and the CPU time of this thread, seconds.
-pub fn measure<T>(run: impl FnOnce() -> T) -> (T, f64) {
-    let start = cpu_seconds();
-    let result = black_box(run());
-    (result, cpu_seconds() - start)
-}
-
-#[cfg(unix)]
-fn cpu_seconds() -> f64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
-}
-
-/// Real time, where CPU time is not available.
-#[cfg(not(unix))]
-#[allow(clippy::disallowed_methods, reason = "a bench measures time")]
-fn cpu_seconds() -> f64 {
-    static START: std::sync::LazyLock<std::time::Instant> =
-        std::sync::LazyLock::new(std::time::Instant::now);
-    START.elapsed().as_secs_f64()
 }
 
 pub fn median(times: &mut [f64]) -> f64 {

@@ -383,7 +383,7 @@ pub enum IdError {
 }
 
 /// At most 64 characters of a text, for an error.
-fn shorten(text: &str) -> String {
+pub(crate) fn shorten(text: &str) -> String {
     text.chars().take(64).collect()
 }
 

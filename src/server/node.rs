@@ -22,7 +22,7 @@ use crate::daemon::node::statistics::{
 use crate::daemon::view::MAX_STALL;
 use crate::model::ids::GroupId;
 use crate::model::lease::Request;
-use crate::server::api::load::{SketchEncoding, WindowParameters};
+use crate::server::api::load::WindowParameters;
 use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
@@ -137,7 +137,7 @@ async fn window(
     Query(mut parameters): Query<WindowParameters>,
 ) -> Result<Response, ApiError> {
     if !service.supports_binary {
-        parameters.encoding = SketchEncoding::Json;
+        parameters.encoding.clear();
     }
     parameters.respond(&service.node.windows(), window)
 }

@@ -3,6 +3,7 @@
 //! * [`statistics`]: statistics of all tables, and of one table. The latter are quantiles by weight
 //!   ([`quantiles`]) or a sample of the distinct keys ([`distinct`]);
 //! * [`encoding`]: encodes the statistics of a node as binary data or as JSON, chunk by chunk;
+//! * [`samples`]: statistics on which the encodings are compared;
 //! * [`split`]: merges the statistics of several nodes, finds hot keys, and proposes where to split a table.
 //!
 //! The crate `datasketches`, which computes quantiles, uses its own random numbers: the same keys do not
@@ -16,5 +17,6 @@ pub mod encoding;
 mod json;
 pub mod key;
 pub mod quantiles;
+pub mod samples;
 pub mod split;
 pub mod statistics;

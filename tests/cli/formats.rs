@@ -326,6 +326,9 @@ fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
 fn compare_has_the_published_sizes() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
+    assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
+    humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
+    assert_ne!(compared["processor"].as_str().unwrap(), "");
     for (format, bytes) in [
         ("naive", 4_712_658u64),
         ("compact-v1-tables-only", 126_503),
@@ -336,7 +339,7 @@ fn compare_has_the_published_sizes() {
         assert_eq!(entry["bytes"], bytes);
         assert_eq!(entry["bytes_per_day"], bytes * 34_560);
         for time in ["serialize_us", "deserialize_us"] {
-            assert!(entry[time]["min"].as_f64().unwrap() > 0.0);
+            assert!(entry[time]["min"].is_f64() && entry[time]["median"].is_f64());
         }
     }
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);
@@ -374,6 +377,40 @@ fn compare_and_run_agree_about_a_new_cluster() {
     is_close(&delta["bytes_per_day"], &stored["stored_bytes_per_day"]);
     let naive = entry(&compared, "naive");
     is_close(&naive["bytes_per_day"], &stored["naive_bytes_per_day"]);
+}
+
+#[test]
+fn compare_reads_json_lines_and_csv() {
+    let table = |input: &[u8]| String::from_utf8(stdout_of(run(&["compare", "-"], input))).unwrap();
+    // In `naive`, the first byte of 123 leases is `{`.
+    let leases: Vec<_> = Sample::ALL[0].batch().unwrap().leases().take(123).collect();
+    let batch = leasehold::LeaseBatch::from_leases(&leases).unwrap();
+    let stored = leasehold::encode(Format::Naive, &batch).unwrap();
+    assert_eq!(table(&stdout_of(run(&["decode"], &stored))), table(&stored));
+    let csv = b"a,0,n1,2026-03-20 09:00,2026-03-21\na,1,n2,2026-03-20 11:00,2026-03-21\n";
+    assert!(table(csv).contains("2 leases granted within 2h"));
+    for (input, expected) in [
+        ("\n{\"start\":1}", "line 2, start: "),
+        ("a,x,n1,1,2", "line 1, partition: "),
+    ] {
+        let (code, error) = failure_of(run(&["compare", "-"], input.as_bytes()));
+        assert!(code == 1 && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn compare_shows_octets_against_json() {
+    let compared = compare(&["--sketches"], b"");
+    let (cases, _) = compared["sketches"].as_array().unwrap().as_chunks();
+    assert_eq!(cases.len(), 8);
+    for [json, octet] in cases {
+        assert!(json["encoding"] == "json" && octet["encoding"] == "octet");
+        assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
+    }
+    assert_eq!(
+        failure_of(run(&["compare", "--sketches", "--nodes", "5"], b"")).0,
+        2
+    );
 }
 
 #[test]

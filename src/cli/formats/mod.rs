@@ -1,6 +1,7 @@
 //! `leasehold decode` and `leasehold encode`.
 
 pub(crate) mod compare;
+mod csv_leases;
 pub(crate) mod inspect;
 
 use std::io::{self, IsTerminal, Write};
@@ -96,7 +97,7 @@ impl Encode {
             return Err(CommandError::Usage(message.to_owned()));
         }
         let input = Input::new(self.file);
-        let batch = read_leases(&input)?;
+        let batch = parse_json_lines(&input, &input.read()?)?;
         let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
         if self.record {
             bytes = record::encode_record(self.format, &bytes).context(input.name())?;
@@ -109,9 +110,25 @@ impl Encode {
     }
 }
 
-/// Reads leases as `decode` prints them. An error names the line and the field.
-fn read_leases(input: &Input) -> Result<LeaseBatch, CommandError> {
+/// Reads a stored batch, JSON lines or a CSV.
+fn read_batch(input: &Input) -> Result<LeaseBatch, CommandError> {
     let bytes = input.read()?;
+    // Each stored form has a version or a length in its first bytes.
+    let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    if bytes.is_empty() || bytes.iter().take(64).any(is_binary) {
+        return Ok(Payload::new(input.name(), bytes, None)?
+            .decode(false)?
+            .batch);
+    }
+    let text = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
+    match text.trim_ascii_start().first() {
+        Some(b'{' | b'[') => parse_json_lines(input, text),
+        _ => csv_leases::parse(text).context(input.name()),
+    }
+}
+
+/// Reads leases as `decode` prints them. An error names the line and the field.
+fn parse_json_lines(input: &Input, bytes: &[u8]) -> Result<LeaseBatch, CommandError> {
     let at = |line: usize, why: String| {
         CommandError::Failed(format!("{}: line {}, {why}", input.name(), line + 1))
     };

@@ -44,7 +44,7 @@ pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, String> {
 }
 
 /// Returns the time since the Unix epoch.
-fn parse_date(text: &str) -> Option<Duration> {
+pub(crate) fn parse_date(text: &str) -> Option<Duration> {
     let text = text.trim_end_matches(" UTC").trim_end_matches('Z');
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
     let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
@@ -54,6 +54,8 @@ fn parse_date(text: &str) -> Option<Duration> {
         time.duration_since(UNIX_EPOCH).ok()
     };
     let time = parse(date, time)?;
+    // PostgreSQL writes only the hours of an offset.
+    let offset = format!("{offset}{}", if offset.len() == 3 { ":00" } else { "" });
     match offset.split_at_checked(1) {
         None => Some(time),
         Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),

@@ -314,19 +314,11 @@ pub struct WindowParameters {
     #[serde(default, rename = "table", deserialize_with = "comma_separated")]
     #[schemars(with = "String", extend("pattern" = TABLES_PATTERN))]
     tables: Option<BTreeSet<ObjectId>>,
-    /// Encoding of the response. Older releases ignore it and respond in JSON.
+    /// Encoding of the response: `OCTET` or `OCTET_STREAM` for the binary form. Any other value gives JSON, so
+    /// that a newer client can ask for an encoding that this release lacks.
     #[serde(default, rename = "sketchEncoding")]
     #[schemars(extend("default" = "JSON"))]
-    pub encoding: SketchEncoding,
-}
-
-#[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
-pub enum SketchEncoding {
-    #[default]
-    #[serde(rename = "JSON")]
-    Json,
-    #[serde(rename = "OCTET_STREAM")]
-    Binary,
+    pub encoding: String,
 }
 
 fn comma_separated<'de, D: Deserializer<'de>>(
@@ -357,9 +349,9 @@ impl WindowParameters {
                 None => "no window has ended yet".to_owned(),
             }));
         };
-        let encoding = match self.encoding {
-            SketchEncoding::Json => Encoding::Json,
-            SketchEncoding::Binary => Encoding::Binary,
+        let encoding = match self.encoding.as_str() {
+            "OCTET" | "OCTET_STREAM" => Encoding::Binary,
+            _ => Encoding::Json,
         };
         let chunks = chunks(Arc::clone(snapshot), self.tables, encoding);
         let body = memory::stream(chunks.map(Ok::<_, Infallible>));

@@ -77,6 +77,8 @@ async fn window_has_the_requested_encoding_if_the_node_supports_it() {
             ("", "application/json"),
             ("?sketchEncoding=JSON", "application/json"),
             ("?sketchEncoding=OCTET_STREAM", binary),
+            ("?sketchEncoding=OCTET", binary),
+            ("?sketchEncoding=XML", "application/json"),
         ] {
             let path = format!("/v1/key-statistics/9{query}");
             let response = send(&node, "GET", &path, "").await;
@@ -101,13 +103,6 @@ async fn invalid_requests_get_an_error_that_names_the_problem() {
         ("GET", "/v1/key-statistics/8", "", 404, "the latest is 9"),
         ("GET", "/v1/key-statistics/last", "", 400, "`latest`"),
         ("GET", "/v1/key-statistics/9?table=7", "", 400, "table: "),
-        (
-            "GET",
-            "/v1/key-statistics/9?sketchEncoding=XML",
-            "",
-            400,
-            "OCTET_STREAM",
-        ),
         (
             "GET",
             "/v1/key-statistics/9?encoding=JSON",

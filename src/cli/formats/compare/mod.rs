@@ -1,5 +1,6 @@
 //! `leasehold compare`: compares size and speed of all formats on one batch.
 
+mod sketches;
 mod times;
 
 use std::hint::black_box;
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 use crate::cli::args::given::Given;
 use crate::cli::basis::Basis;
 use crate::cli::formats::compare::times::{measure, micros, micros_json, print_results};
-use crate::cli::input::{Input, Payload};
+use crate::cli::formats::read_batch;
+use crate::cli::input::Input;
 use crate::cli::live;
 use crate::cli::output::{
     CommandError, Context, Table, bytes, count, counted, decimal, fraction_of_naive, print,
@@ -38,12 +40,17 @@ use crate::timing::{Timing, task};
 /// grants them. Of the flags for a cluster, --replicas, --drivers and --max-skew do
 /// not change a batch.
 ///
+/// A CSV has the columns table,partition,holder,start,expiration, with or without a header. Tables and
+/// holders are names or numbers. Times are like 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970.
+///
 /// +zstd means that the format is compressed with zstd, level 1. --brief, --wide and --json measure
 /// times too, which takes some seconds. Each time is the minimum of interleaved rounds, followed by
 /// their median.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare batch.bin
+  leasehold compare leases.csv
+  leasehold compare --sketches --brief
   leasehold compare --workload reference --brief
   leasehold compare --workload steady --wide
   leasehold compare --data mine
@@ -52,7 +59,7 @@ use crate::timing::{Timing, task};
   leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2
   leasehold compare --lease-interval 20s   longer leases are renewed less often")]
 pub(crate) struct Compare {
-    /// File with a stored batch. `-` is standard input
+    /// File with a stored batch, the JSON lines of `leasehold decode`, or a CSV. `-` is standard input
     #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
     file: Option<PathBuf>,
     /// Data directory whose latest leases are the batch
@@ -72,6 +79,10 @@ pub(crate) struct Compare {
     /// Layout delta: number of leases granted in each renewal [default: 0.1 % of the leases]
     #[arg(long, value_name = "N")]
     changed: Option<usize>,
+    /// Compare the encodings of key statistics instead: octet against JSON. --brief shows one of the eight cases
+    #[arg(long, conflicts_with_all = ["file", "data", "workload", "changed", "wide", "max-skew"],
+          conflicts_with_all = GENERATOR_FLAGS, conflicts_with_all = ["model", "lease-interval", "snapshot-every"])]
+    sketches: bool,
     /// Show only bytes and times of three formats: naive, the oldest compact one that can store the batch, and columnar
     #[arg(long, conflicts_with_all = ["wide", "json", "snapshot-every", "changed", "lease-interval"])]
     brief: bool,
@@ -109,6 +120,9 @@ const MAX_MEASURING_TIME: Duration = Duration::from_secs(3);
 
 impl Compare {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+        if self.sketches {
+            return sketches::run(self.brief, self.json);
+        }
         // A settings file may name a data directory although the command line names a batch.
         let has_batch = self.file.is_some() || self.workload.is_some();
         let data = self.data.as_deref().filter(|_| !has_batch);
@@ -166,8 +180,8 @@ impl Compare {
 
     fn batch(&self, cluster: &ClusterShape) -> Result<LeaseBatch, CommandError> {
         if let Some(file) = &self.file {
-            let payload = Payload::read(&Input::new(file.clone()), None)?;
-            return within_limit(payload.decode(false)?.batch, &file.to_string_lossy());
+            let input = Input::new(file.clone());
+            return within_limit(read_batch(&input)?, &input.name());
         }
         match self.workload {
             Some(workload) => workload.batch().context(workload.name()),
@@ -347,6 +361,8 @@ impl Comparison {
             .right("of naive", |(_, it)| {
                 fraction_of_naive(it.bytes as u64, self.naive_bytes as u64)
             })
+            // The figures of a larger batch need its room.
+            .only_if(self.naive_bytes < 10_000_000)
             .time("write µs", |(_, it)| it.serialize)
             .time("read µs", |(_, it)| it.deserialize)
             .text()
@@ -652,10 +668,14 @@ mod tests {
     #[test]
     fn default_tables_fit_80_columns() {
         let size = 177_920_194;
+        let time = Timing {
+            min: 0.9,
+            median: 0.9,
+        };
         let entry = |_| Entry {
             bytes: size,
-            serialize: Timing::default(),
-            deserialize: Timing::default(),
+            serialize: time,
+            deserialize: time,
         };
         let mut comparison = Comparison {
             leases: 1_000_000,
