@@ -23,7 +23,7 @@ use crate::daemon::view::MAX_STALL;
 use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
-use crate::server::api::load::{SketchEncoding, WindowParameters};
+use crate::server::api::load::WindowParameters;
 use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
@@ -140,7 +140,7 @@ async fn window(
     Query(mut parameters): Query<WindowParameters>,
 ) -> Result<Response, ApiError> {
     if service.versions.max < BINARY_STATISTICS_VERSION {
-        parameters.encoding = SketchEncoding::Json;
+        parameters.encoding.clear();
     }
     parameters.respond(&service.node.windows(), window)
 }
