@@ -115,6 +115,15 @@ impl ChunkReply {
 }
 
 impl Chunk {
+    fn with_capacity(rows: usize, key_bytes: usize) -> Self {
+        Self {
+            groups: Vec::with_capacity(rows),
+            costs: Vec::with_capacity(rows),
+            key_ends: Vec::with_capacity(rows),
+            keys: String::with_capacity(key_bytes),
+        }
+    }
+
     /// Number of rows.
     pub fn len(&self) -> usize {
         self.groups.len()
@@ -144,8 +153,9 @@ impl Chunk {
         (0..self.len()).map(|row| self.row(row))
     }
 
+    /// The row with a number below [`len`](Self::len).
     #[inline(always)]
-    fn row(&self, row: usize) -> Request<&str> {
+    pub fn row(&self, row: usize) -> Request<&str> {
         Request {
             group: self.groups[row],
             key: self.keys_of(row..row + 1),
@@ -153,11 +163,27 @@ impl Chunk {
         }
     }
 
+    /// Divides the rows into runs of one group with at most `max_rows` rows each.
+    pub fn runs(&self, max_rows: usize) -> impl Iterator<Item = (GroupId, Range<usize>)> {
+        let runs = self
+            .groups
+            .chunk_by(GroupId::eq)
+            .flat_map(move |run| run.chunks(max_rows));
+        runs.scan(0, |end, run| {
+            *end += run.len();
+            Some((*run.first()?, *end - run.len()..*end))
+        })
+    }
+
     /// The same rows, ordered by group. They then take fewer bytes, and the node finds their leases faster.
     pub fn sorted(&self) -> Self {
         let mut order: Vec<_> = self.groups.iter().copied().zip(0..).collect();
         order.sort_by_key(|(group, _)| group.packed());
-        order.into_iter().map(|(_, row)| self.row(row)).collect()
+        let mut sorted = Self::with_capacity(self.len(), self.keys.len());
+        order
+            .into_iter()
+            .for_each(|(_, row)| sorted.push(self.row(row)));
+        sorted
     }
 
     /// The keys of some rows, without separators.
@@ -282,7 +308,7 @@ impl Chunk {
                 return Err(invalid(offset, "column", what));
             }
         }
-        let mut chunk = Self::default();
+        let mut chunk = Self::with_capacity(left as usize, bytes.len());
         while left > 0 {
             let rows = reader.ranged("rows of a part", 1..=left)?;
             chunk.read_part(reader, rows as usize)?;

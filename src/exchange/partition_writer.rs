@@ -12,8 +12,9 @@ use thiserror::Error;
 use crate::exchange::chunk::{Chunk, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::message::{Encoded, Encoding};
 use crate::model::group_map::GroupMap;
-use crate::model::ids::ObjectId;
+use crate::model::ids::{GroupId, ObjectId};
 use crate::model::lease::Request;
+use crate::model::sorted::SortedMap;
 
 /// Maximum length of a key, bytes. A row then fits into a chunk even if JSON escapes each byte.
 pub const MAX_KEY_BYTES: usize = 64 * 1024;
@@ -87,7 +88,7 @@ pub struct PartitionWriter {
     min_rows: usize,
     max_wait_ms: u64,
     /// By the first group of each table.
-    holders: GroupMap<Holders>,
+    holders: SortedMap<GroupId, Holders>,
     nodes: Vec<NodeQueue>,
     /// Rows that wait for the next routes.
     deferred: ChunkQueue,
@@ -178,7 +179,7 @@ impl PartitionWriter {
                 }),
             }
         }
-        let mut holders: GroupMap<_> = tables
+        let mut holders: SortedMap<_, _> = tables
             .into_iter()
             .map(|(table, holders)| (table.first_group(), holders))
             .collect();

@@ -654,14 +654,25 @@ impl Node {
     }
 
     /// Serves a client's request. Returns false if the node may not serve its group.
-    pub fn serve(&mut self, now: u64, request: &Request<impl AsRef<[u8]>>) -> bool {
+    pub fn serve(&mut self, now: u64, request: &Request) -> bool {
+        self.serve_group(now, request.group, [(&request.key, request.cost)])
+    }
+
+    /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve the group.
+    pub fn serve_group(
+        &mut self,
+        now: u64,
+        group: GroupId,
+        requests: impl IntoIterator<Item = (impl AsRef<[u8]>, u64)>,
+    ) -> bool {
         self.close_window(now);
         let is_served = self
             .replica(now)
-            .is_some_and(|(replica, time)| replica.serves(request.group, time));
+            .is_some_and(|(replica, time)| replica.serves(group, time));
         if is_served {
-            self.load_meter
-                .record(request.group, request.cost, || &request.key);
+            for (key, cost) in requests {
+                self.load_meter.record(group, cost, || key);
+            }
         }
         is_served
     }

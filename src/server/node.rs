@@ -34,7 +34,7 @@ use crate::server::metrics::{self, ClientRequestMetrics};
 use crate::server::routes::with_layers;
 
 /// Client requests that are served at once. The node handles no packet meanwhile.
-const REQUESTS_PER_CALL: usize = 512;
+const MAX_REQUESTS_PER_CALL: usize = 512;
 
 /// Maximum number of leases in a response.
 const MAX_LEASES: usize = 10_000;
@@ -159,15 +159,18 @@ async fn requests(
         };
         ApiError::new(status, format!("request body: {error}"))
     })?;
-    let (mut rows, mut refused) = (chunk.rows().enumerate(), Vec::new());
-    while rows.len() > 0 {
-        service.node.call(|node, now| {
-            let rows = rows.by_ref().take(REQUESTS_PER_CALL);
-            refused.extend(
-                rows.filter(|(_, row)| !node.serve(now, row))
-                    .map(|(number, _)| number),
-            );
-        });
+    let mut refused = Vec::new();
+    for (group, rows) in chunk.runs(MAX_REQUESTS_PER_CALL) {
+        let requests = rows
+            .clone()
+            .map(|row| chunk.row(row))
+            .map(|row| (row.key, row.cost));
+        if !service
+            .node
+            .call(|node, now| node.serve_group(now, group, requests))
+        {
+            refused.extend(rows);
+        }
     }
     let (reply, totals) = (ChunkReply::new(chunk.len(), refused), &service.requests);
     totals.served.inc_by(reply.served as u64);

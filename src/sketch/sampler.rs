@@ -2,7 +2,7 @@
 //!
 //! Adding a key to a sketch takes longer than receiving and serving its request, and much longer with a large weight. So
 //! the requests of a table are divided into stages, each as long as all before it. The first stage is exact. A later one
-//! counts weights in a larger unit, rounded randomly, so that most become 0 or 1. Its sketch is scaled back when it ends.
+//! counts weights in a larger unit, rounded randomly, so that they become small, or 0. Its sketch is scaled back when it ends.
 
 use crate::model::group_map::GroupMap;
 use crate::model::ids::ObjectId;
@@ -13,7 +13,7 @@ use crate::sketch::statistics::{KeyStatistics, StatisticsMode};
 const MAX_KEY_BYTES: usize = 16 * 1024 * 1024;
 
 /// Requests in the first stage. A power of two.
-const EXACT_REQUESTS: u64 = 1024;
+const EXACT_REQUESTS: u64 = 128;
 
 /// A long stage samples between this number of keys and twice as many. The standard error of a rank is then at most 0.55 %.
 const MIN_STAGE_SAMPLES: u64 = 3000;
@@ -50,6 +50,7 @@ impl Default for KeySampler {
 
 impl KeySampler {
     /// Adds a request.
+    #[inline]
     pub fn add(&mut self, table: ObjectId, key: &[u8], weight: u64, random: &mut SplitMix64) {
         let totals = self.tables.get_or_default(table.first_group());
         match totals.exponent {
@@ -63,7 +64,7 @@ impl KeySampler {
         if totals.requests >= EXACT_REQUESTS && totals.requests.is_power_of_two() {
             self.keys
                 .take_scaled(&mut self.stages, table, totals.exponent);
-            let unit = totals.weight / totals.requests.min(MIN_STAGE_SAMPLES);
+            let unit = totals.weight / (2 * totals.requests).min(MIN_STAGE_SAMPLES);
             totals.exponent = unit.max(1).ilog2();
         }
     }
@@ -108,7 +109,7 @@ mod tests {
 
     #[test]
     fn weight_ranks_and_hot_key_are_right_in_any_unit_of_cost() {
-        for (requests, unit) in [(3_000, 1), (3_000, 777), (200_000, 1), (200_000, 1 << 40)] {
+        for (requests, unit) in [(3_000, 1), (300, 777), (200_000, 1), (200_000, 1 << 40)] {
             let statistics = sample(requests, |request| unit * (1 + request % 3));
             let weight = statistics.weight() as f64 / (2 * unit * requests) as f64;
             assert!((weight - 1.0).abs() < 0.03, "{weight}");

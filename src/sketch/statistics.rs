@@ -103,6 +103,7 @@ impl KeyStatistics {
     }
 
     /// Adds a requested key of a table.
+    #[inline]
     pub fn add(&mut self, table: ObjectId, key: &[u8], weight: u64) {
         if weight > 0 {
             self.update_table(table, weight, |statistics| statistics.add(key, weight));
