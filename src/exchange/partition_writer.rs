@@ -3,7 +3,7 @@
 //!
 //! A row is sent again only if it is certain that no node has counted it. So each row is counted at most once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
 use serde::Serialize;
@@ -12,9 +12,8 @@ use thiserror::Error;
 use crate::exchange::chunk::{Chunk, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::message::{Encoded, Encoding};
 use crate::model::group_map::GroupMap;
-use crate::model::ids::{GroupId, ObjectId};
+use crate::model::ids::ObjectId;
 use crate::model::lease::Request;
-use crate::model::sorted::SortedMap;
 
 /// Maximum length of a key, bytes. A row then fits into a chunk even if JSON escapes each byte.
 pub const MAX_KEY_BYTES: usize = 64 * 1024;
@@ -87,8 +86,8 @@ pub struct RowCounts {
 pub struct PartitionWriter {
     min_rows: usize,
     max_wait_ms: u64,
-    /// By the first group of each table.
-    holders: SortedMap<GroupId, Holders>,
+    /// Ascending.
+    tables: Vec<(ObjectId, Holders)>,
     nodes: Vec<NodeQueue>,
     /// Rows that wait for the next routes.
     deferred: ChunkQueue,
@@ -179,16 +178,16 @@ impl PartitionWriter {
                 }),
             }
         }
-        let mut holders: SortedMap<_, _> = tables
-            .into_iter()
-            .map(|(table, holders)| (table.first_group(), holders))
-            .collect();
+        let mut tables = BTreeMap::from_iter(tables);
         // A table that is missing now was dropped, or the driver is restarting. Its rows are not errors of the input.
-        for (table, old) in self.holders.iter() {
-            holders.get_or_insert_with(*table, || vec![None; old.len()]);
+        for (table, old) in &self.tables {
+            tables
+                .entry(*table)
+                .or_insert_with(|| vec![None; old.len()]);
         }
-        if holders != self.holders {
-            self.holders = holders;
+        let tables = Vec::from_iter(tables);
+        if tables != self.tables {
+            self.tables = tables;
             for chunk in self
                 .nodes
                 .iter_mut()
@@ -200,11 +199,25 @@ impl PartitionWriter {
         self.retry(now);
     }
 
+    #[inline]
+    fn holders(&self, table: ObjectId) -> Option<&Holders> {
+        let at = |index| {
+            self.tables
+                .get(index)
+                .filter(|(id, _): &&(_, _)| *id == table)
+        };
+        // Ids are usually consecutive.
+        let guess = table.id.wrapping_sub(self.tables.first()?.0.id) as usize;
+        let (_, holders) =
+            at(guess).or_else(|| at(self.tables.partition_point(|(id, _)| *id < table)))?;
+        Some(holders)
+    }
+
     /// Queues the deferred rows for the holders that are known.
     pub fn retry(&mut self, now: u64) {
         for chunk in self.deferred.take_all() {
             for row in chunk.rows() {
-                let holders = self.holders.get(&row.group.with_partition(0));
+                let holders = self.holders(row.group.into());
                 let holder = holders.and_then(|it| *it.get(row.group.partition() as usize)?);
                 self.enqueue(now, holder, row);
             }
@@ -226,10 +239,7 @@ impl PartitionWriter {
         if key.len() > MAX_KEY_BYTES {
             return Err(RowError::LongKey(key.len()));
         }
-        let holders = self
-            .holders
-            .get(&table.first_group())
-            .map_or(&[][..], Vec::as_slice);
+        let holders = self.holders(table).map_or(&[][..], Vec::as_slice);
         let partition = partition_of(key, holders.len() as u32);
         let holder = *holders
             .get(partition as usize)

@@ -191,3 +191,21 @@ fn inconsistent_reply_leaves_the_rows_unknown() {
         assert_eq!(writer.counts().unknown, 2);
     }
 }
+
+#[test]
+fn tables_are_found_with_gaps_between_their_ids() {
+    let tables =
+        ["table/-3", "table/1", "table/2", "table/9", "zone/-2"].map(|id| id.parse().unwrap());
+    let mut writer = writer(100, &[Some(1)]);
+    writer.set_routes(0, [], tables.map(|table| (table, vec![Some(1)])));
+    assert!(
+        tables
+            .iter()
+            .all(|table| writer.push(0, *table, "a", 1).is_ok())
+    );
+    assert!(
+        [-4, -2, 3, 10]
+            .iter()
+            .all(|id| writer.push(0, ObjectId::table(*id), "a", 1).is_err())
+    );
+}

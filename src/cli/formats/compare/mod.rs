@@ -51,6 +51,7 @@ use crate::timing::{Timing, task};
 #[command(after_help = "Examples:
   leasehold compare batch.bin
   leasehold compare leases.csv
+  leasehold compare --exchange
   leasehold compare --sketches --brief
   leasehold compare --workload reference --brief
   leasehold compare --workload steady --wide
@@ -87,7 +88,7 @@ pub(crate) struct Compare {
     /// Show only bytes and times of three formats: naive, the oldest compact one that can store the batch, and columnar
     #[arg(long, conflicts_with_all = ["wide", "json", "snapshot-every", "changed", "lease-interval"])]
     brief: bool,
-    /// Compare the versions and compressions of the exchange, on the batch and on generated client requests
+    /// Compare the versions and compressions of the exchange, on the batch and on generated client requests. --brief shows only the requests
     #[arg(long, conflicts_with_all = ["sketches", "wide", "snapshot-every", "changed", "lease-interval"])]
     exchange: bool,
     /// Measure times and show them
