@@ -86,6 +86,8 @@ fn warm_up(task: &mut Task<'_>) -> u32 {
 fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
     let begin = now();
     (0..repeats).for_each(|_| task());
+    // glibc merges small freed blocks at the next large allocation. That must not count for the next task.
+    drop(black_box(Vec::<u8>::with_capacity(4096)));
     begin.elapsed()
 }
 

@@ -84,11 +84,16 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         chart.draw_series(line.point_size(4)).unwrap();
         let last = *series.points.last().unwrap();
         // The labels of the outermost points extend to the left, all others to the right.
-        let is_inner = points().any(|it| it.0 < last.0) && points().any(|it| it.0 > last.0);
+        let is_inner = points().any(|it| it.0 * 1.1 < last.0) && points().any(|it| it.0 > last.0);
         let anchor = if is_inner { HPos::Left } else { HPos::Right };
         let style = TextStyle::from((FONT, 17)).color(color);
         let style = style.pos(Pos::new(anchor, VPos::Bottom));
-        let label = EmptyElement::at(last) + Text::new(series.label.clone(), (0, -7), style);
+        let label = EmptyElement::at(last)
+            + Text::new(
+                series.label.clone(),
+                (if is_inner { 5 } else { -5 }, -3),
+                style,
+            );
         chart.draw_series([label]).unwrap();
     }
 }
