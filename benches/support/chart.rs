@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 /// Width and height, pixels.
-const PANEL_SIZE: (u32, u32) = (440, 340);
+const PANEL_SIZE: (u32, u32) = (440, 460);
 
 const FONT: &str = "sans-serif";
 
@@ -29,7 +29,7 @@ pub struct Panel<'a> {
     pub series: Vec<Series>,
 }
 
-/// A line through points, or a single point. The label stands above the last point.
+/// A line through points, or a single point. The label stands beside the last point.
 pub struct Series {
     pub label: String,
     /// x and y, both above 0.
@@ -91,7 +91,10 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         let label = EmptyElement::at(last)
             + Text::new(
                 series.label.clone(),
-                (if is_inner { 5 } else { -5 }, -3),
+                (
+                    if is_inner { 8 } else { -8 },
+                    if series.points.len() == 1 { 6 } else { -3 },
+                ),
                 style,
             );
         chart.draw_series([label]).unwrap();

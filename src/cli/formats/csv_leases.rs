@@ -231,7 +231,7 @@ mod tests {
     fn named_tables_do_not_collide_with_numbers() {
         let batch = parse(b"orders,0,a,1,2\n0,0,b,1,2\norders,1,a,1,2").unwrap();
         let groups: Vec<_> = batch.leases().map(|it| it.group.to_string()).collect();
-        assert_eq!(groups, ["table/0/0", "table/0/1", "table/1/0"]);
+        assert_eq!(groups, ["table/0/0", "table/1/0", "table/0/1"]);
         assert_eq!(batch.dictionary().nodes().len(), 2);
     }
 

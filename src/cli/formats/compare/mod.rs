@@ -44,8 +44,8 @@ use crate::timing::{Timing, task};
 /// holders are names or numbers. Times are like 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970.
 ///
 /// +zstd means that the format is compressed with zstd, level 1. --brief, --wide and --json measure
-/// times too, which takes some seconds. Each time is the minimum of interleaved rounds, followed by
-/// their median.
+/// times too, which takes some seconds. Each time is the minimum of interleaved rounds,
+/// followed by their median.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare batch.bin
