@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 /// Width and height, pixels.
-const PANEL_SIZE: (u32, u32) = (440, 340);
+const PANEL_SIZE: (u32, u32) = (440, 460);
 
 const FONT: &str = "sans-serif";
 
@@ -29,7 +29,7 @@ pub struct Panel<'a> {
     pub series: Vec<Series>,
 }
 
-/// A line through points, or a single point. The label stands above the last point.
+/// A line through points, or a single point. The label stands beside the last point.
 pub struct Series {
     pub label: String,
     /// x and y, both above 0.
@@ -84,11 +84,19 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         chart.draw_series(line.point_size(4)).unwrap();
         let last = *series.points.last().unwrap();
         // The labels of the outermost points extend to the left, all others to the right.
-        let is_inner = points().any(|it| it.0 < last.0) && points().any(|it| it.0 > last.0);
+        let is_inner = points().any(|it| it.0 * 1.1 < last.0) && points().any(|it| it.0 > last.0);
         let anchor = if is_inner { HPos::Left } else { HPos::Right };
         let style = TextStyle::from((FONT, 17)).color(color);
         let style = style.pos(Pos::new(anchor, VPos::Bottom));
-        let label = EmptyElement::at(last) + Text::new(series.label.clone(), (0, -7), style);
+        let label = EmptyElement::at(last)
+            + Text::new(
+                series.label.clone(),
+                (
+                    if is_inner { 8 } else { -8 },
+                    if series.points.len() == 1 { 6 } else { -3 },
+                ),
+                style,
+            );
         chart.draw_series([label]).unwrap();
     }
 }
