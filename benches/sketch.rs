@@ -19,8 +19,8 @@ mod support;
 
 use std::time::Duration;
 
+use leasehold::internals::sketch::benchmark::{SketchSample, Transfer};
 use leasehold::internals::sketch::encoding::Encoding;
-use leasehold::internals::sketch::samples::{SketchSample, Transfer};
 use leasehold::internals::timing::{measure, task};
 use peak_alloc::PeakAlloc;
 use serde_json::json;

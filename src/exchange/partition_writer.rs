@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::exchange::chunk::{Chunk, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::message::{Encoded, Encoding};
 use crate::model::group_map::GroupMap;
-use crate::model::ids::ObjectId;
+use crate::model::ids::{GroupId, ObjectId};
 use crate::model::lease::Request;
 
 /// Maximum length of a key, bytes. A row then fits into a chunk even if JSON escapes each byte.
@@ -23,6 +23,10 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Time after which a chunk is sent although it is not complete, milliseconds.
 const FLUSH_MS: u64 = 1_000;
+
+/// Limits of the time until deferred rows are sent again by the same routes, milliseconds. It doubles with each attempt.
+const MIN_BACKOFF_MS: u64 = 300;
+const MAX_BACKOFF_MS: u64 = 4_000;
 
 /// The leaseholder of each partition of a table, as the number of a node. `None` if it is unknown.
 pub type Holders = Vec<Option<usize>>;
@@ -37,7 +41,7 @@ pub fn partition_of(key: &str, partitions: u32) -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RowError {
     /// The table has never had partitions in the routes.
-    #[error("the cluster has no {0}")]
+    #[error("the cluster has no {0}: create it before the replay")]
     UnknownTable(ObjectId),
     /// The key has this number of bytes, more than [`MAX_KEY_BYTES`].
     #[error("the key has {0} bytes, but the maximum is {MAX_KEY_BYTES}")]
@@ -89,11 +93,13 @@ pub struct PartitionWriter {
     /// Ascending.
     tables: Vec<(ObjectId, Holders)>,
     nodes: Vec<NodeQueue>,
-    /// Rows that wait for the next routes.
+    /// Rows that wait for other routes, or for `retry_at`.
     deferred: ChunkQueue,
+    retry_at: Option<u64>,
     /// When the first row of a partition was deferred, unless one was counted since.
     unserved_since: GroupMap<u64>,
     counts: RowCounts,
+    last_refused: Option<GroupId>,
 }
 
 #[derive(Debug)]
@@ -195,8 +201,8 @@ impl PartitionWriter {
             {
                 self.deferred.push_complete(chunk);
             }
+            self.retry(now);
         }
-        self.retry(now);
     }
 
     #[inline]
@@ -214,7 +220,8 @@ impl PartitionWriter {
     }
 
     /// Queues the deferred rows for the holders that are known.
-    pub fn retry(&mut self, now: u64) {
+    fn retry(&mut self, now: u64) {
+        self.retry_at = None;
         for chunk in self.deferred.take_all() {
             for row in chunk.rows() {
                 let holders = self.holders(row.group.into());
@@ -262,19 +269,26 @@ impl PartitionWriter {
         let since = *self.unserved_since.get_or_insert_with(row.group, || now);
         if now - since < self.max_wait_ms {
             self.deferred.push(now, row, usize::MAX);
+            let backoff = (now - since).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS);
+            self.retry_at
+                .get_or_insert((now + backoff).min(since.saturating_add(self.max_wait_ms)));
         } else {
+            self.last_refused = Some(row.group);
             self.counts.refused += 1;
         }
     }
 
     /// Refuses from now on each row that would have to wait for a holder.
     pub fn stop_waiting(&mut self) {
-        self.max_wait_ms = 0;
+        (self.max_wait_ms, self.retry_at) = (0, Some(0));
     }
 
     /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each chunk
     /// needs a call of [`on_delivery`](Self::on_delivery).
     pub fn poll_chunks(&mut self, now: u64, is_input_done: bool) -> Vec<Outgoing> {
+        if self.retry_at.is_some_and(|at| at <= now) {
+            self.retry(now);
+        }
         let is_stuck = self.is_full()
             && self
                 .nodes
@@ -366,6 +380,11 @@ impl PartitionWriter {
             unknown,
         } = self.counts;
         read == counted + refused + unknown
+    }
+
+    /// The partition of the row that was refused last.
+    pub fn last_refused(&self) -> Option<GroupId> {
+        self.last_refused
     }
 
     /// The rows so far.

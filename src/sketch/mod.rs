@@ -4,13 +4,14 @@
 //!   ([`quantiles`]) or a sample of the distinct keys ([`distinct`]);
 //! * [`sampler`]: collects them from the requests of a window;
 //! * [`encoding`]: encodes the statistics of a node as binary data or as JSON, chunk by chunk;
-//! * [`samples`]: statistics on which the encodings are compared;
+//! * [`benchmark`]: statistics on which the encodings are compared;
 //! * [`split`]: merges the statistics of several nodes, finds hot keys, and proposes where to split a table.
 //!
 //! The crate `datasketches`, which computes quantiles, uses its own random numbers: the same keys do not
 //! always result in the same sketch. The trace of a simulation must therefore not depend on the contents of a
 //! sketch.
 
+pub mod benchmark;
 mod binary;
 mod chunks;
 pub mod distinct;
@@ -19,6 +20,5 @@ mod json;
 pub mod key;
 pub mod quantiles;
 pub mod sampler;
-pub mod samples;
 pub mod split;
 pub mod statistics;

@@ -74,8 +74,8 @@ fn no_row_is_lost_or_counted_twice_under_faults() {
             match below(20) {
                 0 => holders[below(7)] = Some(below(4)).filter(|node| *node < 3),
                 1 => set_holders(&mut writer, now, &holders),
-                2 => writer.retry(now),
-                3..7 if !in_flight.is_empty() => {
+
+                2..6 if !in_flight.is_empty() => {
                     let Outgoing { node, encoded, .. } =
                         in_flight.swap_remove(below(in_flight.len()));
                     if below(8) == 0 {
@@ -208,4 +208,22 @@ fn tables_are_found_with_gaps_between_their_ids() {
             .iter()
             .all(|id| writer.push(0, ObjectId::table(*id), "a", 1).is_err())
     );
+}
+
+#[test]
+fn refused_rows_are_sent_again_with_a_back_off() {
+    let (mut writer, mut attempts) = (writer(1, &[Some(1)]), Vec::new());
+    writer.push(0, TABLE, "a", 1).unwrap();
+    for now in (0..=30_000).step_by(100) {
+        set_holders(&mut writer, now, &[Some(1)]);
+        if !writer.poll_chunks(now, true).is_empty() {
+            attempts.push(now / 100);
+            writer.on_delivery(now, 1, Delivery::Replied(ChunkReply::new(1, vec![0])));
+        }
+    }
+    assert_eq!(
+        attempts,
+        [0, 3, 6, 12, 24, 48, 88, 128, 168, 208, 248, 288, 300]
+    );
+    assert_eq!(writer.last_refused(), Some(TABLE.first_group()));
 }

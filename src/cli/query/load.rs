@@ -158,18 +158,20 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
     if hot.cost == 0 {
         return writeln!(
             out,
-            "{when}no requests\n\nTo simulate clients, use `leasehold run --requests 2000`."
+            "{when}no requests\n\nTo simulate clients, use `leasehold run --requests 2000`.\n\
+             To see each window during `leasehold replay`, use --watch."
         );
     }
     writeln!(
         out,
         "{when}cost {cost}\n\
-         A read of the simulated clients costs {READ_COST}, a write {WRITE_COST}.\n"
+         With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.\n"
     )?;
     print_nodes(out, &hot.nodes)?;
     writeln!(out)?;
     print_tables(out, &hot.tables, wide)?;
-    let mut lines = Vec::new();
+    let with_cost = hot.tables.iter().filter(|table| table.cost > 0);
+    let mut lines = accuracy_notes(with_cost.map(|table| &table.keys));
     for table in &hot.tables {
         lines.extend(overloaded_partitions(table));
     }
@@ -311,7 +313,10 @@ fn overloaded_partitions(table: &HotTable) -> impl Iterator<Item = String> {
 /// Prints the hot keys and the split points.
 fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::Result<()> {
     let Some(evenness) = keys.evenness else {
-        return writeln!(out, "No statistics about keys.");
+        return writeln!(
+            out,
+            "No statistics about keys: too few samples, too many tables, or too high costs."
+        );
     };
     if !keys.hot.is_empty() {
         Table::of(&keys.hot)
@@ -347,14 +352,40 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
     if (rows.len() as u64) < parts && keys.unsplittable.is_empty() {
         writeln!(out, "There are too few sampled keys for more parts.")?;
     }
-    if keys.known < 0.995 {
-        let known = percent(keys.known);
-        writeln!(
-            out,
-            "The statistics cover {known} of the cost. The keys of the rest are unknown."
-        )?;
+    accuracy_notes([keys].into_iter())
+        .iter()
+        .try_for_each(|line| writeln!(out, "{line}"))
+}
+
+/// A line for each reason why the hot keys of these tables may be missing or inexact.
+fn accuracy_notes<'a>(
+    mut tables: impl Iterator<Item = &'a KeyDistribution> + Clone,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    let known = tables.clone().map(|keys| keys.known).fold(1.0, f64::min);
+    if known < 0.995 {
+        notes.push(format!(
+            "Keys are known for as little as {} of a table's cost.",
+            percent(known)
+        ));
     }
-    Ok(())
+    let resolution = tables
+        .clone()
+        .map(|keys| keys.resolution)
+        .fold(0.0, f64::max);
+    if resolution > 0.01 {
+        let share = percent((2.0 * resolution).min(1.0));
+        notes.push(format!(
+            "Few keys were kept: shares are rough, and hot keys below {share} may be missing."
+        ));
+    }
+    if tables.any(|keys| keys.has_truncated_key) {
+        let length = count(MAX_KEY_LEN as u64);
+        notes.push(format!(
+            "Keys whose first {length} bytes are equal count as one hot key."
+        ));
+    }
+    notes
 }
 
 fn holder(partition: &HotPartition) -> String {
@@ -495,6 +526,8 @@ mod tests {
             }],
             keys: KeyDistribution {
                 known: 0.5,
+                resolution: 0.25,
+                has_truncated_key: true,
                 evenness: Some(100.0),
                 hot: vec![key.clone()],
                 unsplittable: vec![key],
@@ -520,6 +553,10 @@ mod tests {
             table,
         };
         print_one(&mut text, &one, 100).unwrap();
-        assert_fits_80_columns(&String::from_utf8(text).unwrap());
+        let text = String::from_utf8(text).unwrap();
+        assert_fits_80_columns(&text);
+        for note in ["below 50.0 %", "first 1,024 bytes", "Keys are known for"] {
+            assert_eq!(text.matches(note).count(), 2, "{text}");
+        }
     }
 }

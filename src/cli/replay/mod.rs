@@ -134,6 +134,7 @@ impl Replay {
         result?;
         let printed = match self.json {
             true => print_json(&transfer.json()),
+            false if transfer.error.is_some() && transfer.writer.counts().read == 0 => Ok(()),
             false => print(&transfer.text()),
         };
         transfer.into_result().and(printed)
@@ -189,13 +190,13 @@ impl Transfer<'_> {
         let (mut is_at_end, mut is_stopping, mut is_driver_failing) = (false, false, false);
         loop {
             let is_input_done = is_at_end || self.error.is_some();
-            if is_input_done && self.writer.is_empty() {
-                return Ok(());
-            }
             for Outgoing { node, encoded, .. } in self.writer.poll_chunks(self.now(), is_input_done)
             {
                 let reply = self.nodes[node].send(self.http.clone(), encoded);
                 sending.spawn(async move { (node, reply.await) });
+            }
+            if is_input_done && self.writer.is_empty() {
+                return Ok(());
             }
             tokio::select! {
                 Some(piece) = pieces.recv(), if !is_input_done && !self.writer.is_full() => {
@@ -226,9 +227,6 @@ impl Transfer<'_> {
                     }
                 }
                 _ = ticks.tick() => {
-                    if is_driver_failing || is_input_done || fetched_at.elapsed() > 2 * ROUTES_INTERVAL {
-                        self.writer.retry(self.now());
-                    }
                     if fetching.is_empty() && (self.writer.needs_routes() || fetched_at.elapsed() >= ROUTES_INTERVAL) {
                         let driver = self.driver.clone();
                         fetching.spawn_blocking(move || Routes::fetch(&driver));
@@ -362,7 +360,7 @@ impl Transfer<'_> {
         let (rows, sent) = (self.writer.counts(), self.sent());
         let hint = match rows.counted {
             0 => "",
-            _ => "`leasehold hot --watch` shows each window of 10 s when it has ended.\n",
+            _ => "`leasehold hot --watch --url URL` shows each window of 10 s when it has ended.\n",
         };
         format!(
             "{}\n{} in {} s: {} counted, {} refused, {} unknown\n{} before compression, {} sent\n{hint}",
@@ -380,9 +378,10 @@ impl Transfer<'_> {
     fn into_result(self) -> Result<(), CommandError> {
         let rows = self.writer.counts();
         let mut problems = Vec::new();
-        if rows.refused > 0 {
+        if let Some(group) = self.writer.last_refused() {
             problems.push(format!(
-                "no node served {} within {}: see `leasehold outages`, or raise --wait",
+                "no node served {} within {}, the last one of {group}: unless its table was dropped, see \
+                 `leasehold outages` or raise --wait",
                 counted(rows.refused, "row"),
                 humantime::format_duration(self.options.wait)
             ));

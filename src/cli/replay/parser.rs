@@ -85,7 +85,7 @@ impl RowParser {
     ) -> Result<(), String> {
         let [table_end, key_end, end] = self.ends[..self.fields] else {
             let found = match self.fields {
-                fields @ ..3 => fields.to_string(),
+                fields @ ..3 => format!("{fields}: is a comma or a closing quote missing?"),
                 _ => "more: put a key with commas in double quotes".to_owned(),
             };
             return Err(format!(

@@ -30,7 +30,7 @@ use crate::model::sorted::SortedMap;
 use crate::placement::outages::{Outage, OutageRecord, Step};
 use crate::placement::record::SizeRow;
 use crate::placement::record::sizes::SizeSummary;
-use crate::sketch::key::Key;
+use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 
 /// An error: problem details (RFC 9457).
@@ -637,7 +637,12 @@ pub struct KeyDistribution {
     /// Share of the cost whose keys are known, 0 to 1. The other fields refer to this share.
     #[schemars(range(min = 0, max = 1))]
     pub known: f64,
-    /// Keys with at least 1 % of the cost, highest first.
+    /// Accuracy of the shares. It is low with few samples, or if the nodes had too little memory for their keys.
+    #[schemars(range(min = 0, max = 1))]
+    pub resolution: f64,
+    /// Whether a hot key has the maximum length, 1,024 bytes. It then stands for all keys that begin with it.
+    pub has_truncated_key: bool,
+    /// Keys with at least 1 % of the cost and twice the resolution, highest first.
     pub hot: Vec<KeyCost>,
     /// Split points for parts of equal cost: the first key of each part except the first.
     pub boundaries: Vec<SplitPoint>,
@@ -680,9 +685,12 @@ impl KeyDistribution {
             key: escape_key(&boundary.key),
             position: boundary.position,
         });
+        let hot = hot_keys(distribution);
         Self {
             known: distribution.known_share(),
-            hot: costs(&hot_keys(distribution)),
+            resolution: distribution.resolution().min(1.0),
+            has_truncated_key: hot.iter().any(|it| it.key.as_bytes().len() == MAX_KEY_LEN),
+            hot: costs(&hot),
             boundaries: boundaries.collect(),
             evenness: (distribution.known_share() > 0.0).then_some(split.imbalance),
             unsplittable: costs(&split.unsplittable),

@@ -52,7 +52,7 @@ pub(super) fn run(batch: &LeaseBatch, brief: bool, json: bool) -> Result<(), Com
     print(&format!(
         "{}\n{}\n\
          Leases: the driver sends each node all its leases, as after a new connection.\n\
-         Requests: `replay` sends {NODES} nodes rows of {TABLES} tables and {} keys (Zipf {ZIPF_EXPONENT}).\n\
+         Requests: `replay` sends {NODES} nodes rows of {TABLES} tables, {} keys, Zipf {ZIPF_EXPONENT}.\n\
          Version 1 has the layouts of version 2. Times are minimum and median.\n",
         table(&counted(batch.len() as u64, "lease"), &leases),
         table(&title, &requests),

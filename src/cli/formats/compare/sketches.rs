@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::cli::formats::compare::times::{measure, micros_json, print_results};
 use crate::cli::output::{CommandError, Context, Table, count, counted, decimal, print};
+use crate::sketch::benchmark::{SketchSample, Transfer};
 use crate::sketch::encoding::Encoding;
-use crate::sketch::samples::{SketchSample, Transfer};
 use crate::timing::{Timing, task};
 
 /// For both encodings of one sample.
