@@ -9,7 +9,7 @@ rows=${1:-10000000} max_cost=${2:-4} port=${PORT:-24100}
 program=${LEASEHOLD:-$PWD/target/release/leasehold}
 url=http://127.0.0.1:$port
 folder=$(mktemp -d)
-stop() { { kill -9 $(jobs -p) && wait; } 2>/dev/null || true; }
+stop() { for pid in $(jobs -p); do kill -9 "$pid" && wait "$pid" || true; done 2>/dev/null; }
 trap 'stop; rm -rf "$folder"' EXIT
 cd "$folder"
 

@@ -15,8 +15,8 @@ const MAX_KEY_BYTES: usize = 16 * 1024 * 1024;
 /// Requests in the first stage. A power of two.
 const EXACT_REQUESTS: u64 = 128;
 
-/// A long stage samples between this number of keys and twice as many. The standard error of a rank is then at most 0.55 %.
-const MIN_STAGE_SAMPLES: u64 = 3000;
+/// A long stage samples between this number of keys and twice as many. The standard error of a rank is then at most 0.65 %.
+const MIN_STAGE_SAMPLES: u64 = 2000;
 
 /// Collects key statistics by weight.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ mod tests {
             for tenth in 1..10 {
                 let rank = quantiles.position(&Key::new(&(requests * tenth / 10).to_be_bytes()));
                 assert!(
-                    (rank - 0.095 * tenth as f64).abs() < 0.02,
+                    (rank - 0.095 * tenth as f64).abs() < 0.025,
                     "{tenth}: {rank}"
                 );
             }

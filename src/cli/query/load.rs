@@ -131,10 +131,13 @@ impl Hot {
     #[allow(clippy::disallowed_methods, reason = "waits for another process")]
     fn follow(&self, client: &Client) -> Result<(), CommandError> {
         exit_on_signal()?;
-        let mut shown = None;
+        let (mut shown, mut previous) = (None, None);
         loop {
             let response = self.fetch(client)?;
-            if shown.is_none() || response.window() != shown.flatten() {
+            // The nodes report a window one after another, so it is incomplete when it first appears.
+            let is_settled =
+                std::mem::replace(&mut previous, response.window()) == response.window();
+            if shown.is_none() || (is_settled && response.window() != shown.flatten()) {
                 if shown.is_some() && !self.json {
                     print_with(|out| writeln!(out))?;
                 }

@@ -79,6 +79,7 @@ impl RowParser {
         }
     }
 
+    #[inline]
     fn finish_row(
         &self,
         push: impl FnOnce(ObjectId, &str, u64) -> Result<(), RowError>,
