@@ -43,7 +43,7 @@ use crate::server::api::{ExchangeStatus, PeerEntry, Tables};
 /// Bytes that are read from the file at once.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Interval at which waiting rows are tried again, and the progress is shown.
+/// Interval at which the progress is shown, and routes are fetched while some rows are not served.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Interval at which routes are fetched while all rows are served.

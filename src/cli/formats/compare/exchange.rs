@@ -186,7 +186,7 @@ fn compare(
         };
         if read_all() != Some(rows) {
             return Err(CommandError::Failed(format!(
-                "version {version} of the exchange can't carry these rows"
+                "version {version} of the exchange can't carry these rows: report this as a bug"
             )));
         }
         tasks.extend([task(move || write(encoding)), task(read_all)]);
