@@ -31,7 +31,7 @@ mod outages;
 mod overload;
 mod plan;
 mod queries;
-#[cfg(unix)]
+#[cfg(target_os = "linux")]
 mod replay;
 mod run;
 mod sizes;
