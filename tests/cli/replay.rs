@@ -209,15 +209,23 @@ fn errors_and_signals_end_the_command_with_a_summary() {
         )
     );
 
-    drop(nodes);
-    let mut replay = Replay::start(&instance.url, &["--wait", "300ms"]);
+    let mut replay = Replay::start(&instance.url, &["--wait", "2s"]);
+    replay.write_rows();
+    wait_until("the rows are counted", || counted(&nodes) == 4_000);
+    ureq::delete(format!("{}/v1/tables/8", instance.url))
+        .call()
+        .unwrap();
+    wait_until("its leases have expired", || {
+        metric(&nodes, "groups_served") == 35
+    });
     replay.write_rows();
     let (code, summary, messages) = replay.finish();
     assert_eq!(
         (code, &summary["rows"]["refused"]),
-        (1, &json!(1_000)),
+        (1, &json!(125)),
         "{messages}"
     );
+    assert!(messages.contains("the last one of table/8/"), "{messages}");
 }
 
 #[test]

@@ -277,7 +277,8 @@ impl Transfer<'_> {
             let address = peer.address.and_then(|address| address.parse().ok());
             let url = address.map(|address| ServerUrl::new(address, self.driver.tls()));
             match self.nodes.iter_mut().find(|node| node.name == peer.name) {
-                Some(node) => (node.url, node.encoding) = (url, encoding),
+                // A driver forgets the address of a disconnected node, which may still serve.
+                Some(node) => (node.url, node.encoding) = (url.or(node.url.take()), encoding),
                 None => self.nodes.push(Destination::new(peer.name, url, encoding)),
             }
         }
