@@ -205,9 +205,7 @@ pub fn split(distribution: &WeightDistribution, requested_parts: usize) -> Split
     let points = distribution.points();
     let mut oversized = oversized_keys(points, parts);
     let unsplittable = oversized.iter().map(|(_, point)| KeyShare::from(*point));
-    let unsplittable = unsplittable
-        .filter(|key| key.share * requested_parts as f64 > 1.0 + ROUNDING_TOLERANCE)
-        .collect();
+    let unsplittable = unsplittable.collect();
     oversized.sort_by_key(|(index, _)| *index);
     let mut ranges = key_ranges(points, &oversized);
     merge_lightest(&mut ranges, parts);

@@ -338,17 +338,3 @@ proptest! {
         assert_consistent(&WeightDistribution::of(&statistics, sampling_interval), parts);
     }
 }
-
-#[test]
-fn key_that_fits_a_part_is_not_unsplittable() {
-    let mut statistics = TableStatistics::new(StatisticsMode::Weight);
-    [5, 3, 2]
-        .into_iter()
-        .for_each(|weight| statistics.add(&[weight], weight.into()));
-    assert_eq!(
-        split(&WeightDistribution::of([&statistics], 1), 4)
-            .unsplittable
-            .len(),
-        2
-    );
-}

@@ -331,7 +331,10 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
             })
             .write(out)?;
         if !keys.unsplittable.is_empty() {
-            writeln!(out, "A split can't help with a key that exceeds one part.")?;
+            writeln!(
+                out,
+                "A split can't help with a key that exceeds one part of the remaining load."
+            )?;
         }
         writeln!(out)?;
     }
