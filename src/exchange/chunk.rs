@@ -204,10 +204,19 @@ impl Chunk {
     }
 
     fn to_json(&self) -> Option<Encoded> {
-        let rows = self.rows().map(|Request { group, key, cost }| JsonRow {
-            group: group.to_string().into(),
-            key: key.into(),
-            cost,
+        let runs: Vec<_> = self
+            .runs(usize::MAX)
+            .map(|(group, rows)| (group.to_string(), rows))
+            .collect();
+        let rows = runs.iter().flat_map(|(group, rows)| {
+            rows.clone().map(move |row| {
+                let Request { key, cost, .. } = self.row(row);
+                JsonRow {
+                    group: group.into(),
+                    key: key.into(),
+                    cost,
+                }
+            })
         });
         let mut bytes = Vec::new();
         serde::Serializer::collect_seq(&mut serde_json::Serializer::new(&mut bytes), rows).ok()?;
