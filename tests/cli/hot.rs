@@ -1,9 +1,10 @@
 //! `leasehold hot`, for a running instance and for a file of keys.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::load;
 use crate::support::server::serve_simulation;
@@ -56,6 +57,40 @@ fn hot_tables_of_an_instance_are_listed() {
 
     let (code, text) = hot(&["table/99", "--url", &server.url], b"");
     assert_eq!((code, &*text), (1, "error: table/99 does not exist\n"));
+}
+
+/// The costs that `--watch` prints, if a server answers with these windows and costs, and then stops.
+fn watched_costs(answers: &'static [(u64, u64)]) -> Vec<Value> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for (begin, cost) in answers {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream)
+                .lines()
+                .find(|line| line.as_ref().unwrap().is_empty());
+            let window = json!({"begin": begin, "end": begin + 1});
+            let body =
+                json!({"time": 0, "window": window, "cost": cost, "nodes": [], "tables": []});
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}").unwrap();
+        }
+    });
+    let (_, text) = hot(&["--watch", "--json", "--url", &url], b"");
+    let printed = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+    printed
+        .map_while(|it| Some(it.ok()?["cost"].take()))
+        .collect()
+}
+
+#[test]
+fn watch_waits_for_the_other_nodes_of_a_new_window() {
+    let answers = &[(1, 30), (2, 10), (2, 31), (2, 31), (2, 31)];
+    assert_eq!(watched_costs(answers), [30, 31]);
+}
+
+#[test]
+fn watch_follows_a_simulation_with_a_new_window_at_each_poll() {
+    assert_eq!(watched_costs(&[(1, 30), (2, 31), (3, 32)]), [30, 31]);
 }
 
 #[test]

@@ -131,20 +131,23 @@ impl Hot {
     #[allow(clippy::disallowed_methods, reason = "waits for another process")]
     fn follow(&self, client: &Client) -> Result<(), CommandError> {
         exit_on_signal()?;
-        let (mut shown, mut previous) = (None, None);
+        let mut previous = self.fetch(client)?;
+        self.print(&previous)?;
+        let mut shown = previous.window();
         loop {
-            let response = self.fetch(client)?;
-            // The nodes report a window one after another, so it is incomplete when it first appears.
-            let is_settled =
-                std::mem::replace(&mut previous, response.window()) == response.window();
-            if shown.is_none() || (is_settled && response.window() != shown.flatten()) {
-                if shown.is_some() && !self.json {
+            std::thread::sleep(POLL_INTERVAL);
+            let latest = self.fetch(client)?;
+            // The nodes report a window one after another, so it is printed one poll after it first appears.
+            if previous.window() != shown {
+                shown = previous.window();
+                if !self.json {
                     print_with(|out| writeln!(out))?;
                 }
-                self.print(&response)?;
-                shown = Some(response.window());
+                // A fast simulation already has a later window.
+                let is_current = latest.window() == shown;
+                self.print(if is_current { &latest } else { &previous })?;
             }
-            std::thread::sleep(POLL_INTERVAL);
+            previous = latest;
         }
     }
 }
