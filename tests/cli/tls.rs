@@ -179,6 +179,38 @@ mod enabled {
         }
     }
 
+    #[test]
+    #[ignore = "needs openssl"]
+    fn replay_sends_its_certificate_and_token_to_the_nodes() {
+        let directory = certificates();
+        let path = directory.path();
+        std::fs::write(path.join("token"), "0123456789abcdef").unwrap();
+        std::fs::write(path.join("rows.csv"), "1,a,1\n1,b,2\n").unwrap();
+        let start = |command: &str, name| {
+            let access = format!("--client-cert-auth --token-file token {}", flags(name));
+            start_run(&mut leasehold(path, &format!("{command} {access}")))
+        };
+        let (_driver, url, _) = start("driver --tables 1 --nodes 1 --listen 127.0.0.1:0", "server");
+        let _node = start(&format!("node --name node1 --driver {url}"), "node1");
+        let client = BlockingHttpClient::new(None, &load(path, "node1"), TIMEOUT).unwrap();
+        wait_until("the node serves", || {
+            let response = client.get(&url.parse().unwrap(), "/healthz");
+            response.is_ok_and(|body| {
+                std::io::read_to_string(body)
+                    .unwrap()
+                    .contains("\"served\":25")
+            })
+        });
+        let replay = format!("replay rows.csv --url {url} {}", flags("named"));
+        assert_output(path, &replay, 1, "--token-file");
+        assert_output(
+            path,
+            &format!("{replay} --token-file token"),
+            0,
+            "2 counted",
+        );
+    }
+
     fn load(directory: &Path, name: &str) -> Tls {
         let file = |extension| directory.join(name).with_extension(extension);
         let files = TlsFiles {

@@ -139,3 +139,45 @@ impl NodeHandle {
         self.0.changed.notified().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::config::BatchingConfig;
+    use crate::exchange::packet::SUPPORTED_VERSIONS;
+    use crate::model::ids::Incarnation;
+    use crate::node::NodeConfig;
+
+    #[test]
+    fn waiting_thread_of_the_node_runs_before_the_next_call() {
+        let incarnation = Incarnation {
+            name: "node1".into(),
+            id: NodeId::from_halves(1, 1),
+        };
+        let config = NodeConfig {
+            host: "host".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: 0,
+        };
+        let handle = NodeHandle::new(Node::new(uptime(), incarnation, config, 0));
+        // An unfair mutex gives the right order by chance in some rounds.
+        for _ in 0..100 {
+            let order = Mutex::new(Vec::new());
+            std::thread::scope(|scope| {
+                handle.call(|_, _| {
+                    scope.spawn(|| {
+                        let _node = handle.lock();
+                        order.lock().unwrap().push("thread");
+                    });
+                    while handle.0.priority.try_lock().is_ok() {
+                        std::thread::yield_now();
+                    }
+                });
+                handle.call(|_, _| order.lock().unwrap().push("call"));
+            });
+            assert_eq!(order.into_inner().unwrap(), ["thread", "call"]);
+        }
+    }
+}
