@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # Replays generated requests to three node processes while one is drained: as JSON (version 0), and as chunks with each
 # compression. Fails unless the nodes count each row once, no lease lapses, and `hot` names the hottest key.
-# Needs Linux, curl, jq and GNU time.   benches/replay.sh [ROWS [MAXIMUM_COST]]
+# The cases take turns in rounds of about 90 s. Needs Linux, curl, jq and GNU time.
+#   benches/replay.sh [ROWS [MAXIMUM_COST [ROUNDS]]]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-rows=${1:-10000000} max_cost=${2:-4} port=${PORT:-24100}
+rows=${1:-10000000} max_cost=${2:-4} rounds=${3:-5} port=${PORT:-24100}
 [ -n "${LEASEHOLD:-}" ] || cargo build --release --quiet
 program=${LEASEHOLD:-$PWD/target/release/leasehold}
 url=http://127.0.0.1:$port
 folder=$(mktemp -d)
-stop() { for pid in $(jobs -p); do kill -9 "$pid" && wait "$pid" || true; done 2>/dev/null; }
+stop() { for pid in $(jobs -p | tac); do kill -9 "$pid" && wait "$pid" || true; done 2>/dev/null; }
 trap 'stop; rm -rf "$folder"' EXIT
 cd "$folder"
 
@@ -28,10 +29,9 @@ awk -v rows="$rows" -v max_cost="$max_cost" '
 metric() { curl -s "http://127.0.0.1:[$((port + 1))-$((port + 3))]/metrics" | awk -v name="$1" '$1 == name { sum += $2 } END { printf "%.15g", sum }'; }
 expect() { [ "$2" = "$3" ] || { echo "error: $1: expected $3, found $2" >&2; exit 1; }; }
 
-format='%-7s  %-11s  %8s  %7s  %13s  %11s  %10s\n'
-printf "$format" version compression 'sent MB' resent 'command CPU s' 'nodes CPU s' 'command MB'
-for case in '0 none' '2 none' '2 fast' '2 high'; do
-    read -r version compression <<<"$case"
+# `measure VERSION COMPRESSION` appends one replay to results.json.
+measure() {
+    local version=$1 compression=$2
     "$program" driver --store memory --tables 40 --allow-faults --listen "127.0.0.1:$port" &>driver.log &
     for i in 1 2 3; do
         "$program" node --name "node$i" --host far --driver "$url" --listen "127.0.0.1:$((port + i))" &>"node$i.log" &
@@ -48,10 +48,9 @@ for case in '0 none' '2 none' '2 fast' '2 high'; do
     env time -o time.txt -f '%U+%S %M' "$program" replay requests.csv --url "$url" \
         --exchange-version "$version" --compression "$compression" --json >summary.json
     read -r cpu kib <time.txt
-    round() { printf "%.$1f" "$(jq -n "$2")"; }
-    printf "$format" "$version" "$compression" "$(round 1 "$(jq .wire_bytes summary.json) / 1e6")" \
-        "$(metric leasehold_node_requests_refused_total)" "$(round 2 "$cpu")" \
-        "$(round 2 "$(metric process_cpu_seconds_total) - $before")" "$(round 0 "$kib * 1024 / 1e6")"
+    jq "{version: $version, compression: \"$compression\", wire_bytes, kib: $kib,
+        resent: $(metric leasehold_node_requests_refused_total),
+        cpu: ($cpu + $(metric process_cpu_seconds_total) - $before)}" summary.json >>results.json
 
     sleep 15
     expect 'rows counted' "$(metric leasehold_node_requests_served_total)" "$rows"
@@ -59,4 +58,21 @@ for case in '0 none' '2 none' '2 fast' '2 high'; do
     expect outages "$(curl -s "$url/v1/outages" | jq '.outages | length')" 0
     expect 'hottest keys' "$(jq -rs '[max_by(.cost).tables[].keys.hot[0].key] | unique | join(" ")' hot.json)" user1
     stop
+}
+
+for round in $(seq "$rounds"); do
+    echo "round $round of $rounds" >&2
+    measure 0 none
+    for compression in none fast high; do measure 2 "$compression"; done
 done
+
+echo 'version  compression  sent MB   resent  CPU s  median  of version 0  memory MB'
+jq -rs 'def median(f): map(f) | sort | .[length / 2 | floor];
+    def cpu: map(.cpu) | min;
+    group_by(.version, .compression) | (first | cpu) as $json | sort_by(-median(.wire_bytes))[]
+    | [first.version, first.compression, median(.wire_bytes) / 1e6, median(.resent),
+        cpu, median(.cpu), cpu / $json, (map(.kib) | max) * 1024 / 1e6] | @tsv' results.json |
+    LC_ALL=C xargs printf '%-7s  %-11s  %7.1f  %7d  %5.2f  %6.2f  %12.2f  %9.0f\n'
+echo
+echo 'CPU: command and nodes together; minimum, median, and ratio of the minima.'
+echo 'Memory: the peak of the command. Bytes and resent rows are medians.'
