@@ -23,8 +23,8 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp};
-use leasehold::internals::daemon::clock::uptime;
 use leasehold::internals::model::workload::SplitMix64;
+use leasehold::internals::runtime::clock::uptime;
 use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
 
 const PARTITIONS: usize = 25_000;

@@ -22,7 +22,7 @@ use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp}
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use leasehold::internals::model::workload::RENEWAL_INTERVAL_MS;
-use leasehold::internals::placement::record::renewals::{
+use leasehold::internals::records::renewals::{
     QuietRenewals, RenewalError, advance_expiration, make_batch,
 };
 use leasehold::{Format, LeaseBatch, Row, encode};

@@ -17,12 +17,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::cluster::scenario::Scenario;
 use leasehold::internals::metastorage::sled::{SledOptions, SledStore, disk_size};
 use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
 use leasehold::internals::model::workload::SplitMix64;
-use leasehold::internals::placement::record::has_checksum;
+use leasehold::internals::records::has_checksum;
 use leasehold::internals::sim::Simulation;
+use leasehold::internals::sim::scenario::Scenario;
 
 const RENEWALS: usize = 1440;
 const HEARTBEATS_PER_RENEWAL: usize = 5;

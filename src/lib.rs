@@ -75,14 +75,12 @@
 // Without the program, much of the crate has no caller.
 #![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
+mod catalog;
 #[cfg(feature = "program")]
 mod cli;
-mod cluster;
 mod codec;
 #[cfg(feature = "program")]
 mod counted;
-#[cfg(feature = "program")]
-mod daemon;
 mod driver;
 mod exchange;
 #[cfg(feature = "program")]
@@ -91,10 +89,13 @@ mod injected_bugs;
 mod metastorage;
 mod model;
 mod node;
-mod placement;
+mod outages;
 pub mod plan;
+mod records;
 #[cfg(feature = "program")]
 mod retry;
+#[cfg(feature = "program")]
+mod runtime;
 #[cfg(feature = "program")]
 mod server;
 mod sim;
@@ -113,9 +114,9 @@ pub mod internals {
             }
         )*};
     }
-    expose!(cluster codec driver exchange metastorage model node placement sim sketch);
+    expose!(catalog codec driver exchange metastorage model node outages records sim sketch);
     #[cfg(feature = "program")]
-    expose!(daemon server timing);
+    expose!(runtime server timing);
 }
 
 #[cfg(feature = "program")]
@@ -136,25 +137,25 @@ pub use crate::model::rows::Rows;
 
 // A node in a program of one's own.
 #[cfg(feature = "program")]
-pub use crate::daemon::node::{
+pub use crate::runtime::node::{
     NodeError,
     embedded::{EmbeddedNode, NodeOptions, RequestGuard},
     events::{LeaseEvent, LeaseEvents},
 };
 #[cfg(feature = "program")]
-pub use crate::daemon::tls::{Tls, TlsFiles};
+pub use crate::runtime::tls::{Tls, TlsFiles};
 
 // Stores.
 pub use crate::metastorage::memory::MemoryStore;
 #[cfg(feature = "program")]
 pub use crate::metastorage::sled::{SledOptions, SledStore};
 pub use crate::metastorage::store::{Metastorage, StoreError};
-pub use crate::placement::record::{ReadError, StoredState, read as read_leases};
+pub use crate::records::{ReadError, StoredState, read as read_leases};
 
 // Simulation.
-pub use crate::cluster::Cluster;
-pub use crate::cluster::scenario::{Scenario, ScenarioError};
 pub use crate::model::timings::Timings;
 pub use crate::sim::check::{Checker, Invariant, Violation};
+pub use crate::sim::cluster::Cluster;
 pub use crate::sim::measure::{Distribution, MetricsCollector, RunMetrics};
+pub use crate::sim::scenario::{Scenario, ScenarioError};
 pub use crate::sim::{Observer, Simulation, SimulationError};

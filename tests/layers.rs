@@ -20,22 +20,27 @@ const LAYERS: &[(&str, u8)] = &[
     ("metastorage::mvcc", 4),
     ("metastorage::faulty", 4),
     ("metastorage::backup", 4),
-    ("placement", 5),
-    ("driver", 6),
-    ("node", 6),
-    ("cluster", 7),
-    ("sim", 8),
-    ("metastorage", 8),
-    ("timing", 8),
-    ("daemon", 9),
-    ("plan", 9),
-    ("import", 10),
-    ("server", 10),
-    ("cli", 11),
+    ("catalog", 5),
+    ("outages", 6),
+    // Of the same layer, so that a node imports neither `records` nor `driver`.
+    ("node", 7),
+    ("records", 7),
+    ("driver", 8),
+    ("sim::cluster", 9),
+    ("sim::scenario", 9),
+    ("sim::settings", 9),
+    ("sim", 10),
+    ("metastorage", 10),
+    ("timing", 10),
+    ("runtime", 11),
+    ("plan", 11),
+    ("import", 12),
+    ("server", 12),
+    ("cli", 13),
 ];
 
 /// The highest layer that is pure: time is an argument, randomness comes from a seed.
-const PURE: u8 = 7;
+const PURE: u8 = 9;
 
 /// What pure layers must not name, and why.
 const IMPURE: &[(&str, &str)] = &[
@@ -246,12 +251,15 @@ fn violations_are_found() {
     for (module, text) in [
         ("model::batch", "use crate::codec::Format;"),
         ("codec::naive", "use super::Format;"),
-        ("placement::driver", "use crate::{codec, cluster::event};"),
+        ("driver::placement", "use crate::{codec, sim::cluster};"),
         (
             "exchange::packet",
             "use crate::metastorage::store::Revision;",
         ),
-        ("cluster::context", "let t = std::time::Instant::now();"),
+        (
+            "sim::cluster::context",
+            "let t = std::time::Instant::now();",
+        ),
         (
             "metastorage::store",
             "use crate::metastorage::sled::SledStore;",

@@ -16,12 +16,12 @@ use crate::cli::output::{
     self, CommandError, Context, already_exists, count, counted, print_message,
 };
 use crate::cli::query::{Source, SourceArgs, TEMP_PREFIX};
-use crate::daemon::DaemonError;
-use crate::daemon::recovery::{check_readable, store_path};
 use crate::metastorage::backup::{BackupSummary, ReadError, Reader, WriteError, export};
 use crate::metastorage::sled::{RestoreError, SledOptions, SledStore};
 use crate::metastorage::store::{Entry, Revision};
-use crate::placement::record::{BATCH_KEY, DELTA_PREFIX, StoredState};
+use crate::records::{BATCH_KEY, DELTA_PREFIX, StoredState};
+use crate::runtime::DaemonError;
+use crate::runtime::recovery::{check_readable, store_path};
 
 /// Copy the stored data at one revision into a file
 ///

@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::cli::live;
 use crate::cli::output::{CommandError, warn, wrapped_list};
 use crate::cli::query::{LOCK_TIMEOUT, open_directory};
-use crate::cluster::scenario::Scenario;
-use crate::cluster::settings::{Key, Origin, Persistence, Settings};
-use crate::daemon::metadata::ClusterMetadata;
-use crate::daemon::recovery::load_initial_state;
+use crate::runtime::metadata::ClusterMetadata;
+use crate::runtime::recovery::load_initial_state;
+use crate::sim::scenario::Scenario;
+use crate::sim::settings::{Key, Origin, Persistence, Settings};
 
 /// The settings that the answers of simulations name.
 pub(crate) const SIMULATED: &[&str] = &[

@@ -8,15 +8,14 @@ use crate::cli::args::ProtocolArgs;
 use crate::cli::args::given::Given;
 use crate::cli::output::{CommandError, counted, print_message};
 use crate::cli::service::{ServiceArgs, to_scenario};
-use crate::cluster::settings::Origin;
-use crate::daemon::DaemonError;
-use crate::daemon::clock::Speed;
-use crate::daemon::node_client::NodeDirectory;
-use crate::daemon::node_client::poller::{PollingConfig, StatisticsPoller};
-use crate::daemon::recovery::{self, Overrides};
-use crate::daemon::registration;
-use crate::daemon::state_machine::StateMachine;
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, VersionRange};
+use crate::runtime::clock::Speed;
+use crate::runtime::node_client::NodeDirectory;
+use crate::runtime::node_client::poller::{PollingConfig, StatisticsPoller};
+use crate::runtime::recovery::{self, Overrides};
+use crate::runtime::state_machine::StateMachine;
+use crate::runtime::{DaemonError, registration};
+use crate::sim::settings::Origin;
 
 const REAL_TIME: Speed = Speed::Times(1.0);
 

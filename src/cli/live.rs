@@ -23,7 +23,7 @@ use crate::cli::output::{
 };
 use crate::cli::output_queue;
 use crate::cli::signals::Signals;
-use crate::daemon::view::Status;
+use crate::runtime::view::Status;
 
 /// A status line on standard error. Hidden if that is not a terminal.
 pub(crate) fn progress_bar(template: &str) -> ProgressBar {
@@ -347,7 +347,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::view::UnservedPeriod;
+    use crate::runtime::view::UnservedPeriod;
 
     #[test]
     fn error_and_outage_fit_one_line() {

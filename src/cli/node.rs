@@ -9,10 +9,10 @@ use crate::cli::args::tls::{TlsArgs, server_url};
 use crate::cli::args::{self, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, count, counted, print_message};
-use crate::daemon::node::NodeError;
-use crate::daemon::node::embedded::{EmbeddedNode, NodeOptions};
-use crate::daemon::node::handle::NodeSummary;
 use crate::exchange::packet::SUPPORTED_VERSIONS;
+use crate::runtime::node::NodeError;
+use crate::runtime::node::embedded::{EmbeddedNode, NodeOptions};
+use crate::runtime::node::handle::NodeSummary;
 use crate::server::node::{NodeService, serve};
 
 /// Run one node of a cluster of real processes

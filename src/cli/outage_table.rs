@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cli::output::{Table, count, short_duration};
-use crate::placement::outages::{Outage, OutageCause};
+use crate::outages::{Outage, OutageCause};
 
 /// Width of the column of nodes that fits 80 columns.
 const MAX_NODES_WIDTH: usize = 12;

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use crate::daemon::clock::monotonic;
+use crate::runtime::clock::monotonic;
 use crate::server::metrics::DROPPED_LOG_LINES;
 
 /// Further lines are dropped. About 2 MB.

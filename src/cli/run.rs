@@ -8,14 +8,13 @@ use crate::cli::args::given::Given;
 use crate::cli::output::{CommandError, counted, print_message};
 use crate::cli::scenarios;
 use crate::cli::service::{ServiceArgs, to_scenario};
-use crate::cluster::settings::Origin;
-use crate::daemon::DaemonError;
-use crate::daemon::clock::Speed;
-use crate::daemon::metadata::ClusterMetadata;
-use crate::daemon::recovery::{self, Overrides};
-use crate::daemon::registration::Registration;
-use crate::daemon::stored_settings;
-use crate::placement::balance::BalancePolicy;
+use crate::driver::balance::BalancePolicy;
+use crate::runtime::clock::Speed;
+use crate::runtime::metadata::ClusterMetadata;
+use crate::runtime::recovery::{self, Overrides};
+use crate::runtime::registration::Registration;
+use crate::runtime::{DaemonError, stored_settings};
+use crate::sim::settings::Origin;
 
 /// Run a simulated cluster that grants and renews leases
 ///

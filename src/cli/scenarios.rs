@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::cli::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::cli::output::{self, CommandError, Context};
-use crate::cluster::scenario::Scenario;
-use crate::cluster::settings::{FileError, Origin, SettingsFile};
+use crate::sim::scenario::Scenario;
+use crate::sim::settings::{FileError, Origin, SettingsFile};
 
 macro_rules! built_in {
     ($($name:literal)*) => {

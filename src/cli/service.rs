@@ -18,21 +18,21 @@ use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, Context, print_message, wrapped_list};
 use crate::cli::query::ensure_restored;
 use crate::cli::signals::Signals;
-use crate::cluster::scenario::{Layout, Scenario};
-use crate::cluster::settings::{KEYS, Origin, Persistence, Settings};
-use crate::daemon::DaemonError;
-use crate::daemon::clock::Speed;
-use crate::daemon::commands::{self, Command, CommandQueue};
-use crate::daemon::event_loop::EventLoop;
-use crate::daemon::metadata::ClusterMetadata;
-use crate::daemon::recovery::{self, Instance, Recovered, StoreKind, store_path};
-use crate::daemon::state_machine::StateMachine;
-use crate::daemon::store_client::OpenStore;
-use crate::daemon::stored_settings::{self, UNKNOWN_RETENTION};
-use crate::daemon::view::{Status, View};
 use crate::metastorage::faulty::StoreFaults;
+use crate::runtime::DaemonError;
+use crate::runtime::clock::Speed;
+use crate::runtime::commands::{self, Command, CommandQueue};
+use crate::runtime::event_loop::EventLoop;
+use crate::runtime::metadata::ClusterMetadata;
+use crate::runtime::recovery::{self, Instance, Recovered, StoreKind, store_path};
+use crate::runtime::state_machine::StateMachine;
+use crate::runtime::store_client::OpenStore;
+use crate::runtime::stored_settings::{self, UNKNOWN_RETENTION};
+use crate::runtime::view::{Status, View};
 use crate::server::auth::Access;
 use crate::server::{Service, serve};
+use crate::sim::scenario::{Layout, Scenario};
+use crate::sim::settings::{KEYS, Origin, Persistence, Settings};
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]

@@ -15,12 +15,12 @@ use crate::cli::output::{
     print_message, warn,
 };
 use crate::cli::signals::{EndSignal, Signals};
-use crate::daemon::clock::{Speed, monotonic as now};
-use crate::daemon::recovery::{self, StoreKind};
 use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use crate::model::workload::RENEWAL_INTERVAL_MS;
-use crate::placement::record::renewals::{QuietRenewals, RenewalError, make_batch};
+use crate::records::renewals::{QuietRenewals, RenewalError, make_batch};
+use crate::runtime::clock::{Speed, monotonic as now};
+use crate::runtime::recovery::{self, StoreKind};
 
 /// Ends a fast measurement early. A store keeps all written data until it is compacted.
 const MAX_WRITTEN_BYTES: u64 = 8 << 20;

@@ -1,5 +1,7 @@
 //! Sizes of the parts of an encoded batch, and an estimate of the minimum size of a batch.
 
+use std::collections::BTreeMap;
+
 use crate::codec::columnar::{self, MAX_START_OFFSET};
 use crate::codec::compact::{self, HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION};
 use crate::codec::format::{DecodeError, Decoded, Format};
@@ -8,7 +10,6 @@ use crate::codec::{decode, decode_as};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::row::Row;
-use crate::model::sorted::SortedMap;
 
 pub use crate::codec::format::Purpose;
 
@@ -32,7 +33,7 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
     let mut counter = SizeCounter {
         reader: Reader::new(bytes),
         counted: 0,
-        sizes: SortedMap::new(),
+        sizes: BTreeMap::new(),
     };
     match decoded.format {
         Format::Naive => counter.count_naive()?,
@@ -61,14 +62,14 @@ struct SizeCounter<'a> {
     reader: Reader<'a>,
     /// Number of bytes counted so far.
     counted: usize,
-    sizes: SortedMap<Purpose, usize>,
+    sizes: BTreeMap<Purpose, usize>,
 }
 
 impl SizeCounter<'_> {
     /// Counts the bytes that were read since the last call.
     fn add(&mut self, purpose: Purpose) {
         let end = self.reader.offset();
-        *self.sizes.get_or_default(purpose) += end - self.counted;
+        *self.sizes.entry(purpose).or_default() += end - self.counted;
         self.counted = end;
     }
 

@@ -3,9 +3,10 @@
 //! A node is up from its first heartbeat that shows that it has the driver's time. It is down when there was no such
 //! heartbeat for the detection time, when it announces its end, or when another process connects under its name.
 
+use std::collections::BTreeMap;
+
 use crate::exchange::message::NodeStatus;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::sorted::SortedMap;
 
 /// The latest incarnation of a node that has connected.
 #[derive(Clone, Copy, Debug)]
@@ -34,13 +35,13 @@ impl Member {
 /// The nodes that have connected to a driver.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    members: SortedMap<NodeName, Member>,
+    members: BTreeMap<NodeName, Member>,
     /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
 }
 
 impl Membership {
-    pub fn members(&self) -> &SortedMap<NodeName, Member> {
+    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
         &self.members
     }
 
@@ -79,7 +80,7 @@ impl Membership {
             status: None,
             heard_at: now,
         };
-        let member = self.members.get_or_insert_with(node.name.clone(), || new);
+        let member = self.members.entry(node.name.clone()).or_insert_with(|| new);
         if member.id != node.id {
             let Member {
                 id,

@@ -6,26 +6,90 @@
 //! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the bytes of
 //! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
 //! [`Endpoint::next_at`] names.
+//!
+//! # Where to look
+//!
+//! | question | place |
+//! |---|---|
+//! | Which line decides to renew a lease? | `renewal.rs`, `RenewalPlanner::is_renewal_due` |
+//! | What happens if the store's acknowledgement is lost? | `placement.rs`, `PlacementDriver::on_write_reply` |
+//! | Which node gets a new lease? | `negotiation.rs`, `choose_holder` |
+//! | How does a lease move in milliseconds? | `handover.rs` |
+//! | Which leases move because of even shares or a drain? | `shares.rs` |
+//! | When may a node serve a group? | `node/replica.rs`, `Replica::serves` |
+//! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
+//! | What if the store has lost leases? | `lost_leases.rs` |
+//! | When does a node that is up lose its leases? | `health.rs` |
+//! | When is an outage recorded, and with which cause? | `outages/detector.rs`; `Evidence::diagnose` in `outages/evidence.rs` |
+//! | How does Ignite's driver differ? | `catalog/rules.rs` |
+//! | What is stored, and under which conditions? | `records/mod.rs` |
+//!
+//! # One renewal
+//!
+//! ```text
+//! Input::Tick ─► PlacementDriver::renew ─► RenewalPlanner::plan    decides about each lease
+//!                 └► Output::Store ─► record::execute_request      writes the batch, if no other did
+//! Input::Reply ─► PlacementDriver::on_write_reply
+//!                 └► Output::Offers ─► Replica                     accepts a new lease
+//! store's watch ─► WatchDecoder ─► Replica                         applies the stored leases
+//! ```
+//!
+//! # Clocks
+//!
+//! | name | clock | purpose |
+//! |---|---|---|
+//! | `time` | hybrid logical clock, a [`HybridTimestamp`](crate::model::hlc::HybridTimestamp) | all that is stored or sent: starts and expirations of leases, heartbeats |
+//! | `now` | monotonic clock, milliseconds | time-outs and pauses of this process |
+//! | `physical` | the machine's clock, milliseconds since the Unix epoch. It can be wrong and step back | moves the hybrid clock forward, and shows which nodes have a wrong clock |
+//!
+//! **Cluster time** is what correct clocks show. The `time` of a correct process differs from it by at
+//! most the maximum skew.
+//!
+//! # Life of a lease
+//!
+//! ```text
+//! none ─grant─► granted ──accepted──► published ──prolong──► published (same start, later expiration)
+//!               │ exp = start + 120 s   │ exp = time + 5 s       │
+//!               │                       │                        ├─ stop prolongation ─► denied (keeps its expiration)
+//!               └─ declined/cancelled ──┴────────── expired ◄────┘
+//!                         └► a new lease, new start, maybe another holder
+//! ```
 
+pub mod balance;
 pub mod clock;
+mod grants;
+mod handover;
+mod health;
+pub mod leadership;
+mod leases;
+pub mod lost_leases;
 pub mod membership;
+pub mod messages;
+pub mod negotiation;
+pub mod placement;
+mod renewal;
+mod requests;
+mod shares;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use crate::driver::clock::{ClockState, DriverClock};
+use crate::driver::lost_leases::Members;
 use crate::driver::membership::{Member, Membership};
+use crate::driver::messages::{ClockReadings, DriverEvent, Input, Output};
+use crate::driver::placement::PlacementDriver;
 use crate::exchange::config::ConnectionConfig;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::driver_connection::StoredLeases;
 use crate::exchange::endpoint::{ConnectionId, Endpoint};
 use crate::exchange::message::{Heartbeat, NodeMessage, Offer};
 use crate::model::ids::{Incarnation, NodeName};
-use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::timings::{MICROS_PER_MILLI, Timings};
 use crate::model::topology::{ReaderVersion, Topology};
-use crate::placement::driver::PlacementDriver;
-use crate::placement::lost_leases::Members;
-use crate::placement::messages::{ClockReadings, DriverEvent, Input, Output, StoreReply};
+use crate::records::request::StoreReply;
 
 /// Maximum number of nodes of a cluster.
 pub const MAX_NODES: usize = 1_000;
@@ -112,7 +176,7 @@ pub struct Driver {
     /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
     is_reported_wrong: bool,
     /// Connections with bytes to send.
-    ready: SortedSet<ConnectionId>,
+    ready: BTreeSet<ConnectionId>,
 }
 
 impl Driver {
@@ -131,7 +195,7 @@ impl Driver {
             clocks: None,
             measured_from: 0,
             is_reported_wrong: false,
-            ready: SortedSet::new(),
+            ready: BTreeSet::new(),
         };
         driver.update_members();
         driver
@@ -148,7 +212,7 @@ impl Driver {
     }
 
     /// The nodes that have connected.
-    pub fn members(&self) -> &SortedMap<NodeName, Member> {
+    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
         self.membership.members()
     }
 

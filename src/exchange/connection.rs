@@ -1,6 +1,6 @@
 //! What both sides of a connection share: packets, heartbeats, time-outs and batching.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -12,7 +12,6 @@ use crate::exchange::packet::{
     HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
 };
 use crate::exchange::stats::{Direction, PacketStats};
-use crate::model::sorted::SortedMap;
 
 /// Bytes that a new body has room for. A heartbeat, the most frequent packet, fits.
 const INITIAL_BODY_CAPACITY: usize = 128;
@@ -48,7 +47,7 @@ pub(crate) struct Connection {
     pub last_received_at: u64,
     /// The latest timestamp that the peer has confirmed to have read, and when this was received.
     peer_read: (u64, u64),
-    pub traffic: SortedMap<(Direction, PacketKind, Compression), PacketStats>,
+    pub traffic: BTreeMap<(Direction, PacketKind, Compression), PacketStats>,
 }
 
 impl Connection {
@@ -73,7 +72,7 @@ impl Connection {
             next_heartbeat_at: now,
             last_received_at: now,
             peer_read: (0, now),
-            traffic: SortedMap::new(),
+            traffic: BTreeMap::new(),
         }
     }
 
@@ -118,7 +117,7 @@ impl Connection {
         stats: &PacketStats,
     ) {
         let label = (direction, kind, compression);
-        self.traffic.get_or_default(label).add(stats);
+        self.traffic.entry(label).or_default().add(stats);
     }
 
     /// Removes the next packet to send.

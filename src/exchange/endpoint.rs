@@ -1,5 +1,7 @@
 //! All connections of a driver's process to nodes.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::exchange::config::ConnectionConfig;
@@ -9,7 +11,6 @@ use crate::exchange::message::{Hello, NodeMessage, Offer};
 use crate::exchange::stats::{Label, Peer, PeerState, TrafficCounts};
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::Prepare;
-use crate::model::sorted::SortedMap;
 
 /// Time after which a sender whose connection is full checks its time-outs, microseconds.
 pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
@@ -27,13 +28,13 @@ pub struct Endpoint {
     /// Whether leases are sent: only the active driver does so.
     active: bool,
     latest: Option<PublishedLeases>,
-    connections: SortedMap<ConnectionId, DriverConnection>,
+    connections: BTreeMap<ConnectionId, DriverConnection>,
     /// Traffic of connections that were removed.
     closed_counts: TrafficCounts,
     /// All nodes that have ever connected.
-    peers: SortedMap<NodeName, Peer>,
+    peers: BTreeMap<NodeName, Peer>,
     /// The previous process of each node.
-    replaced: SortedMap<NodeName, NodeId>,
+    replaced: BTreeMap<NodeName, NodeId>,
 }
 
 impl Endpoint {
@@ -43,10 +44,10 @@ impl Endpoint {
             config,
             active: false,
             latest: None,
-            connections: SortedMap::new(),
+            connections: BTreeMap::new(),
             closed_counts: TrafficCounts::default(),
-            peers: SortedMap::new(),
-            replaced: SortedMap::new(),
+            peers: BTreeMap::new(),
+            replaced: BTreeMap::new(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Statistics: the nodes that have connected, and the traffic by node, packet kind and compression.
 
+use std::collections::BTreeMap;
+
 use crate::exchange::compression::{Compression, Locality};
 use crate::exchange::packet::{PacketKind, Version, VersionRange};
 use crate::model::ids::{NodeId, NodeName};
-use crate::model::sorted::SortedMap;
 
 /// A node that has connected at least once.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,12 +121,12 @@ impl PacketStats {
 
 /// Traffic of a process by label. Counts never decrease, also after a peer has disconnected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct TrafficCounts(SortedMap<Label, PacketStats>);
+pub struct TrafficCounts(BTreeMap<Label, PacketStats>);
 
 impl TrafficCounts {
     /// Adds to the counts of a label.
     pub fn add(&mut self, label: Label, stats: &PacketStats) {
-        self.0.get_or_default(label).add(stats);
+        self.0.entry(label).or_default().add(stats);
     }
 
     /// Adds all counts of another process or connection.

@@ -9,8 +9,8 @@ use crate::metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupSet;
 use crate::model::hlc::HybridTimestamp;
-use crate::placement::messages::{Cause, RecordKind};
-use crate::placement::record::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
+use crate::records::request::{Cause, RecordKind};
+use crate::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 
 /// The estimated lease interval is a multiple of this.
 const INTERVAL_STEP_MS: u64 = 100;

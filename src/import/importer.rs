@@ -7,11 +7,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::cluster::scenario::Scenario;
 use crate::codec::{self, Decoded, Format};
 use crate::counted::{count, counted};
-use crate::daemon::imported::{ImportedCluster, PackedAssignments};
-use crate::daemon::recovery::load_initial_state;
 use crate::import::dump::{self, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
 use crate::import::history::History;
 use crate::import::metadata;
@@ -25,6 +22,9 @@ use crate::model::ids::{GroupId, GroupKind};
 use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
+use crate::runtime::imported::{ImportedCluster, PackedAssignments};
+use crate::runtime::recovery::load_initial_state;
+use crate::sim::scenario::Scenario;
 
 /// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
 pub const MAX_BATCH_BYTES: u64 = 60 << 20;

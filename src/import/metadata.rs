@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::catalog::Objects;
-use crate::daemon::metadata::{ClusterMetadata, ObjectRange, leased_objects};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::ids::{GroupKind, Incarnation, NodeId};
 use crate::model::topology::Assignments;
+use crate::runtime::metadata::{ClusterMetadata, ObjectRange, leased_objects};
+use crate::sim::cluster::catalog::Objects;
 
 const SEED: u64 = 1;
 

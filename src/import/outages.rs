@@ -4,16 +4,16 @@
 //! each tick during a pending write, Ignite's driver sends another one, which fails. So a batch was stored no earlier than
 //! the last of the failed invokes that follow it at each tick.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupSet;
-use crate::model::sorted::SortedMap;
 use crate::model::timings::Timings;
 use crate::model::topology::Assignments;
-use crate::placement::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
-use crate::placement::record::outages::{self, MAX_OUTAGES};
+use crate::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
+use crate::records::outages::{self, MAX_OUTAGES};
 
 /// The outages of a dump. Times are milliseconds since the Unix epoch.
 pub(super) struct DumpOutages {
@@ -29,7 +29,7 @@ pub(super) struct DumpOutages {
     pub unknown_periods: u64,
     /// The groups whose assignment was deleted.
     pub dropped: GroupSet,
-    records: SortedMap<u64, Arc<OutageRecord>>,
+    records: BTreeMap<u64, Arc<OutageRecord>>,
 }
 
 struct LastBatch {
@@ -49,7 +49,7 @@ impl DumpOutages {
             has_gap: false,
             unknown_periods: 0,
             dropped: GroupSet::default(),
-            records: SortedMap::new(),
+            records: BTreeMap::new(),
         }
     }
 

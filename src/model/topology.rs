@@ -1,6 +1,7 @@
 //! The nodes and drivers that are up, the stored formats that they can read, and the replicas of
 //! groups.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,18 +10,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::group_map::GroupMap;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::sorted::SortedMap;
 
 /// The nodes and drivers that are up.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
-    nodes: SortedMap<NodeName, (NodeId, ReaderVersion)>,
+    nodes: BTreeMap<NodeName, (NodeId, ReaderVersion)>,
     /// The same nodes, for searches. A driver needs several for each lease that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
-    drivers: SortedMap<NodeName, ReaderVersion>,
+    drivers: BTreeMap<NodeName, ReaderVersion>,
     /// Nodes that are not up, because they have announced their end.
-    leaving: SortedMap<NodeName, NodeId>,
+    leaving: BTreeMap<NodeName, NodeId>,
 }
 
 impl Topology {

@@ -12,8 +12,12 @@
 //! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
 
 pub mod clock;
+pub mod load_meter;
+pub mod pause;
+pub mod replica;
 mod stale;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,13 +36,12 @@ use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
     Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
 };
-use crate::model::sorted::SortedMap;
 use crate::model::timings::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
 use crate::node::clock::{ClusterClock, Sample, WallClockSteps};
+use crate::node::load_meter::LoadMeter;
+use crate::node::pause::PauseDetector;
+use crate::node::replica::{DelayedInputs, Input, Output, Replica};
 use crate::node::stale::StaleLeases;
-use crate::placement::load_meter::LoadMeter;
-use crate::placement::outages::PauseDetector;
-use crate::placement::replica::{DelayedInputs, Input, Output, Replica};
 use crate::sketch::statistics::KeySnapshot;
 
 /// Time until the node connects to a driver again, microseconds.
@@ -135,7 +138,7 @@ struct HeldLeases {
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
-    timers: SortedMap<(u64, u64), Vec<Input>>,
+    timers: BTreeMap<(u64, u64), Vec<Input>>,
     timer_count: u64,
     /// Number of served groups, and the cluster time in milliseconds until which that number holds.
     served: (u64, u64),
@@ -465,7 +468,7 @@ impl Node {
                 stale: StaleLeases::default(),
                 welcome,
                 clock,
-                timers: SortedMap::new(),
+                timers: BTreeMap::new(),
                 timer_count: 0,
                 served: (0, 0),
             }

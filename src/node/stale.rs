@@ -1,13 +1,13 @@
 //! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a successor.
 //!
-//! This is the node's part of the rule in [`lost_leases`](crate::placement::lost_leases).
+//! This is the node's part of the rule in [`lost_leases`](crate::driver::lost_leases).
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::lease::LeaseId;
-use crate::placement::replica::Replica;
+use crate::node::replica::Replica;
 
 /// The accepted leases that the node was not serving when the term changed.
 #[derive(Debug, Default)]

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
-use crate::cluster::scenario::{Action, Operation};
-use crate::placement::rules::Model;
+use crate::catalog::rules::Model;
 use crate::plan::trial::{HOUR, Trial, operation, step_clocks};
 use crate::sim::SimulationError;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
+use crate::sim::scenario::{Action, Operation};
 
 /// Length of a run with constant delays, in renewals.
 const RENEWALS: u64 = 12;

@@ -1,19 +1,19 @@
 //! [`Failure`]: a crash or a planned stop, and for how long partitions are not served after it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::scenario::{Action, Operation};
+use crate::catalog::rules::StoreMajority;
 use crate::model::ids::{GroupId, GroupKind, NodeName};
-use crate::model::sorted::SortedMap;
 use crate::model::topology::Assignment;
-use crate::placement::rules::StoreMajority;
 use crate::plan::trial::{EndedOutages, Trial, operation};
 use crate::sim::SimulationError;
 use crate::sim::check::Budgets;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::scenario::{Action, Operation};
 
 /// Time until a crashed driver runs again.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
@@ -272,9 +272,11 @@ impl Failure {
 
 /// The node with the most leases, as a list for a [`Failure`].
 pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
-    let (leases, mut counts) = (&trial.state.leases, SortedMap::<_, usize>::new());
+    let (leases, mut counts) = (&trial.state.leases, BTreeMap::<_, usize>::new());
     for (node, count) in leases.lease_counts() {
-        *counts.get_or_default(leases.dictionary().name(node.name)) += count;
+        *counts
+            .entry(leases.dictionary().name(node.name))
+            .or_default() += count;
     }
     let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
     busiest.map(|(name, _)| name.clone()).into_iter().collect()

@@ -5,10 +5,10 @@
 
 use serde::Serialize;
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::scenario::Scenario;
 use crate::plan::trial::{HOUR, Trial};
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::measure::RunMetrics;
+use crate::sim::scenario::Scenario;
 
 /// A time that is subtracted from the lease interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

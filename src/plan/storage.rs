@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::scenario::Layout;
+use crate::catalog::storage_policy::StorageFormat;
 use crate::codec::delta::DeltaLog;
 use crate::codec::{self, Format, record};
 use crate::model::batch::LeaseBatch;
@@ -13,10 +13,10 @@ use crate::model::ids::GroupId;
 use crate::model::lease::LeaseId;
 use crate::model::row::Row;
 use crate::model::workload::SplitMix64;
-use crate::placement::record::{HEARTBEAT_KEY, SizeRow};
-use crate::placement::storage_policy::StorageFormat;
 use crate::plan::trial::Trial;
+use crate::records::{HEARTBEAT_KEY, SizeRow};
 use crate::sim::measure::RunMetrics;
+use crate::sim::scenario::Layout;
 
 /// Milliseconds of a day.
 pub const DAY_MS: f64 = 86_400_000.0;

@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::model::timings::Timings;
 use crate::plan::cliffs::lapses_without_fault;
 use crate::plan::failures::{Failure, busiest_node};
@@ -12,6 +11,7 @@ use crate::plan::margin::Margin;
 use crate::plan::storage::bytes_per_day;
 use crate::plan::trial::Trial;
 use crate::sim::SimulationError;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 
 const DEFAULT_STEPS: u32 = 8;
 const MAX_STEPS: u32 = 32;

@@ -1,15 +1,11 @@
 //! [`Trial`]: a cluster in its steady state, and simulated runs of it with faults.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::Cluster;
-use crate::cluster::catalog::Catalog;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::ClusterEvent;
-use crate::cluster::scenario::{
-    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreSettings,
-};
+use crate::driver::balance::{BalanceConfig, BalancePolicy};
+use crate::driver::messages::DriverEvent;
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate};
@@ -17,11 +13,15 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
 use crate::model::workload::SplitMix64;
-use crate::placement::balance::{BalanceConfig, BalancePolicy};
-use crate::placement::messages::DriverEvent;
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::catalog::Catalog;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::ClusterEvent;
 use crate::sim::measure::{MetricsCollector, RunMetrics};
+use crate::sim::scenario::{
+    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreSettings,
+};
 use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
 
 /// Length of runs whose result depends on random delays or losses.
@@ -270,7 +270,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
             leases: LeaseBatch::default(),
             time: HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI),
         });
-    let ids: SortedMap<_, _> = names.iter().zip(&state.node_ids).collect();
+    let ids: BTreeMap<_, _> = names.iter().zip(&state.node_ids).collect();
     let mut catalog = Catalog::new(
         scenario.seed,
         names.clone(),
@@ -282,7 +282,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
 
     let now = state.time.physical();
     let max_age_ms = age.as_millis().min(now.into()) as u64;
-    let starts: SortedMap<_, _> = state
+    let starts: BTreeMap<_, _> = state
         .objects
         .keys()
         .map(|object| (object, now - random.below(max_age_ms + 1)))

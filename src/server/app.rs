@@ -16,8 +16,8 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::codec::{self, Format};
-use crate::daemon::commands::CommandQueue;
-use crate::daemon::view::View;
+use crate::runtime::commands::CommandQueue;
+use crate::runtime::view::View;
 use crate::server::api::Formats;
 use crate::server::auth::Access;
 use crate::server::extract::{ApiError, Json};

@@ -15,8 +15,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
 
-use crate::daemon::sockets::CONNECT_PATH;
-use crate::daemon::tls::Tls;
+use crate::runtime::sockets::CONNECT_PATH;
+use crate::runtime::tls::Tls;
 use crate::server::extract::ApiError;
 
 /// Authentication and permissions of a server.

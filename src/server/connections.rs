@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutWriter;
 use tracing::{debug, warn};
 
-use crate::daemon::tls::Tls;
+use crate::runtime::tls::Tls;
 use crate::server::app::ShutdownSignal;
 
 /// Connections at the same time, without those that have [released](ConnectionSlot::release) their slot.

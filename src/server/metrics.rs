@@ -16,12 +16,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::daemon::node::handle::NodeSummary;
-use crate::daemon::recovery::store_path;
-use crate::daemon::view::{Exchange, View};
 use crate::exchange::stats::{Direction, Peer, PeerState};
 use crate::metastorage::sled::{disk_size, free_space};
 use crate::model::lease::LeaseState;
+use crate::runtime::node::handle::NodeSummary;
+use crate::runtime::recovery::store_path;
+use crate::runtime::view::{Exchange, View};
 use crate::server::api::load::node_costs;
 use crate::server::api::{CountEntry, Formats, TrafficTotals};
 use crate::server::app::App;

@@ -1,7 +1,7 @@
 //! HTTP server of `leasehold run` and `leasehold driver`, and of a node process ([`node`]).
 //!
-//! Handlers read the cluster from the [`View`](crate::daemon::view::View) and change it through the
-//! [`CommandQueue`](crate::daemon::commands::CommandQueue). docs/HTTP.md describes the routes for people,
+//! Handlers read the cluster from the [`View`](crate::runtime::view::View) and change it through the
+//! [`CommandQueue`](crate::runtime::commands::CommandQueue). docs/HTTP.md describes the routes for people,
 //! `openapi.json` for programs.
 
 pub mod api;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use crate::daemon::sockets::CLOSE_TIMEOUT;
+use crate::runtime::sockets::CLOSE_TIMEOUT;
 use crate::server::app::{App, MAX_NODE_CONNECTIONS, ShutdownSignal};
 use crate::server::connections::serve_connections;
 

@@ -16,13 +16,13 @@ use axum::routing::{get, post};
 use serde::Deserialize;
 use tokio::net::TcpListener;
 
-use crate::daemon::clock::uptime;
-use crate::daemon::node::handle::NodeHandle;
-use crate::daemon::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
-use crate::daemon::view::MAX_STALL;
 use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
+use crate::runtime::clock::uptime;
+use crate::runtime::node::handle::NodeHandle;
+use crate::runtime::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
+use crate::runtime::view::MAX_STALL;
 use crate::server::api::load::WindowParameters;
 use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;

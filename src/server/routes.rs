@@ -14,11 +14,10 @@ use serde_json::json;
 use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
-use crate::cluster::members::NodeCommand;
-use crate::daemon::sockets::CONNECT_PATH;
-use crate::daemon::view::{Status, View};
-use crate::placement::record::outages::OutageList;
-use crate::placement::record::sizes::SizeReport;
+use crate::records::outages::OutageList;
+use crate::records::sizes::SizeReport;
+use crate::runtime::sockets::CONNECT_PATH;
+use crate::runtime::view::{Status, View};
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Route,
@@ -31,6 +30,7 @@ use crate::server::extract::ApiError;
 use crate::server::memory::{self, Accounted, MemoryBudget};
 use crate::server::openapi::{self, RouteMethod, reference};
 use crate::server::{dashboard, metrics};
+use crate::sim::cluster::members::NodeCommand;
 
 /// Largest request body, bytes. Some routes have their own limit.
 const MAX_BODY_BYTES: usize = 64 * 1024;

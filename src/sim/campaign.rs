@@ -1,6 +1,7 @@
 //! [`run`]: one checked run of a scenario. [`Campaign`]: runs of many seeds on several threads.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,13 +9,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use crate::cluster::context::Micros;
-use crate::cluster::scenario::{Action, Scenario};
 use crate::metastorage::store::{CrashableStore, StoreError};
-use crate::model::sorted::SortedMap;
 use crate::sim::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
+use crate::sim::cluster::context::Micros;
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::observer::Observer;
+use crate::sim::scenario::{Action, Scenario};
 use crate::sim::simulation::{Simulation, SimulationError};
 
 /// Creates an empty store for a run.
@@ -68,9 +68,9 @@ pub struct RunResult {
     /// Simulated time, microseconds.
     pub elapsed_us: Micros,
     /// Number of times that each operation was executed.
-    pub operations: SortedMap<Action, u64>,
+    pub operations: BTreeMap<Action, u64>,
     /// Number of checks of each invariant that could have failed.
-    pub checks: SortedMap<Invariant, u64>,
+    pub checks: BTreeMap<Invariant, u64>,
     /// For how much of the time with faults the checker has demanded service.
     pub partition_time: PartitionTime,
     /// What was not checked.
@@ -236,18 +236,18 @@ pub struct Summary {
     /// Combined hash of all traces. It does not depend on the order of the runs.
     pub trace_hash: u64,
     /// For each operation: the number of executions, and the number of runs with at least one.
-    pub operations: SortedMap<Action, (u64, u64)>,
+    pub operations: BTreeMap<Action, (u64, u64)>,
     /// For each invariant: the number of checks that could have failed, and the number of runs with
     /// at least one.
-    pub checks: SortedMap<Invariant, (u64, u64)>,
+    pub checks: BTreeMap<Invariant, (u64, u64)>,
     /// For how much of the time with faults the checker has demanded service.
     pub partition_time: PartitionTime,
     /// What was not checked, and in how many seeds.
-    pub omissions: SortedMap<Omission, u64>,
+    pub omissions: BTreeMap<Omission, u64>,
     /// Measured values.
     pub measures: RunMetrics,
     /// The totals of each run, by seed.
-    pub totals: SortedMap<u64, RunTotals>,
+    pub totals: BTreeMap<u64, RunTotals>,
     /// Of the runs with a violation, the one with the lowest seed.
     pub failed: Option<RunResult>,
 }
@@ -269,7 +269,7 @@ impl Summary {
         self.seeds += 1;
         self.events += result.events;
         for omission in &result.omissions {
-            *self.omissions.get_or_default(*omission) += 1;
+            *self.omissions.entry(*omission).or_default() += 1;
         }
         self.partition_time.total_ms += result.partition_time.total_ms;
         self.partition_time.demanded_ms += result.partition_time.demanded_ms;
@@ -277,12 +277,12 @@ impl Summary {
         let rotated = result.trace_hash.rotate_left((result.seed % 64) as u32);
         self.trace_hash = self.trace_hash.wrapping_add(rotated);
         for (action, count) in result.operations.iter() {
-            let (times, runs) = self.operations.get_or_default(*action);
+            let (times, runs) = self.operations.entry(*action).or_default();
             *times += count;
             *runs += 1;
         }
         for (invariant, count) in result.checks.iter() {
-            let (times, runs) = self.checks.get_or_default(*invariant);
+            let (times, runs) = self.checks.entry(*invariant).or_default();
             *times += count;
             *runs += u64::from(*count > 0);
         }

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::cluster::scenario::{Expectation, Limit, Measure, Unit};
 use crate::sim::campaign::{RunTotals, Summary};
+use crate::sim::scenario::{Expectation, Limit, Measure, Unit};
 
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]

@@ -1,24 +1,23 @@
 //! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of one partition.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::Serialize;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros, micros};
-use crate::cluster::event::ClusterEvent;
-use crate::cluster::network::FaultKind;
-use crate::cluster::scenario::{Action, Process};
+use crate::driver::messages::DriverEvent;
 use crate::metastorage::store::Metastorage;
 use crate::model::diff::LeaseUpdate;
 use crate::model::duration::millis_text;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
 use crate::model::timings::MAX_DRIFT_PPM;
-use crate::placement::messages::DriverEvent;
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
+use crate::sim::cluster::event::ClusterEvent;
+use crate::sim::cluster::network::FaultKind;
 use crate::sim::observer::Observer;
+use crate::sim::scenario::{Action, Process};
 use crate::sim::transcript::format_time;
 
 /// Number of entries of the timeline that are kept.
@@ -45,7 +44,7 @@ pub struct Explanation {
     /// Whether the last entry is a renewal.
     is_renewal_last: bool,
     /// The token under which each node serves the group.
-    servers: SortedMap<usize, HybridTimestamp>,
+    servers: BTreeMap<usize, HybridTimestamp>,
     /// The lowest and the highest offset of a clock on which leases have expired, microseconds.
     offsets: Option<(i64, i64)>,
     max_skew_ms: u64,

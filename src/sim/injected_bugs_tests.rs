@@ -5,11 +5,11 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use crate::cluster::scenario::Scenario;
 use crate::injected_bugs::{Bug, enable_bug};
 use crate::metastorage::memory::MemoryStore;
 use crate::sim::campaign::{DEFAULT_SEEDS, RunResult, run};
 use crate::sim::check::Invariant;
+use crate::sim::scenario::Scenario;
 use crate::sim::shrink::{ShrinkResult, shrink};
 
 /// Maximum number of operations in a shortened schedule.

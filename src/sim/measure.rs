@@ -6,11 +6,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{ClusterEvent, Event, StoreCall};
-use crate::cluster::network::MessageCounts;
-use crate::cluster::scenario::Action;
+use crate::driver::messages::DriverEvent;
 use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate, earliest_prolonged_expiration};
@@ -18,12 +14,16 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
-use crate::model::sorted::SortedMap;
-use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
-use crate::placement::outages::Outage;
-use crate::placement::record::{BATCH_KEY, delta_key};
+use crate::outages::Outage;
+use crate::records::request::{StoreReply, StoreRequest};
+use crate::records::{BATCH_KEY, delta_key};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
+use crate::sim::cluster::network::MessageCounts;
 use crate::sim::observer::Observer;
 use crate::sim::outages::{OutageLog, OutageScore};
+use crate::sim::scenario::Action;
 use crate::sketch::statistics::KeySnapshot;
 
 /// The measured values of one run or of many.
@@ -51,7 +51,7 @@ pub struct RunMetrics {
     /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one,
     /// microseconds. Shorter than the time without a server if the holder has failed.
     pub lease_gaps: Distribution,
-    /// The [margin](crate::cluster::scenario::Scenario::margin_us) of each renewal, microseconds. 0 if it is negative,
+    /// The [margin](crate::sim::scenario::Scenario::margin_us) of each renewal, microseconds. 0 if it is negative,
     /// or if the renewal was missed.
     pub renewal_margins: Distribution,
     /// Number of renewals before the expiration, but without a margin. A holder with a fast clock
@@ -161,7 +161,7 @@ impl RunMetrics {
 pub struct MetricsCollector {
     metrics: RunMetrics,
     /// Number of times that each operation was executed.
-    pub(crate) operations: SortedMap<Action, u64>,
+    pub(crate) operations: BTreeMap<Action, u64>,
     /// Total time without a server of each group that was not served all the time, microseconds.
     unserved_per_group: GroupMap<Micros>,
     lease_gaps: LeaseGaps,
@@ -373,7 +373,7 @@ impl Observer for MetricsCollector {
                 metrics.first_refusal.get_or_insert_with(|| reason.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
-                *self.operations.get_or_default(operation.action) += 1;
+                *self.operations.entry(operation.action).or_default() += 1;
             }
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
@@ -443,7 +443,7 @@ fn to_micros(time: HybridTimestamp) -> Micros {
 #[derive(Debug, Default)]
 struct LoadWindow {
     window: u64,
-    loads: SortedMap<NodeName, u64>,
+    loads: BTreeMap<NodeName, u64>,
 }
 
 impl LoadWindow {

@@ -3,6 +3,8 @@
 //!
 //! | module | |
 //! |---|---|
+//! | [`cluster`] | the simulated processes and their network |
+//! | [`scenario`], [`settings`] | describe a cluster and its faults |
 //! | [`observer`] | [`Observer`]: receives every event of a simulation |
 //! | [`check`] | checks the invariants |
 //! | [`measure`] | measures unavailability, renewals, writes and load |
@@ -15,6 +17,7 @@
 
 pub mod campaign;
 pub mod check;
+pub mod cluster;
 pub mod expectations;
 pub mod explanation;
 #[cfg(test)]
@@ -22,6 +25,8 @@ mod injected_bugs_tests;
 pub mod measure;
 pub mod observer;
 pub mod outages;
+pub mod scenario;
+pub mod settings;
 pub mod shrink;
 mod simulation;
 pub mod transcript;

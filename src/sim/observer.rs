@@ -1,11 +1,11 @@
 //! [`Observer`]: receives every event of a simulation without influencing it.
 
-use crate::cluster::Cluster;
-use crate::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::diff::LeaseUpdate;
-use crate::placement::messages::StoreReply;
-use crate::placement::record::RecordError;
+use crate::records::RecordError;
+use crate::records::request::StoreReply;
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::sketch::statistics::KeySnapshot;
 
 /// Receives the events of a [`Simulation`](crate::Simulation): a [`MetricsCollector`](crate::MetricsCollector), a

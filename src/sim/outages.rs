@@ -3,14 +3,15 @@
 //! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both, so it can judge
 //! whether an outage was recorded and, in a run with a single fault, whether its cause fits that fault.
 
-use crate::cluster::Cluster;
-use crate::cluster::context::MICROS_PER_MILLI;
-use crate::cluster::event::ClusterEvent;
-use crate::cluster::scenario::Action;
-use crate::cluster::serving::UnservedPeriod;
-use crate::model::sorted::SortedMap;
-use crate::placement::messages::DriverEvent;
-use crate::placement::outages::{Outage, OutageCause, OutageDetector};
+use std::collections::BTreeMap;
+
+use crate::driver::messages::DriverEvent;
+use crate::outages::{Outage, OutageCause, OutageDetector};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::MICROS_PER_MILLI;
+use crate::sim::cluster::event::ClusterEvent;
+use crate::sim::cluster::serving::UnservedPeriod;
+use crate::sim::scenario::Action;
 
 /// A period counts as long if a group was not served for more than this time, microseconds.
 const LONG_US: u64 = 1_000_000;
@@ -30,7 +31,7 @@ pub struct OutageScore {
     pub without_operation: u64,
     /// For runs with a single operation: the number of long periods by that operation and by the recorded cause. The cause is
     /// `None` if the period is not listed.
-    pub causes: SortedMap<(Action, Option<OutageCause>), u64>,
+    pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
 }
 
 impl OutageScore {
@@ -42,7 +43,7 @@ impl OutageScore {
         self.spurious += other.spurious;
         self.without_operation += other.without_operation;
         for (key, count) in other.causes.iter() {
-            *self.causes.get_or_default(*key) += count;
+            *self.causes.entry(*key).or_default() += count;
         }
     }
 
@@ -102,7 +103,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
 /// Collects the recorded and the true outages of a run.
 #[derive(Debug, Default)]
 pub(super) struct OutageLog {
-    recorded: SortedMap<u64, Outage>,
+    recorded: BTreeMap<u64, Outage>,
     periods: Vec<UnservedPeriod>,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
@@ -194,7 +195,7 @@ impl OutageLog {
                     .healed_at()
                     .is_none_or(|healed_at| period.from < healed_at)
             {
-                *score.causes.get_or_default((action, cause)) += 1;
+                *score.causes.entry((action, cause)).or_default() += 1;
             }
         }
         // A process can crash when the faults end, without an operation.

@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::cluster::scenario::{Operation, Scenario};
 use crate::sim::campaign::{RunResult, StoreFactory, run};
 use crate::sim::check::{Invariant, Violation};
+use crate::sim::scenario::{Operation, Scenario};
 
 /// Number of seeds tried for each candidate.
 const SEEDS_PER_CANDIDATE: u64 = 3;

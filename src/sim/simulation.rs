@@ -8,10 +8,6 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use thiserror::Error;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{ClusterOutput, StoreCall};
-use crate::cluster::scenario::{InitialState, Scenario};
 use crate::codec::delta::DeltaLog;
 use crate::codec::naive_size;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
@@ -21,14 +17,17 @@ use crate::metastorage::store::{
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::sorted::SortedMap;
 use crate::model::topology::ReaderVersion;
-use crate::placement::messages::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
-use crate::placement::record::watch::WatchDecoder;
-use crate::placement::record::{
+use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
+use crate::records::watch::WatchDecoder;
+use crate::records::{
     self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, has_checksum,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{ClusterOutput, StoreCall};
 use crate::sim::observer::Observer;
+use crate::sim::scenario::{InitialState, Scenario};
 
 /// Start of simulated time: 2026-03-20 09:46:40 UTC, in microseconds since the Unix epoch.
 pub(crate) const START_TIME_US: Micros = 1_774_000_000_000_000;
@@ -87,14 +86,14 @@ impl Simulation {
             delta_log: DeltaLog::default(),
             batch,
             changed: Vec::new(),
-            done_until: SortedMap::new(),
+            done_until: BTreeMap::new(),
             record_kind: RecordKind::Full,
             format: storage.format,
             substitute: storage.substitute(reader),
             time,
             cause: Cause::default(),
         }));
-        let reply = record::execute_request(&*self.store, reader, request, None);
+        let reply = records::execute_request(&*self.store, reader, request, None);
         if let StoreReply::Unencodable(reason)
         | StoreReply::Unavailable(reason)
         | StoreReply::Unknown(reason) = reply
@@ -203,7 +202,7 @@ impl Simulation {
         let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
         let reply = match (corruption_seed, &call.request) {
             (Some(seed), StoreRequest::Read) => self.read_corrupted(seed, call.reader_version),
-            _ => record::execute_request(&*self.store, call.reader_version, call.request, None),
+            _ => records::execute_request(&*self.store, call.reader_version, call.request, None),
         };
         for observer in observers.iter_mut() {
             observer.on_reply(&self.cluster, &*self.store, &reply);
@@ -219,7 +218,7 @@ impl Simulation {
             ..StoreFaults::default()
         };
         let faulty = FaultyStore::new(self.store.clone(), faults, seed, has_checksum, |_| {});
-        record::execute_request(&faulty, reader_version, StoreRequest::Read, None)
+        records::execute_request(&faulty, reader_version, StoreRequest::Read, None)
     }
 
     /// Passes new events of the store's watch to the cluster, which receives them from time `at`
@@ -280,7 +279,7 @@ impl Simulation {
 
     /// The stored leases; `None` also if some of their keys are missing.
     fn read_leases(&self) -> Result<Option<StoredState>, ReadError> {
-        match record::read(&*self.store, None) {
+        match records::read(&*self.store, None) {
             Err(ReadError::Record(error)) if error.is_missing_key() => Ok(None),
             state => state,
         }
@@ -350,7 +349,7 @@ impl Simulation {
             delta_log: state.delta_log,
             batch,
             changed,
-            done_until: SortedMap::new(),
+            done_until: BTreeMap::new(),
             record_kind,
             format: storage.format,
             substitute: storage.substitute(state.required_version),
@@ -361,7 +360,7 @@ impl Simulation {
         };
         let latency = scenario.network.store_us;
         let request = StoreRequest::Write(Box::new(write));
-        let reply = record::execute_request(&*self.store, ReaderVersion::default(), request, None);
+        let reply = records::execute_request(&*self.store, ReaderVersion::default(), request, None);
         if let StoreReply::Written { revision, .. } = reply {
             for observer in observers.iter_mut() {
                 observer.on_concurrent_write(&self.cluster, &*self.store);

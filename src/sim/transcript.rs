@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{ClusterEvent, Event, StoreCall};
-use crate::cluster::scenario::{Process, ProcessSelector};
 use crate::driver::clock::ClockState;
+use crate::driver::messages::{DriverEvent, Input};
 use crate::metastorage::store::Metastorage;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::{GrantDecision, LeaseGrantedResponse};
-use crate::placement::messages::{
-    BatchWrite, DriverEvent, Input, RecordKind, StoreReply, StoreRequest,
-};
-use crate::placement::record::RecordError;
-use crate::placement::replica;
-use crate::placement::tracker::{TrackerEvent, tracker_events};
+use crate::model::tracker::{TrackerEvent, tracker_events};
+use crate::node::replica;
+use crate::records::RecordError;
+use crate::records::request::{BatchWrite, RecordKind, StoreReply, StoreRequest};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::sim::observer::Observer;
+use crate::sim::scenario::{Process, ProcessSelector};
 use crate::sim::simulation::START_TIME_US;
 
 /// Selects the events to print. Events that concern all processes and all groups are always

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use leasehold::internals::daemon::recovery::store_path;
 use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
 use leasehold::internals::metastorage::store::{Entry, Metastorage, Range};
-use leasehold::internals::placement::record::SIZE_PREFIX;
+use leasehold::internals::records::SIZE_PREFIX;
+use leasehold::internals::runtime::recovery::store_path;
 use serde_json::Value;
 
 use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};

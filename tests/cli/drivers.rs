@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::thread::JoinHandle;
 
-use leasehold::internals::daemon::view::Status;
 use leasehold::internals::model::ids::NodeId;
+use leasehold::internals::runtime::view::Status;
 
 use crate::support::etcd::Etcd;
 use crate::support::processes::{Instance, Node, start_run};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use leasehold::internals::daemon::view::Status;
+use leasehold::internals::runtime::view::Status;
 use serde_json::Value;
 
 use crate::check::{folder, json, stdout_of};

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::internals::daemon::view::Status;
+use leasehold::internals::runtime::view::Status;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

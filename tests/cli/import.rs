@@ -5,16 +5,17 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold::internals::codec::{Format, encode, record::decode_record};
-use leasehold::internals::daemon::imported::{ImportedCluster, PackedAssignments};
-use leasehold::internals::daemon::metadata::ClusterMetadata;
+use leasehold::internals::codec::record::decode_record;
+use leasehold::internals::codec::{Format, encode};
 use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::model::batch::LeaseBatch;
 use leasehold::internals::model::hlc::HybridTimestamp;
 use leasehold::internals::model::ids::{Incarnation, NodeId};
 use leasehold::internals::model::lease::Lease;
 use leasehold::internals::model::topology::{Assignment, Replica};
-use leasehold::internals::placement::record::BATCH_KEY;
+use leasehold::internals::records::BATCH_KEY;
+use leasehold::internals::runtime::imported::{ImportedCluster, PackedAssignments};
+use leasehold::internals::runtime::metadata::ClusterMetadata;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 

@@ -5,7 +5,7 @@ mod refusals;
 
 use std::time::Duration;
 
-use leasehold::internals::daemon::view::Status;
+use leasehold::internals::runtime::view::Status;
 use serde_json::Value;
 
 use crate::support::processes::{Instance, Node, are_leases_held};

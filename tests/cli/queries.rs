@@ -5,11 +5,11 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use leasehold::internals::daemon::recovery::{Instance, store_path};
-use leasehold::internals::daemon::view::{LeaseInfo, LiveEvent, View};
 use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::model::lease::Lease;
-use leasehold::internals::placement::record::{BATCH_KEY, SizeRow, size_range};
+use leasehold::internals::records::{BATCH_KEY, SizeRow, size_range};
+use leasehold::internals::runtime::recovery::{Instance, store_path};
+use leasehold::internals::runtime::view::{LeaseInfo, LiveEvent, View};
 use serde_json::Value;
 use tempfile::TempDir;
 

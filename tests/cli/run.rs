@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use leasehold::internals::daemon::recovery::{Instance, store_path};
-use leasehold::internals::daemon::view::Status;
 use leasehold::internals::metastorage::backup;
 use leasehold::internals::metastorage::sled::SledStore;
 use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::placement::record::{BATCH_KEY, SizeRow, decode_batch, size_range};
+use leasehold::internals::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
+use leasehold::internals::runtime::recovery::{Instance, store_path};
+use leasehold::internals::runtime::view::Status;
 
 use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
 

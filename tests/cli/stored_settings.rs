@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold::internals::daemon::metadata::ClusterMetadata;
-use leasehold::internals::daemon::recovery::store_path;
 use leasehold::internals::metastorage::sled::SledStore;
 use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::placement::record::size_range;
+use leasehold::internals::records::size_range;
+use leasehold::internals::runtime::metadata::ClusterMetadata;
+use leasehold::internals::runtime::recovery::store_path;
 use serde_json::{Value, json};
 
 use crate::check::{folder, json, leasehold, stdout_of, text};

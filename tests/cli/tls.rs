@@ -49,8 +49,8 @@ fn flags_name_the_missing_feature() {
 mod enabled {
     use std::net::TcpStream;
 
-    use leasehold::internals::daemon::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
-    use leasehold::internals::daemon::tls::{ClientNames, Tls, TlsFiles};
+    use leasehold::internals::runtime::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
+    use leasehold::internals::runtime::tls::{ClientNames, Tls, TlsFiles};
     use tempfile::TempDir;
 
     use super::*;

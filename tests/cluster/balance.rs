@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::internals::cluster::Cluster;
-use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::driver::balance::BalancePolicy;
 use leasehold::internals::model::diff::LeaseUpdate;
 use leasehold::internals::model::ids::GroupId;
-use leasehold::internals::placement::balance::BalancePolicy;
-use leasehold::internals::placement::tracker::{TrackerEvent, tracker_events};
+use leasehold::internals::model::tracker::{TrackerEvent, tracker_events};
 use leasehold::internals::sim::Observer;
 use leasehold::internals::sim::campaign::RunResult;
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::scenario::Scenario;
 use leasehold::internals::sketch::statistics::KeySnapshot;
 
 use crate::recorded_run::run_with;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::internals::cluster::scenario::{Action, Scenario};
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::sim::campaign::{Campaign, Summary};
 use leasehold::internals::sim::expectations::evaluate;
+use leasehold::internals::sim::scenario::{Action, Scenario};
 
 fn swarm() -> Scenario {
     Scenario::parse(include_str!("../../sims/swarm.toml")).unwrap()

@@ -3,12 +3,12 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use leasehold::internals::cluster::Cluster;
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::cluster::scenario::{Operation, Scenario};
-use leasehold::internals::placement::rules::Model;
+use leasehold::internals::catalog::rules::Model;
 use leasehold::internals::sim::Observer;
 use leasehold::internals::sim::check::Invariant;
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold::internals::sim::scenario::{Operation, Scenario};
 use leasehold::plan::storage::{Capacity, StorageForecast};
 use leasehold::plan::trial::Trial;
 use serde_json::Value;

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold::internals::cluster::scenario::Scenario;
 use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::placement::outages::OutageCause::{self, *};
+use leasehold::internals::outages::OutageCause::*;
+use leasehold::internals::outages::OutageCause::{self};
 use leasehold::internals::sim::campaign::Campaign;
 use leasehold::internals::sim::outages::OutageScore;
+use leasehold::internals::sim::scenario::Scenario;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_both_node_kinds};
 

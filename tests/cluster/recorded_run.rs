@@ -3,19 +3,19 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::internals::cluster::Cluster;
-use leasehold::internals::cluster::context::Micros;
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::{Metastorage, Revision};
 use leasehold::internals::model::diff::LeaseUpdate;
 use leasehold::internals::model::lease::{Lease, LoadReport};
-use leasehold::internals::placement::messages::DriverEvent;
-use leasehold::internals::placement::record::RecordError;
-use leasehold::internals::placement::tracker::{TrackerEvent, tracker_events};
+use leasehold::internals::model::tracker::{TrackerEvent, tracker_events};
+use leasehold::internals::records::RecordError;
 use leasehold::internals::sim::Observer;
 use leasehold::internals::sim::campaign::{self, RunResult};
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::cluster::context::Micros;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold::internals::sim::scenario::Scenario;
 use leasehold::internals::sketch::statistics::KeySnapshot;
 
 /// 20 groups on three nodes, two drivers, one minute, no faults.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::internals::cluster::scenario::Scenario;
 use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::placement::record::sizes::{self, SizeSummary};
-use leasehold::internals::placement::record::{SizeRow, size_range};
+use leasehold::internals::records::sizes::{self, SizeSummary};
+use leasehold::internals::records::{SizeRow, size_range};
 use leasehold::internals::sim::Simulation;
+use leasehold::internals::sim::scenario::Scenario;
 
 use crate::recorded_run::EventLog;
 

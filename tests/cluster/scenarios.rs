@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::cluster::scenario::Scenario;
 use leasehold::internals::model::topology::ReaderVersion;
-use leasehold::internals::placement::record::verify::verify;
+use leasehold::internals::records::verify::verify;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold::internals::sim::scenario::Scenario;
 
 use crate::recorded_run::{RecordedRun, run_scenario};
 

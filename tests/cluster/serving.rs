@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
-use leasehold::internals::cluster::Cluster;
-use leasehold::internals::cluster::event::Event;
-use leasehold::internals::cluster::scenario::Scenario;
+use leasehold::internals::catalog::rules::Model;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::model::ids::GroupId;
-use leasehold::internals::placement::rules::Model;
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::cluster::event::Event;
+use leasehold::internals::sim::scenario::Scenario;
 use leasehold::internals::sim::{Observer, campaign};
 
 use crate::recorded_run::{run_with, seconds};

@@ -19,9 +19,9 @@ use leasehold::internals::model::ids::GroupId;
 use leasehold::internals::model::lease::Request;
 use leasehold::internals::model::row::Row;
 use leasehold::internals::model::workload::Workload;
-use leasehold::internals::placement::messages::{Cause, RecordKind};
-use leasehold::internals::placement::record::sizes::{SizeSummary, SizeSums};
-use leasehold::internals::placement::record::{SizeRow, size_key};
+use leasehold::internals::records::request::{Cause, RecordKind};
+use leasehold::internals::records::sizes::{SizeSummary, SizeSums};
+use leasehold::internals::records::{SizeRow, size_key};
 use leasehold::internals::sketch::encoding::Encoding;
 use leasehold::internals::sketch::statistics::{KeyStatistics, StatisticsMode};
 

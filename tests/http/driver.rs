@@ -1,6 +1,6 @@
 //! The servers of `leasehold driver` and `leasehold node`.
 
-use leasehold::internals::daemon::sockets::CONNECT_PATH;
+use leasehold::internals::runtime::sockets::CONNECT_PATH;
 use serde_json::json;
 
 use crate::client::{assert_errors, call, get};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::internals::cluster::scenario::Action;
+use leasehold::internals::sim::scenario::Action;
 use serde_json::{Value, json};
 
 use crate::client::{call, get};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::daemon::clock::Speed;
-use leasehold::internals::daemon::metadata::ClusterMetadata;
-use leasehold::internals::daemon::store_client::OpenStore;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::mvcc::Limits;
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::metadata::ClusterMetadata;
+use leasehold::internals::runtime::store_client::OpenStore;
 use serde_json::{Value, json};
 
 use crate::client::{call, get};

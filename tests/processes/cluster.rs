@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{env, thread};
 
-use leasehold::internals::placement::outages::Outage;
-use leasehold::internals::placement::record::outages::OutageList;
+use leasehold::internals::outages::Outage;
+use leasehold::internals::records::outages::OutageList;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;

@@ -25,7 +25,7 @@ use std::env;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::placement::outages::OutageCause;
+use leasehold::internals::outages::OutageCause;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::internals::cluster::scenario::Scenario;
-use leasehold::internals::daemon::recovery::store_path;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
 use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
+use leasehold::internals::runtime::recovery::store_path;
+use leasehold::internals::sim::scenario::Scenario;
 use leasehold::internals::sim::{Observer, Simulation};
 
 use super::eventually;

@@ -1,12 +1,12 @@
 //! Sample traffic between a driver and two nodes.
 
-use leasehold::internals::daemon::view::View;
 use leasehold::internals::exchange::compression::{Compression, Locality};
-use leasehold::internals::exchange::packet::PacketKind;
-use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
-use leasehold::internals::exchange::stats::{Direction, Label, PacketStats, TrafficCounts};
-use leasehold::internals::exchange::stats::{Peer, PeerState};
+use leasehold::internals::exchange::packet::{PacketKind, SUPPORTED_VERSIONS, VersionRange};
+use leasehold::internals::exchange::stats::{
+    Direction, Label, PacketStats, Peer, PeerState, TrafficCounts,
+};
 use leasehold::internals::model::ids::NodeId;
+use leasehold::internals::runtime::view::View;
 
 /// `node7`, connected from another machine, and `node8`, disconnected, on this machine.
 pub fn peers(now: u64) -> Vec<Peer> {

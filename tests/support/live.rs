@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use leasehold::internals::cluster::scenario::Scenario;
-use leasehold::internals::daemon::clock::Speed;
-use leasehold::internals::daemon::commands::{self, CommandQueue};
-use leasehold::internals::daemon::event_loop::EventLoop;
-use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::internals::daemon::store_client::OpenStore;
-use leasehold::internals::daemon::view::{Status, View};
 use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::commands::{self, CommandQueue};
+use leasehold::internals::runtime::event_loop::EventLoop;
+use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
+use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold::internals::runtime::view::{Status, View};
 use leasehold::internals::server::auth::Access;
+use leasehold::internals::sim::scenario::Scenario;
 
 use super::eventually;
 use super::server::TestServer;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::daemon::view::NodeLoad;
-use leasehold::internals::daemon::view::{NodeStatus, View};
 use leasehold::internals::model::ids::{Incarnation, NodeId};
 use leasehold::internals::model::lease::window_at;
-use leasehold::internals::placement::load_meter::LoadMeter;
+use leasehold::internals::node::load_meter::LoadMeter;
+use leasehold::internals::runtime::view::{NodeLoad, NodeStatus, View};
 
 /// Total cost of the first two nodes in the last window.
 pub const COST: u64 = 900;

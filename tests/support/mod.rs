@@ -23,7 +23,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use leasehold::internals::daemon::recovery;
+use leasehold::internals::runtime::recovery;
 
 /// Longest wait for a process or a thread. Busy machines are slow.
 pub const TIMEOUT: Duration = Duration::from_secs(60);

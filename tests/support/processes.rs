@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use leasehold::internals::daemon::view::Status;
+use leasehold::internals::runtime::view::Status;
 use serde_json::{Value, json};
 
 use super::{RunningProcess, eventually, send_signal};

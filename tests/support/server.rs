@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use leasehold::internals::cluster::Cluster;
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::daemon::commands::CommandQueue;
-use leasehold::internals::daemon::view::{Status, View};
 use leasehold::internals::model::diff::LeaseUpdate;
+use leasehold::internals::runtime::commands::CommandQueue;
+use leasehold::internals::runtime::view::{Status, View};
 use leasehold::internals::server::auth::Access;
 use leasehold::internals::server::{Service, serve};
 use leasehold::internals::sim::Observer;
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 use tokio::sync::oneshot;
 
 use super::cluster;

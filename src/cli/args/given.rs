@@ -12,8 +12,8 @@ use crate::cli::args::settings::{COMMANDS, given_flags};
 use crate::cli::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::cli::output::CommandError;
 use crate::cli::scenarios;
-use crate::cluster::scenario::ScenarioError;
-use crate::cluster::settings::{FileError, Origin, OtherKey, Settings, SettingsFile};
+use crate::sim::scenario::ScenarioError;
+use crate::sim::settings::{FileError, Origin, OtherKey, Settings, SettingsFile};
 
 /// The settings that the user has given.
 #[derive(Clone, Debug, Default)]

@@ -15,11 +15,11 @@ use tokio::net::TcpListener;
 use crate::cli::args::tls::TlsArgs;
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::{CommandError, Context, warn};
-use crate::daemon::http_client::ServerUrl;
-use crate::daemon::sockets::host_name;
-use crate::daemon::tls::{Tls, TlsFiles};
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use crate::runtime::http_client::ServerUrl;
+use crate::runtime::sockets::host_name;
+use crate::runtime::tls::{Tls, TlsFiles};
 use crate::server::auth::Access;
 
 /// Default port of `leasehold run`.

@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::Value;
 
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
-use crate::cluster::settings::{Origin, Settings};
+use crate::sim::settings::{Origin, Settings};
 
 /// The commands that take settings.
 pub(crate) const COMMANDS: &[&str] = &["run", "driver", "check", "plan", "compare"];

@@ -12,11 +12,11 @@ use clap::Args;
 
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::CommandError;
-use crate::daemon::DaemonError;
-use crate::daemon::clock::Speed;
-use crate::daemon::recovery::{self, StoreKind};
 use crate::metastorage::etcd_options::{EtcdAddress, EtcdOptions, User};
 use crate::metastorage::store::Metastorage;
+use crate::runtime::DaemonError;
+use crate::runtime::clock::Speed;
+use crate::runtime::recovery::{self, StoreKind};
 
 /// The store that `leasehold run` writes to.
 #[derive(Debug, Args)]

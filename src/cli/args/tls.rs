@@ -6,8 +6,8 @@ use std::sync::Once;
 use clap::Args;
 
 use crate::cli::output::{CommandError, warn};
-use crate::daemon::http_client::{ServerUrl, ServerUrlError};
-use crate::daemon::tls::{Tls, TlsError, TlsFiles};
+use crate::runtime::http_client::{ServerUrl, ServerUrlError};
+use crate::runtime::tls::{Tls, TlsError, TlsFiles};
 
 /// Heading of these flags in the help.
 const HEADING: &str = "TLS";

@@ -1,9 +1,9 @@
 //! The results of a scenario's expectations as a table and as an error.
 
 use crate::cli::output::{CommandError, Table, bytes, count, precise_duration, warn};
-use crate::cluster::scenario::{Limit, Measure, Unit};
 use crate::sim::campaign::Summary;
 use crate::sim::expectations::ExpectationResult;
+use crate::sim::scenario::{Limit, Measure, Unit};
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
     if results.is_empty() {

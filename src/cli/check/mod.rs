@@ -25,16 +25,16 @@ use crate::cli::check::stores::SimulatedStore;
 use crate::cli::output::{self, CommandError, print_message, warn};
 use crate::cli::signals::EndSignal;
 use crate::cli::{live, scenarios};
-use crate::cluster::context::Micros;
-use crate::cluster::scenario::{Action, Operation, Scenario};
-use crate::cluster::settings::Origin;
 use crate::model::duration::duration_text;
 use crate::model::ids::GroupId;
 use crate::sim::campaign::{
     Campaign, DEFAULT_SEEDS, RunResult, Summary, run_duration, set_run_duration,
 };
 use crate::sim::check::Budgets;
+use crate::sim::cluster::context::Micros;
 use crate::sim::expectations::evaluate;
+use crate::sim::scenario::{Action, Operation, Scenario};
+use crate::sim::settings::Origin;
 use crate::sim::shrink::shrink;
 use crate::sim::transcript::Filter;
 

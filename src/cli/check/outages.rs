@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::cli::outage_table::outage_table;
 use crate::cli::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
-use crate::cluster::context::MICROS_PER_MILLI;
 use crate::sim::START_TIME_US;
 use crate::sim::campaign::Summary;
+use crate::sim::cluster::context::MICROS_PER_MILLI;
 use crate::sim::outages::{OutageScore, fits};
 
 /// Number of outages of a single run that are printed.

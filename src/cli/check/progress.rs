@@ -11,9 +11,9 @@ use crate::cli::live;
 use crate::cli::output::{
     CommandError, StatusLineGuard, count, counted, decimal, print_message, short_duration,
 };
-use crate::cluster::scenario::Scenario;
 use crate::sim::campaign::{Campaign, RunResult, StoreFactory, Summary, run};
 use crate::sim::explanation::Explanation;
+use crate::sim::scenario::Scenario;
 use crate::sim::transcript::{Filter, Transcript};
 
 /// Interval of progress lines if standard error is not a terminal.

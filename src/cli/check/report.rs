@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::catalog::rules::{Model, StoreMajority};
 use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
     wrapped_text,
 };
-use crate::cluster::scenario::{Action, Scenario};
-use crate::placement::rules::{Model, StoreMajority};
 use crate::sim::campaign::{RunResult, Summary};
 use crate::sim::check::{Invariant, Omission, Violation};
 use crate::sim::expectations::ExpectationResult;
 use crate::sim::explanation::{Entry, Explanation};
+use crate::sim::scenario::{Action, Scenario};
 use crate::sim::shrink::ShrinkResult;
 
 /// Settings and duration of a campaign.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use clap::ValueEnum;
 
 use crate::cli::output::CommandError;
-use crate::cluster::scenario::{Action, Scenario, ScenarioError};
 use crate::metastorage::memory::MemoryStore;
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::StoreError;
 use crate::sim::campaign::StoreFactory;
+use crate::sim::scenario::{Action, Scenario, ScenarioError};
 
 /// Value of `--store`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::catalog::rules::{Model, StoreMajority};
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
     Table, bytes, count, counted, decimal, short_duration, table, utc, wrapped_list,
 };
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::scenario::Layout;
 use crate::model::ids::NodeName;
-use crate::placement::rules::{Model, StoreMajority};
 use crate::plan::cliffs::{Cause, Cliff};
 use crate::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, Impact, largest_object};
 use crate::plan::margin::{Margin, Term};
 use crate::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
 use crate::plan::trial::Trial;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::scenario::Layout;
 
 /// No date is printed for a limit that is further away: 100 years.
 const MAX_DAYS: f64 = 36_525.0;

@@ -1,12 +1,12 @@
 //! The cells of a sweep as tables, JSON and CSV.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
 use crate::cli::output::{bytes, table};
 use crate::cli::plan::report::short_time;
-use crate::model::sorted::SortedSet;
 use crate::plan::sweep::{Cell, Setting, Sweep, Verdict};
 
 /// Number of columns of values that fit 80 characters. Further ones get another table.
@@ -33,7 +33,7 @@ pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {
 }
 
 /// The different reasons why cells are invalid.
-pub(crate) fn errors(cells: &[Cell]) -> SortedSet<&String> {
+pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
     cells
         .iter()
         .filter_map(|cell| cell.error.as_ref())

@@ -13,14 +13,14 @@ use crate::cli::output::{
 };
 use crate::cli::query::range::{PastTime, parse_past_time};
 use crate::cli::query::{Client, Source, SourceArgs, read_error, store_time};
-use crate::cluster::scenario::ProcessNames;
-use crate::daemon::view::LeaseInfo;
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::model::lease::LeaseState;
-use crate::placement::record;
-use crate::placement::record::sizes::BucketWidth;
+use crate::records;
+use crate::records::sizes::BucketWidth;
+use crate::runtime::view::LeaseInfo;
 use crate::server::api::{self, LeaseDetails, LeaseEntry};
+use crate::sim::scenario::ProcessNames;
 
 /// More leases are omitted on a terminal.
 const MAX_TERMINAL_ROWS: usize = 100;
@@ -225,7 +225,7 @@ fn read_one(
     group: GroupId,
     revision: Option<u64>,
 ) -> Result<LeaseDetails, CommandError> {
-    let state = record::read(store, revision).map_err(read_error)?;
+    let state = records::read(store, revision).map_err(read_error)?;
     let none = || match revision {
         None => CommandError::Failed(format!("{group} has no lease")),
         Some(revision) => {
@@ -244,7 +244,7 @@ fn read_all(
     holder: Option<&str>,
     at: Option<u64>,
 ) -> Result<api::Leases, CommandError> {
-    let state = record::read(store, at).map_err(read_error)?;
+    let state = records::read(store, at).map_err(read_error)?;
     if let (None, Some(at)) = (&state, at) {
         let why = format!("no batch is stored at or before revision {at}");
         return Err(CommandError::Failed(why));

@@ -14,11 +14,11 @@ use crate::cli::output::{
     write_json,
 };
 use crate::cli::query::{Client, InstanceArgs};
-use crate::cluster::{READ_COST, WRITE_COST};
 use crate::model::ids::ObjectId;
 use crate::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, Window,
 };
+use crate::sim::cluster::{READ_COST, WRITE_COST};
 use crate::sketch::key::MAX_KEY_LEN;
 use crate::sketch::quantiles::MAX_WEIGHT;
 use crate::sketch::split::WeightDistribution;

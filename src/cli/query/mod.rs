@@ -29,16 +29,16 @@ use crate::cli::args::store::EtcdSource;
 use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
 use crate::cli::output::CommandError;
-use crate::daemon::http_client::{
-    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
-};
-use crate::daemon::metadata::ClusterMetadata;
-use crate::daemon::recovery::{Instance, check_readable, store_path};
-use crate::daemon::tls::Tls;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
-use crate::placement::record::{HEARTBEAT_KEY, ReadError, decode_time};
+use crate::records::{HEARTBEAT_KEY, ReadError, decode_time};
+use crate::runtime::http_client::{
+    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
+};
+use crate::runtime::metadata::ClusterMetadata;
+use crate::runtime::recovery::{Instance, check_readable, store_path};
+use crate::runtime::tls::Tls;
 
 /// The default of `leasehold run --data`.
 const DEFAULT_DATA: &str = "leasehold-data";

@@ -14,12 +14,12 @@ use crate::cli::output::{
 };
 use crate::cli::query::traffic::Traffic;
 use crate::cli::query::{Client, InstanceArgs, percent_encode};
-use crate::cluster::members::{MemberState, NodeCommand, list_groups};
-use crate::cluster::scenario::Scenario;
-use crate::daemon::clock::monotonic;
-use crate::daemon::view::NodeStatus;
-use crate::placement::balance::BalancePolicy;
+use crate::driver::balance::BalancePolicy;
+use crate::runtime::clock::monotonic;
+use crate::runtime::view::NodeStatus;
 use crate::server::api;
+use crate::sim::cluster::members::{MemberState, NodeCommand, list_groups};
+use crate::sim::scenario::Scenario;
 
 /// How often the progress is fetched.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -371,7 +371,7 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::cli::output::assert_fits_80_columns;
-    use crate::daemon::view::KeptLeases;
+    use crate::runtime::view::KeptLeases;
 
     fn node(name: &str, state: &str, membership: MemberState, leases: u64) -> NodeStatus {
         NodeStatus {

@@ -1,5 +1,6 @@
 //! `leasehold outages`: lists the recorded outages, or explains one.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
@@ -12,12 +13,11 @@ use crate::cli::output::{
 use crate::cli::query::leases::has_lease;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs, read_error};
-use crate::cluster::scenario::ProcessNames;
 use crate::model::ids::GroupSelection;
-use crate::model::sorted::SortedMap;
-use crate::placement::outages::Outage;
-use crate::placement::record::outages::{self, OutageFilter, OutageList};
+use crate::outages::Outage;
+use crate::records::outages::{self, OutageFilter, OutageList};
 use crate::server::api::OutageDetails;
+use crate::sim::scenario::ProcessNames;
 
 /// Number of tables and zones that `--explain` names without `--json`.
 const MAX_TABLES: usize = 12;
@@ -177,9 +177,9 @@ fn summarize(outages: &[Outage], now: u64) -> String {
         longest.number,
         marked_duration(longest, now),
     );
-    let mut causes = SortedMap::<_, u64>::new();
+    let mut causes = BTreeMap::<_, u64>::new();
     for outage in outages {
-        *causes.get_or_default(outage.cause) += 1;
+        *causes.entry(outage.cause).or_default() += 1;
     }
     if causes.len() < outages.len() {
         let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));
@@ -240,7 +240,7 @@ fn explain(details: &OutageDetails, now: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::outages::OutageCause;
+    use crate::outages::OutageCause;
 
     #[test]
     fn total_counts_overlapping_outages_once() {

@@ -6,9 +6,10 @@ use std::path::Path;
 use crate::cli::output::{CommandError, Context, print_with, write_json};
 use crate::cli::query::{Client, Source, open_data, read_error};
 use crate::codec::delta::{DeltaFrame, DeltaLog};
-use crate::codec::{is_delta, record::decode_record};
+use crate::codec::is_delta;
+use crate::codec::record::decode_record;
 use crate::metastorage::store::Revision;
-use crate::placement::record;
+use crate::records;
 
 /// The last record at a revision.
 pub(crate) struct StoredRecord {
@@ -30,7 +31,7 @@ pub(crate) fn read_last_record(
         Source::Instance(client) => return fetch_last_record(&client, revision),
         Source::Store(store) => store,
     };
-    let last = record::read_last_record(&*store, revision).map_err(read_error)?;
+    let last = records::read_last_record(&*store, revision).map_err(read_error)?;
     let last = last.ok_or_else(|| no_batch_error(data, revision))?;
     Ok(StoredRecord {
         revision: last.entry.mod_revision,
@@ -45,7 +46,7 @@ pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<()
     let client = match open_data(data)? {
         Source::Instance(client) => client,
         Source::Store(store) => {
-            let state = record::read(&*store, revision).map_err(read_error)?;
+            let state = records::read(&*store, revision).map_err(read_error)?;
             let state = state.ok_or_else(|| no_batch_error(data, revision))?;
             let mut leases = state.delta_log.batch().leases();
             return print_with(|out| leases.try_for_each(|lease| write_json(out, &lease)));

@@ -1,5 +1,6 @@
 //! `leasehold nodes traffic`: prints connections and traffic between driver and nodes.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use clap::{Args, ValueEnum};
@@ -8,7 +9,6 @@ use crate::cli::output::{
     CommandError, Table, bytes, count, counted, decimal, print_with, relative_time, write_json,
 };
 use crate::cli::query::Client;
-use crate::model::sorted::SortedMap;
 use crate::server::api::{CountEntry, ExchangeStatus, TrafficSummary, TrafficTotals};
 
 /// Show connections and traffic between a placement driver and its node processes
@@ -130,11 +130,11 @@ fn print_counts(
         GroupBy::Kind => "kind",
         GroupBy::Method => "method",
     };
-    let mut groups: SortedMap<_, Vec<TrafficTotals>> = SortedMap::new();
+    let mut groups: BTreeMap<_, Vec<TrafficTotals>> = BTreeMap::new();
     for entry in counts {
         // `false` sorts first: sent before received.
         let received = entry.direction != "sent";
-        let group = groups.get_or_default((received, by.key(entry)));
+        let group = groups.entry((received, by.key(entry))).or_default();
         group.push(entry.traffic);
     }
     let rows = groups.into_iter().map(|((received, group), all)| {

@@ -6,11 +6,11 @@ use clap::Args;
 
 use crate::cli::output::{CommandError, count, counted, print_with, write_json};
 use crate::cli::query::{DataArgs, OpenStoreError};
-use crate::daemon::metadata::ClusterMetadata;
 use crate::metastorage::store::Metastorage;
 use crate::model::duration::parse_millis;
 use crate::model::timings::Timings;
-use crate::placement::record::verify::{Finding, VerifyReport, verify};
+use crate::records::verify::{Finding, VerifyReport, verify};
+use crate::runtime::metadata::ClusterMetadata;
 
 /// Check all stored data for damage
 ///

@@ -6,14 +6,14 @@ use hyper::StatusCode;
 use tokio::time::timeout;
 
 use crate::cli::output::{CommandError, warn};
-use crate::daemon::http_client::{HttpClient, HttpError, ServerUrl, read_body};
-use crate::daemon::node::statistics::REQUESTS;
 use crate::exchange::chunk::{ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::compression::Compression;
 use crate::exchange::message::{Encoded, Encoding};
 use crate::exchange::partition_writer::Delivery;
 use crate::exchange::stats::PacketStats;
 use crate::model::ids::NodeName;
+use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
+use crate::runtime::node::statistics::REQUESTS;
 
 /// Time after which a chunk has no reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -30,7 +30,6 @@ use crate::cli::query::Client;
 use crate::cli::replay::destination::Destination;
 use crate::cli::replay::parser::RowParser;
 use crate::cli::signals::Signals;
-use crate::daemon::http_client::{HttpClient, ServerUrl};
 use crate::exchange::compression::{CompressionLevel, Locality};
 use crate::exchange::config::DEFAULT_PACKET_ROWS;
 use crate::exchange::message::{Encoding, MAX_ROWS_PER_PACKET};
@@ -38,6 +37,7 @@ use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange, negotiate};
 use crate::exchange::partition_writer::{Outgoing, PartitionWriter};
 use crate::exchange::stats::PacketStats;
 use crate::model::ids::ObjectId;
+use crate::runtime::http_client::{HttpClient, ServerUrl};
 use crate::server::api::{ExchangeStatus, PeerEntry, Tables};
 
 /// Bytes that are read from the file at once.

@@ -2,13 +2,14 @@
 //!
 //! In records numbers are little-endian, and a text follows its length, 16 bits.
 
+use std::collections::BTreeMap;
+
 use crate::codec::bits::{BitReader, BitWriter};
 use crate::codec::integers::{self, Int};
 use crate::codec::reader::{Reader, invalid};
 use crate::codec::{DecodeError, groups};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
-use crate::model::sorted::SortedMap;
 
 /// Maximum number of rows of a message. More rows are sent in several messages.
 pub const MAX_ROWS_PER_PACKET: usize = 1 << 16;
@@ -209,9 +210,9 @@ impl ColumnWriter {
 
     /// Writes a column with the number of each name, from 1, or 0 for `None`; then the distinct names.
     pub fn names<'a>(mut self, values: impl Iterator<Item = Option<&'a NodeName>>) -> Self {
-        let (mut names, mut numbers) = (Vec::new(), SortedMap::new());
+        let (mut names, mut numbers) = (Vec::new(), BTreeMap::new());
         let mut number = |name: &'a NodeName| {
-            *numbers.get_or_insert_with(name, || {
+            *numbers.entry(name).or_insert_with(|| {
                 names.push(name);
                 names.len() as u32
             })

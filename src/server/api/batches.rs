@@ -12,10 +12,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::codec::{self, Format, UnknownFormat};
-use crate::daemon::view::View;
 use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
-use crate::placement::record::{self, BATCH_KEY, DELTA_PREFIX, sizes};
+use crate::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
+use crate::runtime::view::View;
 use crate::server::api::{Batches, Formats, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
@@ -161,12 +161,12 @@ fn read_batch(
         let record = match index {
             None => read_newest_record(store, at)?,
             Some(0) => store.get(BATCH_KEY, at)?,
-            Some(index) => store.get(&record::delta_key(index.into()), at)?,
+            Some(index) => store.get(&records::delta_key(index.into()), at)?,
         };
         let record = record.ok_or_else(not_found)?;
         return Ok(binary_response(record.mod_revision, record.value.to_vec()));
     }
-    let state = record::read(store, at)?.ok_or_else(not_found)?;
+    let state = records::read(store, at)?.ok_or_else(not_found)?;
     let batch = state.delta_log.batch();
     let BatchEncoding::Format(format) = encoding else {
         return Ok(lines_response(state.revision, batch.clone()));

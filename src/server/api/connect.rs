@@ -9,9 +9,9 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tracing::debug;
 
-use crate::daemon::commands::{Command, DriverCommand};
-use crate::daemon::sockets::{PROTOCOL, Socket};
-use crate::daemon::tls::ClientNames;
+use crate::runtime::commands::{Command, DriverCommand};
+use crate::runtime::sockets::{PROTOCOL, Socket};
+use crate::runtime::tls::ClientNames;
 use crate::server::app::App;
 use crate::server::connections::PeerAddress;
 use crate::server::extract::{ApiError, NoParameters, Query};

@@ -10,19 +10,19 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use crate::cluster::scenario::ProcessNames;
-use crate::daemon::view::View;
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
-use crate::placement::record::{self, HEARTBEAT_KEY, ReadError, StoredState, decode_time};
-use crate::placement::tracker::{Primary, primary, route};
+use crate::model::tracker::{Primary, primary, route};
+use crate::records::{self, HEARTBEAT_KEY, ReadError, StoredState, decode_time};
+use crate::runtime::view::View;
 use crate::server::api::batches::BYTES_PER_ROW;
 use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Query};
+use crate::sim::scenario::ProcessNames;
 
 const DEFAULT_PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 10_000;
@@ -169,7 +169,7 @@ pub async fn get_lease(
 /// Reads the leases at a revision, and the time of the last driver heartbeat before.
 fn read_at(view: &View, at: Revision) -> Result<(Option<StoredState>, u64), ApiError> {
     let store = &**view.store();
-    let state = record::read(store, Some(at))?;
+    let state = records::read(store, Some(at))?;
     let heartbeat = store.get(HEARTBEAT_KEY, Some(at))?;
     let time = heartbeat.as_ref().map(decode_time).transpose();
     let time = time.map_err(ReadError::from)?;

@@ -1,7 +1,7 @@
 //! Load routes: hot tables and keys, and the key statistics of the nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -13,12 +13,11 @@ use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use crate::daemon::node::statistics::Windows;
-use crate::daemon::view::{NodeLoad, NodeLoads, Status, View};
 use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, NodeName, ObjectId};
 use crate::model::lease::WINDOW_MS;
-use crate::model::sorted::SortedMap;
+use crate::runtime::node::statistics::Windows;
+use crate::runtime::view::{NodeLoad, NodeLoads, Status, View};
 use crate::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, NodeWindows,
     Window,
@@ -126,7 +125,7 @@ pub async fn get_hot_table(
 /// Load of each node, ordered by name.
 pub fn node_costs(view: &View) -> Vec<NodeCost> {
     let (loads, status) = (view.loads(), view.status());
-    let costs: SortedMap<_, _> = recent_loads(&loads, &status)
+    let costs: BTreeMap<_, _> = recent_loads(&loads, &status)
         .map(|(name, load)| (name, load.snapshot.load.total()))
         .collect();
     let total = costs.values().copied().fold(0, u64::saturating_add);

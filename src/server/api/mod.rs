@@ -20,16 +20,15 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::node::statistics::Windows;
-use crate::daemon::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
 use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
-use crate::model::sorted::SortedMap;
-use crate::placement::outages::{Outage, OutageRecord, Step};
-use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::SizeSummary;
+use crate::outages::{Outage, OutageRecord, Step};
+use crate::records::SizeRow;
+use crate::records::sizes::SizeSummary;
+use crate::runtime::node::statistics::Windows;
+use crate::runtime::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
 use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 
@@ -76,9 +75,9 @@ impl OutageDetails {
 
 impl From<OutageRecord> for OutageDetails {
     fn from(record: OutageRecord) -> Self {
-        let mut tables = SortedMap::<ObjectId, u64>::new();
+        let mut tables = BTreeMap::<ObjectId, u64>::new();
         for group in record.groups.iter() {
-            *tables.get_or_default((*group).into()) += 1;
+            *tables.entry((*group).into()).or_default() += 1;
         }
         let tables = tables.into_iter();
         Self {

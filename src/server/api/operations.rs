@@ -6,14 +6,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::cluster::members::NodeCommand;
-use crate::cluster::operations::{AdminCommand, AdminResult};
-use crate::cluster::scenario::{Layout, MAX_GROUPS, Operation, StoreSettings};
 use crate::codec::Format;
 use crate::model::ids::{GroupId, NodeName};
 use crate::server::api::{Accepted, CreatedTables, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Path};
+use crate::sim::cluster::members::NodeCommand;
+use crate::sim::cluster::operations::{AdminCommand, AdminResult};
+use crate::sim::scenario::{Layout, MAX_GROUPS, Operation, StoreSettings};
 
 type AcceptedResult = Result<(StatusCode, Json<Accepted>), ApiError>;
 

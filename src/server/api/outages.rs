@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::model::ids::GroupSelection;
-use crate::placement::record::ReadError;
-use crate::placement::record::outages::{self, OutageFilter, OutageList};
+use crate::records::ReadError;
+use crate::records::outages::{self, OutageFilter, OutageList};
 use crate::server::api::{OutageDetails, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};

@@ -7,7 +7,7 @@ use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::placement::record::sizes::{BucketWidth, ReportError, SizeReport};
+use crate::records::sizes::{BucketWidth, ReportError, SizeReport};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 

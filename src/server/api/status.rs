@@ -15,7 +15,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError::Lagged as LaggedError;
 
-use crate::daemon::view::Status;
+use crate::runtime::view::Status;
 use crate::server::api::{ExchangeStatus, Health, Lagged, Nodes, RenewalList, TimelineResponse};
 use crate::server::app::App;
 use crate::server::connections::ConnectionSlot;

@@ -7,8 +7,8 @@ use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::daemon::view::View;
 use crate::model::ids::{GroupId, ObjectId};
+use crate::runtime::view::View;
 use crate::server::api::{TableEntry, Tables};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};

@@ -5,26 +5,26 @@
 //! active driver or a partition's server may **interrupt** that partition. Any other fault may only **delay** a partition that
 //! is waiting for a lease anyway. What a process does or believes opens none.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use serde::Serialize;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{ClusterEvent, Event, StoreCall};
-use crate::cluster::network::FaultKind;
-use crate::cluster::scenario::{Action, Operation, Process};
-use crate::cluster::serving::LastServer;
 use crate::model::group_map::GroupMap;
 use crate::model::ids::GroupId;
-use crate::model::sorted::SortedSet;
-use crate::placement::messages::StoreRequest;
+use crate::records::request::StoreRequest;
 use crate::sim::check::budgets::Budgets;
 use crate::sim::check::faults::Health::{Blocked, Down, Unreliable, Working};
 use crate::sim::check::faults::{DriverFaults, Faults, NodeFaults};
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
+use crate::sim::cluster::network::FaultKind;
+use crate::sim::cluster::serving::LastServer;
+use crate::sim::scenario::{Action, Operation, Process};
 
 /// Time of all partitions between the first fault and the end of all faults, milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -76,7 +76,7 @@ pub(crate) struct AvailabilityCheck {
     /// Until this time, a takeover may be due to a connection that a link's fault has broken.
     reconnected_at: Micros,
     /// The paused nodes that may have such a connection. Its time-out begins only when they continue.
-    paused_while_cut_off: SortedSet<usize>,
+    paused_while_cut_off: BTreeSet<usize>,
     /// The highest rate at which a wall clock has run fast. A node can't tell that from many short freezes.
     drift_ppm: u64,
     has_begun_faults: bool,

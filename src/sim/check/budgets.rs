@@ -1,7 +1,7 @@
 //! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::scenario::{Action, Scenario};
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::scenario::{Action, Scenario};
 
 /// Number of leases that a driver must grant in one round.
 const GRANTS_PER_ROUND: u64 = 25_000;

@@ -6,26 +6,26 @@
 //! An event of one node changes only what that node serves. So that node is asked first, and the previous servers about the
 //! groups that it serves. All nodes are also asked regularly about a few groups, whether they hold them or not.
 
+use std::collections::BTreeMap;
 use std::mem;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::Event;
-use crate::cluster::scenario::{Action, Process, ProcessSelector};
-use crate::cluster::serving::Guard;
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::group_map::{GroupMap, GroupSet};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
-use crate::model::sorted::SortedMap;
-use crate::placement::replica::{self, Replica};
-use crate::placement::tracker::route;
+use crate::model::tracker::route;
+use crate::node::replica::{self, Replica};
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
     format_true_time,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::Event;
+use crate::sim::cluster::serving::Guard;
+use crate::sim::scenario::{Action, Process, ProcessSelector};
 use crate::sim::transcript::format_time;
 
 /// Number of groups in each sample.
@@ -36,7 +36,7 @@ const ROUNDING: Micros = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
-    node_views: SortedMap<usize, NodeView>,
+    node_views: BTreeMap<usize, NodeView>,
     /// All groups that have ever had a lease.
     groups: GroupSet,
     /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
@@ -145,7 +145,7 @@ impl Clients {
         id: NodeId,
         update: &LeaseUpdate,
     ) {
-        let view = self.node_views.get_or_default(index);
+        let view = self.node_views.entry(index).or_default();
         if view.id != Some(id) {
             *view = NodeView {
                 id: Some(id),
@@ -269,10 +269,11 @@ impl Clients {
             kept_until: kept_until.min(guard.deadline),
         };
         if kept_until > now {
-            self.node_views
-                .get_or_default(index)
-                .requests
-                .push((group, guard.token, kept_until));
+            self.node_views.entry(index).or_default().requests.push((
+                group,
+                guard.token,
+                kept_until,
+            ));
         }
         let register = self.registers.get_or_insert_with(group, || new);
         let old = mem::replace(register, new);
@@ -348,7 +349,7 @@ impl Clients {
         let lag = guard
             .deadline
             .saturating_sub(guard.expiration.physical() * MICROS_PER_MILLI);
-        let last = self.node_views.get_or_default(index).lag.replace(lag);
+        let last = self.node_views.entry(index).or_default().lag.replace(lag);
         match lag.saturating_sub(last.unwrap_or(lag)) / MICROS_PER_MILLI {
             back_ms if back_ms > timings.lease_interval_ms + 2 * timings.max_skew_ms => {
                 check_failed(
@@ -373,7 +374,7 @@ impl Clients {
         until: HybridTimestamp,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let view = self.node_views.get_or_default(index);
+        let view = self.node_views.entry(index).or_default();
         view.done_until = Some(until);
         let Some((replica, _)) = cluster
             .nodes()

@@ -1,11 +1,11 @@
 //! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::network::FaultKind;
-use crate::cluster::scenario::Process;
 use crate::exchange::packet::HANDOVER_VERSION;
 use crate::model::topology::ReaderVersion;
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::network::FaultKind;
+use crate::sim::scenario::Process;
 
 /// The state of a process or a link, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]

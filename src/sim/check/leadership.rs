@@ -1,15 +1,15 @@
 //! [`LeadershipCheck`]: checks the takeovers and heartbeats that the store commits.
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::StoreCall;
-use crate::cluster::scenario::Process;
 use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
-use crate::placement::messages::StoreRequest;
+use crate::records::request::StoreRequest;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::StoreCall;
+use crate::sim::scenario::Process;
 use crate::sim::transcript::format_time;
 
 /// A request that only the active driver may make, or that makes a driver active.

@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::cluster::Cluster;
-use crate::cluster::context::Micros;
-use crate::cluster::event::{ClusterEvent, Event};
-use crate::cluster::members::MemberState;
-use crate::cluster::scenario::Process;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
-use crate::model::sorted::{SortedMap, SortedSet};
 use crate::model::topology::{ReaderVersion, Topology};
-use crate::placement::replica;
+use crate::node::replica;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::Micros;
+use crate::sim::cluster::event::{ClusterEvent, Event};
+use crate::sim::cluster::members::MemberState;
+use crate::sim::scenario::Process;
 use crate::sim::transcript::format_time;
 
 /// How long a topology is kept after the driver has received the next one, microseconds. Requests
@@ -33,20 +32,20 @@ const MAX_ANSWERS: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
     /// For each driver, its latest topologies and their times of arrival.
-    topologies: SortedMap<usize, VecDeque<(Micros, Topology)>>,
+    topologies: BTreeMap<usize, VecDeque<(Micros, Topology)>>,
     /// For each node and group, the offers that the node can still accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
     accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     /// For each group, the starts of the latest leases whose successors were ready, and these nodes. Ascending.
     ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
-    done_until: SortedMap<NodeId, HybridTimestamp>,
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
     /// The nodes that have ever been draining.
-    drained: SortedSet<NodeName>,
+    drained: BTreeSet<NodeName>,
     /// The names of the nodes that have been ready.
-    names: SortedMap<NodeId, NodeName>,
+    names: BTreeMap<NodeId, NodeName>,
 }
 
 impl MessageLog {
@@ -68,7 +67,7 @@ impl MessageLog {
     ) {
         match event {
             ClusterEvent::Topology(index, topology) => {
-                let received = self.topologies.get_or_default(*index);
+                let received = self.topologies.entry(*index).or_default();
                 received.push_back((cluster.now(), topology.clone()));
                 let oldest = cluster.now().saturating_sub(TOPOLOGY_RETENTION);
                 while received.get(1).is_some_and(|(at, _)| *at < oldest) {

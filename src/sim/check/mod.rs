@@ -26,13 +26,11 @@ mod tracker;
 mod transitions;
 mod violation;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::Micros;
-use crate::cluster::event::{ClusterEvent, Event, StoreCall};
+use crate::catalog::rules::Rules;
+use crate::driver::messages::DriverEvent;
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::diff::LeaseUpdate;
-use crate::placement::messages::{DriverEvent, StoreReply, StoreRequest};
-use crate::placement::rules::Rules;
+use crate::records::request::{StoreReply, StoreRequest};
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::clients::Clients;
 use crate::sim::check::leadership::{DriverRequest, LeadershipCheck};
@@ -41,6 +39,9 @@ use crate::sim::check::quiet::QuietCheck;
 use crate::sim::check::stored::StoreModel;
 use crate::sim::check::tracker::TrackerLog;
 use crate::sim::check::violation::{CheckCounts, CheckResult, check_failed};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::Micros;
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::sim::observer::Observer;
 
 pub use crate::sim::check::availability::PartitionTime;

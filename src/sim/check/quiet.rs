@@ -1,20 +1,21 @@
 //! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes nothing without a reason.
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::members::MemberState;
-use crate::cluster::scenario::{Action, Operation, Process};
+use std::collections::BTreeMap;
+
+use crate::driver::balance::BalancePolicy;
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
-use crate::placement::balance::BalancePolicy;
-use crate::placement::messages::BatchWrite;
+use crate::records::request::BatchWrite;
 use crate::sim::check::availability::{AvailabilityCheck, replicas_of};
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::members::MemberState;
+use crate::sim::scenario::{Action, Operation, Process};
 
 /// No lease may move for even shares to a node for this time after its crash.
 const DISTRUST: Micros = 60_000_000;
@@ -29,10 +30,10 @@ pub(crate) struct QuietCheck {
     /// How often each lease has moved since then.
     moves: GroupMap<usize>,
     /// The last crash of each node that all drivers have seen.
-    crashes: SortedMap<usize, Micros>,
+    crashes: BTreeMap<usize, Micros>,
     moves_checked_at: Micros,
     /// How often each node has stopped. Each stop doubles the time until it gets its share again.
-    stops: SortedMap<usize, u32>,
+    stops: BTreeMap<usize, u32>,
     /// Whether a fault has occurred that drivers may have taken for any number of stops.
     has_unknown_stops: bool,
 }
@@ -53,7 +54,7 @@ impl QuietCheck {
         availability: &AvailabilityCheck,
     ) {
         if let Some(node) = cluster.node(name) {
-            *self.stops.get_or_default(node.index) += 1;
+            *self.stops.entry(node.index).or_default() += 1;
         }
         let (drivers, ..) = cluster.environment();
         let was_working = |index: usize| {
@@ -155,7 +156,7 @@ impl QuietCheck {
             .quiet_since()
             .max(self.changed_at)
             .saturating_add(availability.budgets.grant);
-        let shares: SortedMap<_, _> = update
+        let shares: BTreeMap<_, _> = update
             .batch
             .lease_counts()
             .map(|(node, count)| (node.id, count))

@@ -1,13 +1,10 @@
 //! [`StoreModel`]: checks each stored batch against the previous one and against the driver's
 //! request, and the leases that drivers send to nodes against the stored ones.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use crate::cluster::Cluster;
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::cluster::event::{StoreCall, WatchedBatch};
-use crate::cluster::scenario::Process;
+use crate::catalog::storage_policy::required_version_for;
 use crate::codec::delta::DeltaLog;
 use crate::codec::record::decode_record;
 use crate::metastorage::store::{Metastorage, Revision};
@@ -17,13 +14,9 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
 use crate::model::topology::ReaderVersion;
-use crate::placement::messages::{RecordKind, StoreReply, StoreRequest};
-use crate::placement::record::{
-    self, BATCH_KEY, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key,
-};
-use crate::placement::storage_policy::required_version_for;
+use crate::records::request::{RecordKind, StoreReply, StoreRequest};
+use crate::records::{self, BATCH_KEY, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::transitions::{
     DriverWrite, GroupHistory, Transition, check_common_expiration, groups_to_check,
@@ -32,6 +25,10 @@ use crate::sim::check::violation::{
     CheckCounts, CheckFailure, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed,
     describe_lease,
 };
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{StoreCall, WatchedBatch};
+use crate::sim::scenario::Process;
 
 /// Average number of leases checked per write. A batch with more than [`MAX_EXHAUSTIVE_LEASES`] is
 /// checked completely at writes 1, 2, 4, 8 and so on, and at regular intervals that give this
@@ -71,7 +68,7 @@ pub(crate) struct StoreModel {
     /// The last delta that was stored while keys were missing, as its driver wrote it. The watch may fail to read it.
     unread: Option<StoredBatch>,
     /// The newest batch that each driver has sent to the store, with the true time of that and its own time.
-    sent: SortedMap<usize, (Micros, HybridTimestamp, LeaseBatch)>,
+    sent: BTreeMap<usize, (Micros, HybridTimestamp, LeaseBatch)>,
 }
 
 #[derive(Debug, Default)]
@@ -133,7 +130,7 @@ impl StoreModel {
             .revision()
             .is_ok_and(|last| last < self.latest.revision);
         // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
-        if let Ok(state) = record::read(store, None) {
+        if let Ok(state) = records::read(store, None) {
             let StoredState {
                 revision,
                 delta_log,
@@ -177,7 +174,7 @@ impl StoreModel {
                 driver: call.driver,
                 sent_at: call.sent_at,
                 write: write.clone(),
-                stored_done: SortedMap::new(),
+                stored_done: BTreeMap::new(),
             });
         }
     }
@@ -267,7 +264,7 @@ impl StoreModel {
                 format!("{name} stored the next one at revision {revision}"),
             );
         }
-        self.is_incomplete = self.is_incomplete && record::read(store, None).is_err();
+        self.is_incomplete = self.is_incomplete && records::read(store, None).is_err();
         if self.is_incomplete {
             self.unread = Some(StoredBatch {
                 revision: *revision,
@@ -582,7 +579,7 @@ fn epoch_revision(store: &dyn Metastorage) -> Revision {
 
 /// Reads the stored batch after the write of `revision`.
 fn read_back(store: &dyn Metastorage, revision: Revision) -> Result<StoredState, CheckFailure> {
-    match record::read(store, None) {
+    match records::read(store, None) {
         Ok(Some(state)) => Ok(state),
         Ok(None) => Err(unreadable(revision, "there is no record")),
         Err(error) => Err(unreadable(revision, &error.to_string())),

@@ -2,11 +2,8 @@
 //!
 //! Nodes that have applied the same changes have the same history. They share it, and it is checked once for all of them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::cluster::Cluster;
-use crate::cluster::context::MICROS_PER_MILLI;
-use crate::cluster::scenario::Process;
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChanges;
@@ -14,9 +11,11 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
-use crate::placement::tracker::{TrackerEvent, tracker_events};
+use crate::model::tracker::{TrackerEvent, tracker_events};
 use crate::sim::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::MICROS_PER_MILLI;
+use crate::sim::scenario::Process;
 use crate::sim::transcript::format_time;
 
 /// Number of checked steps that are kept for nodes that lag. A node that lags further gets a history of its own.
@@ -30,7 +29,7 @@ type EventKind = (bool, HybridTimestamp);
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackerLog {
-    nodes: SortedMap<usize, TrackerState>,
+    nodes: BTreeMap<usize, TrackerState>,
     /// The history of a node that has just started.
     empty: History,
     /// The latest changes that were checked, each with the history before and after. Newest first.

@@ -1,19 +1,20 @@
 //! Checks the change of each lease from one stored batch to the next.
 
-use crate::cluster::context::Micros;
-use crate::cluster::scenario::Process;
+use std::collections::BTreeMap;
+
+use crate::catalog::rules::Rules;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
-use crate::model::sorted::SortedMap;
-use crate::placement::messages::BatchWrite;
-use crate::placement::rules::Rules;
+use crate::records::request::BatchWrite;
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
 };
+use crate::sim::cluster::context::Micros;
+use crate::sim::scenario::Process;
 use crate::sim::transcript::{format_time, short_id};
 
 /// A driver's request to write a batch.
@@ -24,7 +25,7 @@ pub(crate) struct DriverWrite {
     pub sent_at: Micros,
     pub write: Box<BatchWrite>,
     /// The Done that the store has for the revision of this write.
-    pub stored_done: SortedMap<NodeId, HybridTimestamp>,
+    pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The previous leases of a group.

@@ -5,10 +5,10 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use crate::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::catalog::rules::Rules;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::placement::rules::Rules;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::transcript::{format_clock, format_time, short_id};
 
 /// Up to this number of leases, each check covers all of them. Above it, a check covers the leases

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use leasehold::internals::daemon::sockets::{CONNECT_PATH, PROTOCOL};
+use leasehold::internals::runtime::sockets::{CONNECT_PATH, PROTOCOL};
 
 use crate::support::processes::{Instance, Node};
 

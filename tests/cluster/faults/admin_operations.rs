@@ -1,8 +1,8 @@
 //! Operations of administrators: create and drop tables, move replicas, resign leases, upgrade releases.
 
-use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::model::topology::ReaderVersion;
-use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{CLUSTER, run_scenario, run_with_operation, run_with_operations};
 

@@ -1,7 +1,7 @@
 //! Drivers crash at each step of their work, pause, and believe that they are still active.
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations, run_with_packets};
 

@@ -1,10 +1,10 @@
 //! Planned moves, even shares, and nodes that come and go, in simulated clusters with both kinds of nodes.
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::cluster::members::MemberState;
-use leasehold::internals::cluster::scenario::{Action, Scenario};
-use leasehold::internals::placement::messages::DriverEvent;
-use leasehold::internals::placement::outages::OutageCause;
+use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::outages::OutageCause;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold::internals::sim::cluster::members::MemberState;
+use leasehold::internals::sim::scenario::{Action, Scenario};
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with};
 

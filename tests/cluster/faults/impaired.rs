@@ -1,7 +1,7 @@
 //! A process is up, but can't do its work. Another one takes over, unless it has the same fault.
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{
     RecordedRun, run_with_both_node_kinds, run_with_operations, run_with_packets,

@@ -1,7 +1,7 @@
 //! The store loses acknowledged writes: it is restored from a backup, or its keys are deleted.
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::placement::messages::DriverEvent;
+use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{
     RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations, run_with_packets,

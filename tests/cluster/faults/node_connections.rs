@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::cluster::scenario::Scenario;
 use leasehold::internals::exchange::connection::CloseReason;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::sim::Simulation;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold::internals::sim::scenario::Scenario;
 
 use crate::recorded_run::{
     CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_packets,

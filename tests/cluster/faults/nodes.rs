@@ -1,6 +1,6 @@
 //! Nodes crash, restart, pause, are slow, and leave the topology.
 
-use leasehold::internals::cluster::event::ClusterEvent;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
 

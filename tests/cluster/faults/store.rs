@@ -1,8 +1,8 @@
 //! The store crashes, stalls, is slow, full or corrupted, and has other writers.
 
-use leasehold::internals::cluster::event::ClusterEvent;
-use leasehold::internals::placement::messages::DriverEvent;
-use leasehold::internals::placement::tracker::tracker_events;
+use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::model::tracker::tracker_events;
+use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{
     CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations,

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold::internals::cluster::scenario::Scenario;
-use leasehold::internals::daemon::clock::Speed;
-use leasehold::internals::daemon::event_loop::EventLoop;
-use leasehold::internals::daemon::recovery::{Overrides, recover_cluster};
-use leasehold::internals::daemon::store_client::OpenStore;
-use leasehold::internals::daemon::view::{Status, View};
 use leasehold::internals::metastorage::store::{Metastorage, Range, StoreError};
-use leasehold::internals::placement::record;
-use leasehold::internals::placement::record::verify::verify;
+use leasehold::internals::records;
+use leasehold::internals::records::verify::verify;
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::event_loop::EventLoop;
+use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
+use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold::internals::runtime::view::{Status, View};
+use leasehold::internals::sim::scenario::Scenario;
 
 use super::put;
 use crate::support::etcd::Etcd;
@@ -63,7 +63,7 @@ fn leases_are_stored_while_another_client_writes() {
         }
         is_over.store(true, Ordering::Relaxed);
     });
-    let rows = store.range(&Range::prefix(record::SIZE_PREFIX)).unwrap();
+    let rows = store.range(&Range::prefix(records::SIZE_PREFIX)).unwrap();
     let revisions: Vec<_> = rows.iter().map(|row| row.mod_revision).collect();
     assert!(revisions.is_sorted_by(|a, b| a < b));
     assert!(
@@ -76,7 +76,7 @@ fn leases_are_stored_while_another_client_writes() {
     let report = verify(&reader, 0).unwrap();
     assert_eq!((report.damaged, report.unchecked), (0, 0), "{report:?}");
     assert!(report.batches > 20, "{report:?}");
-    let state = record::read(&reader, None).unwrap().unwrap();
+    let state = records::read(&reader, None).unwrap().unwrap();
     assert_eq!(state.delta_log.batch().len(), 10);
 
     // Another client compacts the whole history.

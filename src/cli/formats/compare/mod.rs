@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::catalog::rules::Rules;
 use crate::cli::args::given::Given;
 use crate::cli::basis::Basis;
 use crate::cli::formats::compare::times::{measure, micros, micros_json, print_results};
@@ -21,16 +22,15 @@ use crate::cli::output::{
     CommandError, Context, Table, bytes, count, counted, decimal, fraction_of_naive, print,
     short_duration,
 };
-use crate::cluster::scenario::{ClusterShape, Scenario};
 use crate::codec::delta::DeltaLog;
 use crate::codec::samples::Sample;
 use crate::codec::{self, Format, breakdown, naive_size};
 use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, GroupKind};
 use crate::model::workload::{GeneratedRenewal, RenewalGenerator, WorkloadConfig};
-use crate::placement::record::SizeRow;
-use crate::placement::rules::Rules;
 use crate::plan::storage::renewal_delta_bytes;
+use crate::records::SizeRow;
+use crate::sim::scenario::{ClusterShape, Scenario};
 use crate::timing::{Timing, task};
 
 /// Compare size and speed of the formats on one batch
@@ -655,9 +655,9 @@ impl RenewalComparison {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::rules::Model;
     use crate::cli::output::assert_fits_80_columns;
     use crate::model::workload::Workload;
-    use crate::placement::rules::Model;
 
     #[test]
     fn model_decides_what_is_sent_and_stored_with_a_batch() {

@@ -11,13 +11,13 @@ use crate::cli::output::{CommandError, counted, print, print_with, utc, warn, wr
 use crate::cli::query::outages::read_list;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs};
-use crate::daemon::imported::ImportedCluster;
 use crate::model::duration::{millis_text, parse_millis};
-use crate::placement::record::SizeRow;
-use crate::placement::record::outages::OutageFilter;
-use crate::placement::record::sizes::{
+use crate::records::SizeRow;
+use crate::records::outages::OutageFilter;
+use crate::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
+use crate::runtime::imported::ImportedCluster;
 
 /// A table of a range with more batches has buckets.
 const MAX_TABLE_ROWS: u64 = 100;

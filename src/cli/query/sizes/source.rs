@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::output::CommandError;
 use crate::cli::query::{Client, Source, read_error};
-use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::{self, BucketWidth, ReportError, SizeReport};
+use crate::records::SizeRow;
+use crate::records::sizes::{self, BucketWidth, ReportError, SizeReport};
 use crate::server::api::Batches;
 
 /// Rows that are read at once. A response has no more.

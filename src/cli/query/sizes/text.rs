@@ -8,8 +8,8 @@ use crate::cli::output::{
     table, utc, utc_seconds,
 };
 use crate::model::duration::millis_text;
-use crate::placement::record::SizeRow;
-use crate::placement::record::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
+use crate::records::SizeRow;
+use crate::records::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
 
 const LINE_WIDTH: usize = 80;
 

@@ -1,0 +1,4 @@
+//! What all drivers of a cluster share.
+
+pub mod rules;
+pub mod storage_policy;

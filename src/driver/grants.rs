@@ -1,0 +1,180 @@
+//! Flow control for new leases, and repetition of their offers.
+//!
+//! A new lease costs the driver, the store and the holder much more than a renewal, and a driver
+//! writes only one batch at a time. So the number of offers **in flight** is limited, as a
+//! transport protocol limits unacknowledged packets. An overloaded driver gets its ticks late: each
+//! late tick halves the limit. While ticks are on time and groups wait, each tick raises it by a
+//! quarter. Renewals and accepted leases are not limited.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::driver::messages::Output;
+use crate::driver::negotiation::Negotiation;
+use crate::driver::requests::ResendTimer;
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::group_map::GroupMap;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, NodeId};
+use crate::model::timings::Timings;
+
+const MIN_LIMIT: usize = 1_000;
+const INITIAL_LIMIT: usize = 25_000;
+const MAX_LIMIT: usize = 100_000;
+
+/// Unanswered offers that were sent this many times are no longer in flight.
+const MAX_SENT_IN_FLIGHT: u32 = 3;
+
+/// Limits the offers in flight and repeats unanswered ones.
+#[derive(Debug)]
+pub(crate) struct GrantWindow {
+    /// Maximum number of offers in flight.
+    limit: usize,
+    /// The unanswered offers of each stored batch.
+    batches: Vec<OfferBatch>,
+    /// Number of offers in flight.
+    in_flight: usize,
+    /// Whether groups had to wait for a grant since the last tick, because the limit was reached.
+    pub is_full: bool,
+}
+
+/// The unanswered offers of one stored batch. They are repeated together.
+#[derive(Debug)]
+struct OfferBatch {
+    /// Group and start of each lease.
+    offers: Vec<(GroupId, HybridTimestamp)>,
+    /// How often they were sent.
+    send_count: u32,
+    timer: ResendTimer,
+}
+
+impl Default for GrantWindow {
+    fn default() -> Self {
+        Self {
+            limit: INITIAL_LIMIT,
+            batches: Vec::new(),
+            in_flight: 0,
+            is_full: false,
+        }
+    }
+}
+
+impl GrantWindow {
+    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick. Returns
+    /// the nodes that still have to answer offers.
+    pub fn tick(
+        &mut self,
+        delay_ms: u64,
+        timings: &Timings,
+        negotiations: &GroupMap<Negotiation>,
+    ) -> BTreeSet<NodeId> {
+        let tick_ms = timings.tick_ms;
+        let had_offers = !self.batches.is_empty();
+        let mut holders = BTreeSet::new();
+        self.batches.retain_mut(|batch| {
+            batch.offers.retain(|(group, start)| {
+                let unanswered = negotiations.get(group).filter(|negotiation| {
+                    negotiation.offer.start == *start && negotiation.answer.is_none()
+                });
+                holders.extend(unanswered.map(|negotiation| negotiation.holder.id));
+                unanswered.is_some()
+            });
+            !batch.offers.is_empty()
+        });
+        // A short tick is often a few milliseconds late without any overload.
+        let late_ms = (tick_ms / 10).max(timings.due_within_ms().min(1_000) / 20);
+        if delay_ms > late_ms && had_offers {
+            self.limit = (self.limit / 2).max(MIN_LIMIT);
+        } else if delay_ms <= late_ms / 5 && self.is_full {
+            self.limit = (self.limit + self.limit / 4).min(MAX_LIMIT);
+        }
+        self.is_full = false;
+        let batches = self.batches.iter();
+        let in_flight = batches.filter(|batch| batch.send_count < MAX_SENT_IN_FLIGHT);
+        self.in_flight = in_flight.map(|batch| batch.offers.len()).sum();
+        holders
+    }
+
+    /// Number of leases that may be granted now.
+    pub fn available(&self) -> usize {
+        self.limit.saturating_sub(self.in_flight)
+    }
+
+    /// Sends the offers of a stored batch. They are repeated when `timer` is due.
+    pub fn offer(
+        &mut self,
+        groups: &[GroupId],
+        time: HybridTimestamp,
+        timer: ResendTimer,
+        negotiations: &GroupMap<Negotiation>,
+        out: &mut Vec<Output>,
+    ) {
+        let with_start = |group: &GroupId| Some((*group, negotiations.get(group)?.offer.start));
+        let offers: Vec<_> = groups.iter().filter_map(with_start).collect();
+        send_offers(&offers, time, negotiations, out);
+        if !offers.is_empty() {
+            self.in_flight += offers.len();
+            self.batches.push(OfferBatch {
+                offers,
+                send_count: 1,
+                timer,
+            });
+        }
+    }
+
+    /// Records an answer. Returns whether it was the last one and no group waits for a grant.
+    pub fn offer_answered(&mut self) -> bool {
+        let is_last = self.in_flight == 1;
+        self.in_flight = self.in_flight.saturating_sub(1);
+        is_last && !self.is_full
+    }
+
+    /// Repeats unanswered offers. Batches of at most 1,000 offers are repeated at each tick, larger
+    /// ones with pauses that double up to half the lease interval.
+    pub fn resend_due(
+        &mut self,
+        now: u64,
+        time: HybridTimestamp,
+        timings: &Timings,
+        negotiations: &GroupMap<Negotiation>,
+        out: &mut Vec<Output>,
+    ) {
+        if bug_enabled(Bug::OfferSentOnce) {
+            return;
+        }
+        for batch in &mut self.batches {
+            let max_pause = match batch.offers.len() <= MIN_LIMIT {
+                true => timings.tick_ms,
+                false => timings.due_within_ms(),
+            };
+            if !batch.timer.restart_if_due(now, max_pause) {
+                continue;
+            }
+            batch.send_count += 1;
+            send_offers(&batch.offers, time, negotiations, out);
+        }
+    }
+
+    /// Forgets all pending offers.
+    pub fn clear(&mut self) {
+        self.batches.clear();
+        self.in_flight = 0;
+    }
+}
+
+/// Sends each holder one list.
+fn send_offers(
+    offers: &[(GroupId, HybridTimestamp)],
+    time: HybridTimestamp,
+    negotiations: &GroupMap<Negotiation>,
+    out: &mut Vec<Output>,
+) {
+    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    for negotiation in offers
+        .iter()
+        .filter_map(|(group, _)| negotiations.get(group))
+    {
+        let list = lists.entry(negotiation.holder.id).or_default();
+        list.push(negotiation.offer_at(time));
+    }
+    out.extend((lists.into_iter()).map(|(holder, list)| Output::Offers(holder, list)));
+}

@@ -1,0 +1,321 @@
+//! [`Handovers`]: leases whose successor is chosen and prepared before they end.
+//!
+//! ```text
+//! holder      serves until the expiration ────────────────► Done
+//! driver      Prepare ─►        deny                         └─► one write: the next lease, accepted
+//! successor   catches up ─► Ready                                  └─► serves
+//! ```
+//!
+//! **A lease never ends before its expiration.** A watcher that lags still names the holder as the primary of any earlier
+//! time, and the holder can't take those answers back. Waiting costs nothing, because the holder serves meanwhile.
+//!
+//! What a handover saves is the time after the expiration:
+//!
+//! * **Ready** replaces the negotiation: the next lease is stored as accepted. The successor is never stored earlier,
+//!   because a group has one row.
+//! * **Done** replaces the wait for the maximum skew. The holder promises that it will never again act under an expiration
+//!   up to some time. Expirations only grow, so if the *stored* one is covered, each revision that the holder may still
+//!   apply has expired for it. The next lease starts after that expiration, whatever the driver's clock shows.
+//!
+//! Both are only in memory. Without Done the driver waits for the skew, and without Ready it offers the next lease.
+//!
+//! A lease that ends in any case is prepared at the next tick: it is denied, or its holder is down, is leaving, or has no
+//! replica. A lease that the driver wants to **move** is denied only after Ready, because a denial is final.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::catalog::rules::Rules;
+use crate::driver::leases::LeaseTable;
+use crate::driver::messages::Output;
+use crate::driver::negotiation::{
+    ClusterView, Preference, Proposal, Shares, choose_holder, is_candidate,
+};
+use crate::driver::requests::ResendTimer;
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::group_map::GroupMap;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::lease::{LeaseId, Prepare, Ready};
+use crate::model::row::Row;
+use crate::model::timings::Timings;
+
+/// The handovers that have begun, and the Done of each node.
+#[derive(Debug, Default)]
+pub(crate) struct Handovers {
+    by_group: GroupMap<Handover>,
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    /// When the unanswered Prepares are sent again. `None` if some were not sent yet.
+    timer: Option<ResendTimer>,
+    /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
+    has_moves: bool,
+    /// At its last call: [`LeaseTable::rechecks`], and the nodes that could take leases.
+    checked: Option<(u64, Vec<NodeId>)>,
+}
+
+/// The handover of one lease.
+#[derive(Debug)]
+pub(crate) struct Handover {
+    /// Start of the present lease.
+    start: HybridTimestamp,
+    pub successor: Incarnation,
+    is_ready: bool,
+    /// For a move: the successor must be ready by this time, on the monotonic clock.
+    ready_by: Option<u64>,
+    /// Whether the next batch denies the lease.
+    is_denial_due: bool,
+}
+
+impl Handovers {
+    /// Whether a lease is moving that its holder could have kept.
+    pub fn has_moves(&self) -> bool {
+        self.has_moves
+    }
+
+    /// Begins to move a lease.
+    pub fn begin_move(&mut self, lease: LeaseId, successor: Incarnation, ready_by: u64) {
+        self.has_moves = true;
+        self.begin(lease, successor, Some(ready_by));
+    }
+
+    fn begin(&mut self, lease: LeaseId, successor: Incarnation, ready_by: Option<u64>) {
+        let handover = Handover {
+            start: lease.start,
+            successor,
+            is_ready: false,
+            ready_by,
+            is_denial_due: false,
+        };
+        self.by_group.insert(lease.group, handover);
+        self.timer = None;
+    }
+
+    /// Forgets the handovers that are over, and those that can't succeed. Returns the nodes that did not get ready for a move.
+    pub fn remove_obsolete(
+        &mut self,
+        now: u64,
+        leases: &LeaseTable,
+        view: &ClusterView,
+    ) -> BTreeSet<NodeName> {
+        let mut late = BTreeSet::new();
+        if self.by_group.is_empty() {
+            (self.has_moves, self.checked) = (false, None);
+            return late;
+        }
+        let ids = view.topology.nodes().map(|node| node.id);
+        let ids = ids.filter(|id| view.health.can_take_leases(*id));
+        let last = self.checked.replace((leases.rechecks, ids.collect()));
+        // Only a move depends on the time.
+        if last == self.checked && !self.has_moves {
+            return late;
+        }
+        self.by_group.retain(|group, handover| {
+            let row = leases.batch().get(*group);
+            let Some(row) = row.filter(|row| row.start() == handover.start) else {
+                return false;
+            };
+            let holder = || leases.batch().dictionary().node(row.holder()).1;
+            match handover.ready_by {
+                _ if !can_succeed(&handover.successor, *group, view) => false,
+                _ if leases.ending.contains(group) => true,
+                None => false,
+                Some(ready_by) if handover.is_ready || now < ready_by => true,
+                // A drain must end, also if the other nodes are of a release without Ready.
+                Some(_) if view.draining.contains(holder()) => {
+                    handover.is_denial_due = true;
+                    true
+                }
+                Some(_) => {
+                    late.insert(handover.successor.name.clone());
+                    false
+                }
+            }
+        });
+        self.has_moves = self.has_moves && self.by_group.values().any(|it| it.ready_by.is_some());
+        late
+    }
+
+    /// Forgets the handovers to the nodes that match, so that other successors are chosen.
+    pub fn remove_successors(&mut self, matches: impl Fn(&NodeName) -> bool) {
+        (self.by_group).retain(|_, it| !matches(&it.successor.name));
+    }
+
+    /// Chooses a successor for each lease that ends and has none. `leaders` has the known leaders of groups. Call
+    /// [`remove_obsolete`](Self::remove_obsolete) first.
+    pub fn choose_successors(
+        &mut self,
+        leases: &LeaseTable,
+        view: &ClusterView,
+        leaders: &GroupMap<NodeId>,
+        has_even_shares: bool,
+        rules: Rules,
+    ) {
+        // Without moves, each handover is that of a lease that ends.
+        if !self.has_moves && self.by_group.len() == leases.ending.len() {
+            return;
+        }
+        let mut shares = None;
+        for group in leases.ending.iter() {
+            let row = leases.batch().get(*group);
+            let row = row.filter(|row| self.of(row).is_none());
+            let Some(row) = row.filter(|row| leases.is_ending(row, view)) else {
+                continue;
+            };
+            let Some(assignment) = view.assignments.get(group) else {
+                continue;
+            };
+            if has_even_shares && shares.is_none() {
+                shares = Some(self.count_shares(leases, view));
+            }
+            let lease = leases.batch().lease(row);
+            let proposal = Proposal::after(&lease);
+            let preference = Preference {
+                proposal: proposal.as_ref(),
+                leader: leaders.get(group).copied(),
+                resigned: (!lease.prolongable).then_some(lease.holder_id),
+                shares: shares.as_ref(),
+            };
+            let successor = choose_holder(*group, assignment, view, preference, rules);
+            if let Some(successor) = successor.filter(|it| view.health.can_take_leases(it.id)) {
+                (shares.iter_mut()).for_each(|shares| shares.transfer(None, Some(successor.id)));
+                self.begin(row.id(), successor, None);
+            }
+        }
+    }
+
+    /// Sends each successor one list of the leases that it is not ready for: at once, and then with growing pauses.
+    pub fn send_prepares(
+        &mut self,
+        now: u64,
+        time: HybridTimestamp,
+        timings: &Timings,
+        out: &mut Vec<Output>,
+    ) {
+        match &mut self.timer {
+            _ if self.by_group.is_empty() => return,
+            None => self.timer = Some(ResendTimer::next_tick(now, timings.tick_ms)),
+            Some(timer) => {
+                if !timer.restart_if_due(now, 2 * timings.tick_ms) {
+                    return;
+                }
+            }
+        }
+        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        for (&group, handover) in self.by_group.iter().filter(|(_, it)| !it.is_ready) {
+            let start = handover.start;
+            (lists.entry(handover.successor.id).or_default()).push(LeaseId { group, start });
+        }
+        for (node, leases) in lists {
+            let (leases, sent) = (leases.into(), time);
+            out.push(Output::Prepare(node, Prepare { leases, sent }));
+        }
+    }
+
+    /// Records a successor's answer. Returns whether it is new.
+    pub fn record_ready(&mut self, ready: &Ready) -> bool {
+        let mut is_new = false;
+        for lease in ready.leases.iter() {
+            if let Some(handover) = self.by_group.get_mut(&lease.group)
+                && (handover.start, handover.successor.id) == (lease.start, ready.node)
+                && !handover.is_ready
+            {
+                (handover.is_ready, is_new) = (true, true);
+                handover.is_denial_due = handover.ready_by.is_some();
+            }
+        }
+        is_new
+    }
+
+    /// Records a node's Done. Returns whether a handover may have waited for it.
+    pub fn record_done(&mut self, node: NodeId, until: HybridTimestamp) -> bool {
+        let is_new = self.done_until.get(&node) < Some(&until);
+        if is_new {
+            self.done_until.insert(node, until);
+        }
+        is_new && !self.by_group.is_empty()
+    }
+
+    /// A node's Done.
+    pub fn done_until(&self, node: NodeId) -> Option<HybridTimestamp> {
+        self.done_until.get(&node).copied()
+    }
+
+    /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
+    pub fn forget_done(&mut self, leases: &LeaseTable) {
+        if !self.done_until.is_empty() {
+            let holders = leases.batch().lease_counts();
+            let kept = holders.filter_map(|(it, _)| Some((it.id, self.done_until(it.id)?)));
+            self.done_until = kept.collect();
+        }
+    }
+
+    /// The node that is ready for the lease after this one, and can still take it.
+    pub fn ready_successor(&self, row: &Row, view: &ClusterView) -> Option<&Incarnation> {
+        let successor = &self.of(row).filter(|it| it.is_ready)?.successor;
+        can_succeed(successor, row.group(), view).then_some(successor)
+    }
+
+    /// The moving leases that are to be denied, each with its successor.
+    pub fn due_denials(&self) -> impl Iterator<Item = (LeaseId, &Incarnation)> {
+        let all = self.has_moves.then(|| self.by_group.iter()).into_iter();
+        let due = all.flatten().filter(|(_, it)| it.is_denial_due);
+        due.map(|(&group, it)| {
+            let start = it.start;
+            (LeaseId { group, start }, &it.successor)
+        })
+    }
+
+    /// The handover of a lease.
+    pub fn of(&self, row: &Row) -> Option<&Handover> {
+        (self.by_group.get(&row.group())).filter(|it| it.start == row.start())
+    }
+
+    /// The node in whose share a lease counts.
+    pub fn counted_for(
+        &self,
+        row: &Row,
+        leases: &LeaseTable,
+        view: &ClusterView,
+    ) -> Option<NodeId> {
+        match self.of(row) {
+            Some(handover) => Some(handover.successor.id),
+            None => (!leases.is_ending(row, view)).then(|| leases.holder(row)),
+        }
+    }
+
+    /// Counts the leases of all nodes.
+    pub fn count_shares(&self, leases: &LeaseTable, view: &ClusterView) -> Shares {
+        let batch = leases.batch();
+        let is_preferred = |node: &Incarnation| {
+            !view.draining.contains(&node.name) && view.health.absences(&node.name, true) == 0
+        };
+        let nodes = view.topology.nodes().filter(is_preferred).count();
+        let mut shares = Shares {
+            counts: BTreeMap::new(),
+            even: view.assignments.len().div_ceil(nodes.max(1)),
+        };
+        for (node, count) in batch.lease_counts() {
+            *shares.counts.entry(node.id).or_default() += count;
+        }
+        let moving = (self.by_group.keys()).filter(|group| !leases.dirty.contains(group));
+        for row in (leases.dirty.iter().chain(moving)).filter_map(|group| batch.get(*group)) {
+            shares.transfer(
+                Some(leases.holder(row)),
+                self.counted_for(row, leases, view),
+            );
+        }
+        shares
+    }
+
+    /// Forgets all handovers, because the driver is no longer active.
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// Whether a node can get the next lease of a group. If it has just failed, the group would lose another lease interval.
+fn can_succeed(node: &Incarnation, group: GroupId, view: &ClusterView) -> bool {
+    let is_candidate = |assignment| is_candidate(&node.name, assignment, &view.topology);
+    bug_enabled(Bug::SuccessorNotChecked)
+        || (view.health.can_take_leases(node.id)
+            && view.assignments.get(&group).is_some_and(is_candidate))
+}

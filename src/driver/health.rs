@@ -1,0 +1,475 @@
+//! Health of the nodes that are up: wrong clocks, recent absences, and whether offers and renewals reach them.
+//!
+//! **Wrong clocks.** A node whose clock differs from the driver's by more than the maximum skew
+//! gets no new lease. The leases that it holds depend on the direction:
+//!
+//! * A fast node takes its leases for expired too early and stops serving. They are not prolonged,
+//!   so they expire and other replicas get the next ones. This needs several reports, because a
+//!   driver that was busy for a moment is slow itself. If most nodes are fast, the driver's own
+//!   clock is probably slow, and all leases are prolonged.
+//! * A slow node would serve after the end of its leases, when another node may be the holder
+//!   already. They are prolonged, so that they do not end.
+//!
+//! **Absences.** A node that was away is chosen after the other candidates for 1 minute after its
+//! return. Each further absence doubles this time, up to 16 minutes. If the node is the only
+//! candidate, it gets the lease at once.
+//!
+//! **Planned stops** are no absences. But leases move to a node for even shares only two lease intervals after its return,
+//! twice as long after each further stop. The same holds for a node that did not get ready for such a move.
+//!
+//! **Reachability.** A node can be up while the driver's offers, or the node's answers, are lost.
+//! The node's reports contain the time of the last offer that arrived. An offer that has arrived,
+//! but is not answered because the replica still catches up, does not make a node unreachable.
+//!
+//! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
+//! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
+//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::lease::{AppliedLeases, NodeReport};
+use crate::model::timings::Timings;
+use crate::model::topology::Topology;
+
+/// A clock counts as wrong for this time after the last message that showed it, milliseconds.
+const WRONG_CLOCK_MS: u64 = 5_000;
+
+/// A clock must be fast for this time before leases are not prolonged, milliseconds.
+const FAST_CLOCK_CONFIRMATION_MS: u64 = 1_500;
+
+/// Reports must show expired leases over this time before a node is stalled, milliseconds.
+const STALL_CONFIRMATION_MS: u64 = 1_500;
+
+/// A single absence is remembered for this time after the node's return, milliseconds.
+const ABSENCE_MS: u64 = 60_000;
+
+/// Each further absence doubles that time, at most this often.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// Health of all nodes. Times are milliseconds on the driver's monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct NodeHealth {
+    wrong_clocks: BTreeMap<NodeId, WrongClock>,
+    absences: BTreeMap<NodeName, Absences>,
+    /// Planned stops, and moves for which the node did not get ready.
+    interruptions: BTreeMap<NodeName, Interruptions>,
+    /// The nodes that have to answer offers.
+    pending_offers: BTreeMap<NodeId, PendingOffers>,
+    /// All nodes that are up.
+    progress: BTreeMap<NodeId, Progress>,
+    /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
+    /// between two renewals.
+    absent_progress: BTreeMap<NodeId, (Progress, u64)>,
+}
+
+/// Whether a node's reports arrive, and whether they show valid leases.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    /// Number of ticks since the last report.
+    silent_ticks: u64,
+    /// Times of the first and the last of the recent reports with expired leases.
+    expired: Option<(u64, u64)>,
+    /// Whether the last report that could be judged had valid leases.
+    is_valid: bool,
+    state: ProgressState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum ProgressState {
+    #[default]
+    Serving,
+    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over none of a stalled node.
+    Suspected,
+    Stalled,
+}
+
+impl Progress {
+    /// The time of an absence does not count as time without expired leases.
+    fn after_absence(self, absent_ms: u64) -> Self {
+        Self {
+            silent_ticks: 0,
+            expired: self
+                .expired
+                .map(|(first, last)| (first + absent_ms, last + absent_ms)),
+            ..self
+        }
+    }
+
+    /// The state at a tick.
+    fn next_state(&mut self, now: u64, timings: &Timings) -> ProgressState {
+        let silent_ms = self.silent_ticks * timings.tick_ms;
+        // A stalled node stays so until its last leases are replaced. Otherwise it could get the next ones.
+        let remembered_ms = timings.lease_interval_ms
+            + match self.state {
+                ProgressState::Stalled => timings.max_skew_ms + 2 * timings.tick_ms,
+                _ => 0,
+            };
+        self.expired = self.expired.filter(|(_, last)| now < last + remembered_ms);
+        let is_repeated = self
+            .expired
+            .is_some_and(|(first, last)| last >= first + timings.scaled(STALL_CONFIRMATION_MS));
+        let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
+        let has_recovered = self.is_valid && !is_suspected;
+        match self.state {
+            _ if is_repeated || silent_ms > timings.unreachable_after_ms() => {
+                ProgressState::Stalled
+            }
+            ProgressState::Stalled if !has_recovered => ProgressState::Stalled,
+            _ if is_suspected => ProgressState::Suspected,
+            _ => ProgressState::Serving,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct WrongClock {
+    /// Difference from the driver's clock, milliseconds. Negative if the node's clock is slow.
+    ahead_ms: i64,
+    /// All reports since this time have shown the wrong clock.
+    since: u64,
+    /// Time of the last message that has shown it.
+    shown_at: u64,
+}
+
+impl WrongClock {
+    /// Whether the node's leases must not be prolonged.
+    fn is_fast(&self, timings: &Timings) -> bool {
+        self.ahead_ms > 0
+            && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION_MS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Absences {
+    count: u32,
+    forget_at: u64,
+    /// Whether the node was up but unreachable. Then every absence counts.
+    was_unreachable: bool,
+}
+
+impl Absences {
+    /// How long they are remembered after the node's return.
+    fn remembered_ms(self) -> u64 {
+        ABSENCE_MS << self.count.saturating_sub(1).min(MAX_DOUBLINGS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Interruptions {
+    count: u32,
+    /// When the last one has ended.
+    ended_at: u64,
+}
+
+impl Interruptions {
+    /// Time from the last one until leases move to the node.
+    fn delay_ms(self, timings: &Timings) -> u64 {
+        timings.lease_interval_ms << self.count.min(2 * MAX_DOUBLINGS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct PendingOffers {
+    /// When the last offer that has arrived was sent.
+    last_arrived: Option<HybridTimestamp>,
+    /// Number of ticks since the node last showed that offers arrive. A pause of the driver counts
+    /// as one tick, because the node's messages of that time are handled after it.
+    silent_ticks: u64,
+    is_unreachable: bool,
+}
+
+impl PendingOffers {
+    fn set_reachable(&mut self) {
+        self.silent_ticks = 0;
+        self.is_unreachable = false;
+    }
+}
+
+/// Returns the difference between a node's clock and the driver's, if it is more than
+/// `max_skew_ms`: milliseconds, negative if the node's clock is slow. `physical` is the driver's
+/// physical clock. A delayed report does not make a correct clock look wrong.
+pub(crate) fn clock_error_ms(report: &NodeReport, physical: u64, max_skew_ms: u64) -> Option<i64> {
+    let sent = report.sent.physical();
+    let ahead = sent.saturating_sub(physical);
+    // The node has seen this time on a driver's clock before it sent the report.
+    let seen = report.last_driver_time.map_or(0, HybridTimestamp::physical);
+    let behind = seen.saturating_sub(sent);
+    if ahead > max_skew_ms {
+        i64::try_from(ahead).ok()
+    } else if behind > max_skew_ms {
+        i64::try_from(behind).ok().map(|behind| -behind)
+    } else {
+        None
+    }
+}
+
+/// Stored leases that are renewed in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Renewals {
+    /// Their common expiration.
+    pub expiration: HybridTimestamp,
+    /// When the last batch was stored whose predecessor had no such leases.
+    pub since: HybridTimestamp,
+}
+
+/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could not have valid leases.
+pub(crate) fn has_valid_leases(
+    leases: &AppliedLeases,
+    time: HybridTimestamp,
+    renewals: Option<Renewals>,
+    timings: &Timings,
+) -> Option<bool> {
+    // The first of these batches has as long to arrive as each later one.
+    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= time;
+    let Some(stored) = renewals.filter(is_due) else {
+        return (leases.expiration > Some(time)).then_some(true);
+    };
+    let until = leases.valid_until(stored.expiration, timings.lease_interval_ms);
+    Some(until > Some(time))
+}
+
+impl NodeHealth {
+    /// Records a message that showed a wrong clock. Returns whether this is new.
+    pub fn record_wrong_clock(&mut self, node: NodeId, ahead_ms: i64, now: u64) -> bool {
+        let known = self.wrong_clocks.get(&node);
+        let known = known.filter(|known| known.ahead_ms.signum() == ahead_ms.signum());
+        let is_new = known.is_none();
+        let clock = WrongClock {
+            ahead_ms,
+            since: known.map_or(now, |known| known.since),
+            shown_at: now,
+        };
+        self.wrong_clocks.insert(node, clock);
+        is_new
+    }
+
+    /// Records a correct clock. Returns whether it still counts as wrong.
+    pub fn record_correct_clock(&mut self, node: NodeId, now: u64) -> bool {
+        let clock = self.wrong_clocks.get_mut(&node);
+        clock.is_some_and(|clock| {
+            clock.since = now;
+            true
+        })
+    }
+
+    /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
+    pub fn expire(&mut self, now: u64, timings: &Timings) -> Vec<NodeId> {
+        self.absences.retain(|_, absences| absences.forget_at > now);
+        (self.interruptions).retain(|_, it| now < it.ended_at + it.delay_ms(timings) + ABSENCE_MS);
+        let mut corrected = Vec::new();
+        self.wrong_clocks.retain(|node, clock| {
+            let is_wrong = clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
+            if !is_wrong {
+                corrected.push(*node);
+            }
+            is_wrong
+        });
+        corrected
+    }
+
+    /// Counts an absence for each node that has left without an announcement, or has another id.
+    pub fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
+        let absent = self
+            .progress
+            .iter()
+            .filter(|(id, it)| it.expired.is_some() && !new.is_alive(**id));
+        self.absent_progress
+            .extend(absent.map(|(id, it)| (*id, (*it, now))));
+        let mut known = |id| match self.absent_progress.remove(&id) {
+            Some((progress, left_at)) => progress.after_absence(now - left_at),
+            None => self.progress.get(&id).copied().unwrap_or_default(),
+        };
+        self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
+
+        for node in old.nodes() {
+            if new.is_leaving(&node) {
+                self.record_interruption(node.name, now);
+            } else if new.id_of(&node.name) != Some(node.id) {
+                let absences = self.absences.entry(node.name).or_default();
+                absences.count = absences.count.saturating_add(1);
+                absences.forget_at = now + (ABSENCE_MS << MAX_DOUBLINGS);
+            }
+        }
+        for (name, absences) in self.absences.iter_mut() {
+            let id = new.id_of(name);
+            if id.is_some() && id != old.id_of(name) {
+                absences.forget_at = now + absences.remembered_ms();
+            }
+        }
+        for (name, interruptions) in self.interruptions.iter_mut() {
+            if new.id_of(name) != old.id_of(name) {
+                interruptions.ended_at = now;
+            }
+        }
+    }
+
+    /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
+    pub fn record_interruption(&mut self, name: NodeName, now: u64) {
+        let interruptions = self.interruptions.entry(name).or_default();
+        interruptions.count = interruptions.count.saturating_add(1);
+        interruptions.ended_at = now;
+    }
+
+    /// Whether leases may move to a node although their holder could keep them.
+    pub fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
+        self.can_take_leases(node.id) && self.trusted_at(&node.name, timings) <= now
+    }
+
+    /// When the absences and interruptions of a node that is up stop counting against it.
+    pub fn trusted_at(&self, name: &str, timings: &Timings) -> u64 {
+        let absences = (self.absences.get(name)).filter(|_| self.absences(name, false) > 0);
+        let interruptions = self.interruptions.get(name);
+        let after_interruptions = interruptions.map(|it| it.ended_at + it.delay_ms(timings));
+        (absences.map(|it| it.forget_at).max(after_interruptions)).unwrap_or(0)
+    }
+
+    /// Whether a node would get a new lease and serve it, as far as the driver knows.
+    pub fn can_take_leases(&self, node: NodeId) -> bool {
+        self.can_serve(node) && !self.is_unreachable(node)
+    }
+
+    /// Whether a node's clock is wrong, so that the node gets no new lease.
+    pub fn has_wrong_clock(&self, node: NodeId) -> bool {
+        self.wrong_clocks.contains_key(&node)
+    }
+
+    /// Removes the nodes whose leases must not be prolonged: those with a fast clock, unless most
+    /// nodes have one.
+    pub fn remove_fast_clocks(&self, topology: &mut Topology, timings: &Timings) {
+        let is_fast =
+            |id: NodeId| (self.wrong_clocks.get(&id)).is_some_and(|it| it.is_fast(timings));
+        let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
+        if 2 * fast <= topology.len() {
+            topology.retain_nodes(|id, _| !is_fast(id));
+        }
+    }
+
+    /// Number of recent absences; one less for a preferred node, unless it was unreachable.
+    pub fn absences(&self, name: &str, is_preferred: bool) -> u32 {
+        if bug_enabled(Bug::FlappingNodeIgnored) {
+            return 0;
+        }
+        self.absences.get(name).map_or(0, |absences| {
+            let is_one_forgiven = is_preferred && !absences.was_unreachable;
+            absences.count.saturating_sub(is_one_forgiven.into())
+        })
+    }
+
+    /// Records an answer to an offer. It shows that offers reach the node.
+    pub fn answer_arrived(&mut self, node: NodeId) {
+        if let Some(offers) = self.pending_offers.get_mut(&node) {
+            offers.set_reachable();
+        }
+    }
+
+    /// Records a report. Offers reach the node if one has arrived since its last report.
+    pub fn report_arrived(&mut self, report: &NodeReport) {
+        if let Some(offers) = self.pending_offers.get_mut(&report.node)
+            && report.last_offer_time > offers.last_arrived
+        {
+            offers.last_arrived = report.last_offer_time;
+            offers.set_reachable();
+        }
+    }
+
+    /// Counts a tick for `offered`, the nodes that have to answer offers. A node becomes
+    /// unreachable if for `max_ticks` nothing has shown that offers reach it. This counts as an
+    /// absence. Returns the nodes that became unreachable at this tick.
+    pub fn tick(
+        &mut self,
+        now: u64,
+        offered: &BTreeSet<NodeId>,
+        max_ticks: u64,
+        topology: &Topology,
+    ) -> Vec<NodeName> {
+        self.pending_offers.retain(|node, _| offered.contains(node));
+        let mut unreachable = Vec::new();
+        for id in offered.iter() {
+            let offers = self.pending_offers.entry(*id).or_default();
+            offers.silent_ticks += 1;
+            if offers.silent_ticks <= max_ticks || offers.is_unreachable {
+                continue;
+            }
+            offers.is_unreachable = true;
+            if let Some(name) = topology.name_of(*id) {
+                let absences = self.absences.entry(name.clone()).or_default();
+                absences.count = absences.count.saturating_add(1);
+                absences.was_unreachable = true;
+                absences.forget_at = now + absences.remembered_ms();
+                unreachable.push(name.clone());
+            }
+        }
+        unreachable
+    }
+
+    /// Records that a node is heard. `has_valid_leases` is `None` if that can't be judged.
+    pub fn record_progress(&mut self, node: NodeId, has_valid_leases: Option<bool>, now: u64) {
+        let Some(progress) = self.progress.get_mut(&node) else {
+            return;
+        };
+        progress.silent_ticks = 0;
+        progress.is_valid = has_valid_leases.unwrap_or(progress.is_valid);
+        if has_valid_leases == Some(false) {
+            progress.expired = Some((progress.expired.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
+    pub fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
+        self.absent_progress
+            .retain(|_, (_, left_at)| now < *left_at + timings.lease_interval_ms);
+        let mut changed = Vec::new();
+        for (node, progress) in self.progress.iter_mut() {
+            progress.silent_ticks += 1;
+            let state = progress.next_state(now, timings);
+            if state != progress.state {
+                changed.push((*node, progress.state == ProgressState::Stalled));
+            }
+            progress.state = state;
+        }
+        changed
+    }
+
+    /// Whether a node is up but does not serve.
+    pub fn is_stalled(&self, node: NodeId) -> bool {
+        self.progress
+            .get(&node)
+            .is_some_and(|progress| progress.state == ProgressState::Stalled)
+            && !bug_enabled(Bug::StalledHolderKept)
+    }
+
+    /// Whether any node is stalled.
+    pub fn has_stalled_nodes(&self) -> bool {
+        self.progress.keys().any(|node| self.is_stalled(*node))
+    }
+
+    /// Whether a node would serve a new lease, as far as the driver knows.
+    pub fn can_serve(&self, node: NodeId) -> bool {
+        self.progress
+            .get(&node)
+            .is_some_and(|progress| progress.state == ProgressState::Serving)
+            && !self.has_wrong_clock(node)
+    }
+
+    /// Number of nodes whose reports arrive.
+    pub fn reached_nodes(&self, timings: &Timings) -> u32 {
+        let is_heard = |progress: &&Progress| {
+            progress.silent_ticks * timings.tick_ms <= timings.unreachable_after_ms()
+        };
+        self.progress.values().filter(is_heard).count() as u32
+    }
+
+    /// Forgets the pending offers of all nodes.
+    pub fn clear_pending_offers(&mut self) {
+        self.pending_offers.clear();
+    }
+
+    /// Whether offers do not reach a node, or its answers do not reach the driver.
+    pub fn is_unreachable(&self, node: NodeId) -> bool {
+        let offers = self.pending_offers.get(&node);
+        offers.is_some_and(|offers| offers.is_unreachable) && !bug_enabled(Bug::UnreachableIgnored)
+    }
+}

@@ -1,0 +1,220 @@
+//! The driver's copy of the stored leases, and the groups that need a decision at the next tick.
+//!
+//! A lease is **steady** if the only thing left to do is to prolong it together with the others: it
+//! is accepted, prolongable and on the common expiration, and its holder is up and still a
+//! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
+//! cost of a tick depends on the number of dirty leases only.
+
+use crate::codec::delta::DeltaLog;
+use crate::codec::{Format, naive_size};
+use crate::driver::negotiation::{ClusterView, candidates, is_candidate};
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::metastorage::store::Revision;
+use crate::model::batch::LeaseBatch;
+use crate::model::group_map::GroupSet;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::row::Row;
+use crate::model::topology::Assignment;
+
+/// The stored leases, and the groups to decide about.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseTable {
+    /// The stored leases, and the position of the next delta.
+    pub delta_log: DeltaLog,
+    /// Revision of the stored batch; 0 if there is none.
+    pub revision: Revision,
+    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
+    pub snapshot_format: Option<Format>,
+    /// Number of leases changed by the deltas since the last snapshot.
+    pub changed_since_snapshot: usize,
+    /// Size of the leases in the naive format, bytes. Updated with each change.
+    pub naive_bytes: u64,
+    /// Groups with a lease that is not steady.
+    pub dirty: GroupSet,
+    /// Those of them whose lease is accepted and [ending](Self::is_ending).
+    pub ending: GroupSet,
+    /// Assigned groups without a lease that have a candidate.
+    pub ungranted: GroupSet,
+    /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
+    pub without_candidate: GroupSet,
+    /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
+    pub removed: GroupSet,
+    /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
+    pub rechecks: u64,
+}
+
+impl LeaseTable {
+    pub fn batch(&self) -> &LeaseBatch {
+        self.delta_log.batch()
+    }
+
+    /// Replaces everything by the leases read from the store.
+    pub fn load_stored(&mut self, delta_log: DeltaLog, view: &ClusterView) {
+        self.delta_log = delta_log;
+        self.changed_since_snapshot = 0;
+        self.naive_bytes = naive_size(self.batch()) as u64;
+        self.recheck_all(view);
+    }
+
+    /// Takes over a batch that this driver has stored. `changed` are the groups whose lease it has
+    /// changed, `common` is the common expiration that it was written with. Encoding can choose
+    /// another common expiration; then all leases are checked again.
+    pub fn apply_write(
+        &mut self,
+        delta_log: DeltaLog,
+        naive_bytes: u64,
+        changed: &[GroupId],
+        common: HybridTimestamp,
+        view: &ClusterView,
+    ) {
+        if delta_log.delta_index() == 0 {
+            self.changed_since_snapshot = 0;
+        } else {
+            self.changed_since_snapshot += changed.len();
+        }
+        self.delta_log = delta_log;
+        self.naive_bytes = naive_bytes;
+        for group in changed {
+            let is_removed =
+                self.batch().get(*group).is_none() && view.assignments.contains_key(group);
+            self.removed.set(*group, is_removed);
+        }
+        if self.batch().common_expiration() == common {
+            self.recheck(changed, view);
+        } else {
+            self.recheck_all(view);
+        }
+    }
+
+    /// Assigns all groups to their sets, after a change of the topology or of all leases.
+    pub fn recheck_all(&mut self, view: &ClusterView) {
+        self.rechecks += 1;
+        let batch = self.batch();
+        let (mut dirty, mut ending) = <(GroupSet, GroupSet)>::default();
+        let holders = self.holder_states(view);
+        for row in batch.rows() {
+            let (is_dirty, is_ending) = self.classify(row, &holders, view);
+            dirty.extend(is_dirty.then_some(row.group()));
+            ending.extend(is_ending.then_some(row.group()));
+        }
+        let assigned = view.assignments.iter();
+        let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
+        let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
+        for (group, assignment) in without_lease {
+            match has_candidate(assignment, view) {
+                true => ungranted.insert(*group),
+                false => without_candidate.insert(*group),
+            };
+        }
+        (self.ungranted, self.without_candidate) = (ungranted, without_candidate);
+        (self.dirty, self.ending) = (dirty, ending);
+    }
+
+    /// The same for some groups, after a change of their leases or assignments.
+    pub fn recheck(&mut self, groups: &[GroupId], view: &ClusterView) {
+        if groups.is_empty() {
+            return;
+        }
+        self.rechecks += 1;
+        let holders = self.holder_states(view);
+        for group in groups {
+            let row = self.batch().get(*group);
+            let (is_dirty, is_ending) =
+                row.map_or((false, false), |row| self.classify(row, &holders, view));
+            let assignment = view.assignments.get(group).filter(|_| row.is_none());
+            if assignment.is_none() {
+                self.removed.set(*group, false);
+            }
+            let has_candidate = assignment.map(|assignment| has_candidate(assignment, view));
+            self.dirty.set(*group, is_dirty);
+            self.ending.set(*group, is_ending);
+            self.ungranted.set(*group, has_candidate == Some(true));
+            self.without_candidate
+                .set(*group, has_candidate == Some(false));
+        }
+    }
+
+    /// Makes all leases dirty.
+    pub fn mark_all_dirty(&mut self) {
+        self.dirty = self.batch().rows().iter().map(Row::group).collect();
+    }
+
+    /// Number of steady leases.
+    pub fn steady_count(&self) -> usize {
+        self.batch().len() - self.dirty.len()
+    }
+
+    /// Whether each assigned group has a steady lease.
+    pub fn are_all_steady(&self) -> bool {
+        let others = [&self.dirty, &self.ungranted, &self.without_candidate];
+        others.into_iter().all(GroupSet::is_empty)
+    }
+
+    /// Whether a lease belongs in `dirty`, and whether in `ending`.
+    fn classify(&self, row: &Row, holders: &[HolderState], view: &ClusterView) -> (bool, bool) {
+        let holder = holders[row.holder() as usize];
+        let is_ending = row.is_accepted()
+            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, view));
+        let is_steady = row.is_accepted() && !is_ending && row.own_expiration().is_none();
+        (!is_steady, is_ending)
+    }
+
+    /// Whether a lease is not prolonged any more, however early the next batch is written.
+    pub fn is_ending(&self, row: &Row, view: &ClusterView) -> bool {
+        !row.is_prolongable() || !self.is_holder_candidate(row, view)
+    }
+
+    /// Id of a lease's holder.
+    pub fn holder(&self, row: &Row) -> NodeId {
+        self.batch().holder_id(row)
+    }
+
+    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
+    /// other candidate could serve.
+    pub fn is_holder_candidate(&self, row: &Row, view: &ClusterView) -> bool {
+        self.is_candidate_in_state(row, self.holder_state(row.holder(), view), view)
+    }
+
+    fn is_candidate_in_state(&self, row: &Row, holder: HolderState, view: &ClusterView) -> bool {
+        let (topology, health) = (&view.topology, &view.health);
+        let (_, name) = self.batch().dictionary().node(row.holder());
+        let can_serve =
+            |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
+        let is_kept = |assignment| {
+            is_candidate(name, assignment, topology)
+                && (holder == HolderState::Up || !candidates(assignment, topology).any(can_serve))
+        };
+        holder != HolderState::Gone && view.assignments.get(&row.group()).is_some_and(is_kept)
+    }
+
+    /// The state of each node of the dictionary.
+    fn holder_states(&self, view: &ClusterView) -> Vec<HolderState> {
+        let holders = 0..self.batch().dictionary().nodes().len() as u32;
+        holders.map(|it| self.holder_state(it, view)).collect()
+    }
+
+    fn holder_state(&self, holder: u32, view: &ClusterView) -> HolderState {
+        let (id, name) = self.batch().dictionary().node(holder);
+        match view.topology.id_of(name) {
+            None => HolderState::Gone,
+            Some(current) if current != id && !bug_enabled(Bug::ProlongForRestartedNode) => {
+                HolderState::Gone
+            }
+            Some(_) if view.health.is_stalled(id) => HolderState::Stalled,
+            Some(_) => HolderState::Up,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HolderState {
+    Up,
+    Stalled,
+    /// The node is down, or has restarted.
+    Gone,
+}
+
+fn has_candidate(assignment: &Assignment, view: &ClusterView) -> bool {
+    candidates(assignment, &view.topology).next().is_some()
+}

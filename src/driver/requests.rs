@@ -1,0 +1,193 @@
+//! Store requests without a reply, and when they are sent again.
+//!
+//! A request stays pending until the store replies, however long that takes: a reply after a
+//! time-out is still valid. Meanwhile the request is repeated under the same id, because the
+//! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
+
+use std::collections::BTreeMap;
+
+use crate::driver::messages::{Output, RequestId};
+use crate::records::request::StoreRequest;
+
+/// The pending store requests of one driver.
+#[derive(Debug, Default)]
+pub(crate) struct PendingRequests {
+    last_id: RequestId,
+    pending: BTreeMap<RequestId, PendingRequest>,
+    /// When the newest request that has succeeded was first sent.
+    last_success_sent_at: Option<u64>,
+}
+
+#[derive(Debug)]
+struct PendingRequest {
+    request: StoreRequest,
+    timer: ResendTimer,
+    is_repeated: bool,
+}
+
+impl PendingRequest {
+    /// Whether later requests of its kind follow anyway.
+    fn is_periodic(&self) -> bool {
+        matches!(
+            self.request,
+            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+        )
+    }
+}
+
+impl PendingRequests {
+    /// Returns the id for a request that is sent once and whose reply is ignored.
+    pub fn next_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Sends a request. [`resend_due`](Self::resend_due) repeats it when `timer` is due.
+    pub fn send(&mut self, request: StoreRequest, timer: ResendTimer, out: &mut Vec<Output>) {
+        let id = self.next_id();
+        out.push(Output::Store(id, request.clone()));
+        self.pending.insert(
+            id,
+            PendingRequest {
+                request,
+                timer,
+                is_repeated: false,
+            },
+        );
+    }
+
+    pub fn get(&self, id: RequestId) -> Option<&StoreRequest> {
+        self.pending.get(&id).map(|pending| &pending.request)
+    }
+
+    /// Whether a request was sent more than once. A reply is then about one copy only.
+    pub fn is_repeated(&self, id: RequestId) -> bool {
+        self.pending
+            .get(&id)
+            .is_some_and(|pending| pending.is_repeated)
+    }
+
+    /// Number of pending requests for which `filter` is true.
+    pub fn count(&self, filter: impl Fn(&StoreRequest) -> bool) -> usize {
+        let requests = self.pending.values().map(|pending| &pending.request);
+        requests.filter(|request| filter(request)).count()
+    }
+
+    /// When the oldest pending request was first sent for which `filter` is true.
+    pub fn oldest_sent_at(&self, filter: impl Fn(&StoreRequest) -> bool) -> Option<u64> {
+        let mut pending = self.pending.values();
+        Some(pending.find(|it| filter(&it.request))?.timer.started_at)
+    }
+
+    /// Records that the store has executed a pending request. Returns when it was first sent.
+    pub fn record_success(&mut self, id: RequestId) -> Option<u64> {
+        let sent_at = self.pending.get(&id).map(|it| it.timer.started_at);
+        self.last_success_sent_at = self.last_success_sent_at.max(sent_at);
+        sent_at
+    }
+
+    /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
+    pub fn has_recent_success(&self, now: u64, max_age: u64) -> bool {
+        (self.last_success_sent_at).is_some_and(|sent_at| now < sent_at + max_age)
+    }
+
+    /// Removes a request that has its reply.
+    pub fn finish(&mut self, id: RequestId) -> Option<StoreRequest> {
+        self.pending.remove(&id).map(|pending| pending.request)
+    }
+
+    /// Drops all requests. Replies to them will be ignored.
+    pub fn clear(&mut self) {
+        self.pending.clear();
+    }
+
+    /// Sends a request again at once.
+    pub fn resend(&self, id: RequestId, out: &mut Vec<Output>) {
+        if let Some(request) = self.get(id) {
+            out.push(Output::Store(id, request.clone()));
+        }
+    }
+
+    /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.
+    /// Heartbeats and probes are dropped instead.
+    pub fn resend_due(&mut self, now: u64, max_pause: u64, out: &mut Vec<Output>) {
+        self.pending.retain(|id, pending| {
+            let is_due = pending.timer.restart_if_due(now, max_pause);
+            if is_due && !pending.is_periodic() {
+                pending.is_repeated = true;
+                out.push(Output::Store(*id, pending.request.clone()));
+            }
+            !(is_due && pending.is_periodic())
+        });
+    }
+}
+
+/// Back-off timer of an unanswered message. Each pause is twice as long as the one before, so that
+/// a slow receiver is not flooded. Times are monotonic milliseconds.
+#[derive(Debug)]
+pub(crate) struct ResendTimer {
+    started_at: u64,
+    pause: u64,
+    due_at: u64,
+}
+
+impl ResendTimer {
+    /// Due after `pause`.
+    pub fn new(now: u64, pause: u64) -> Self {
+        Self {
+            started_at: now,
+            pause,
+            due_at: now + pause,
+        }
+    }
+
+    /// Due at the first tick that is at least half a tick interval away.
+    pub fn next_tick(now: u64, tick_ms: u64) -> Self {
+        Self {
+            started_at: now,
+            pause: tick_ms,
+            due_at: now + tick_ms / 2,
+        }
+    }
+
+    /// Returns whether the timer is due, and restarts it then with up to twice the pause.
+    pub fn restart_if_due(&mut self, now: u64, max_pause: u64) -> bool {
+        let is_due = now >= self.due_at;
+        if is_due {
+            self.pause = (2 * self.pause).min(max_pause);
+            self.due_at = now + self.pause;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resend_pauses_double_up_to_the_maximum() {
+        let mut requests = PendingRequests::default();
+        let mut out = Vec::new();
+        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        let mut sent_at = vec![0];
+        out.clear();
+        for now in (500..=10_000).step_by(500) {
+            requests.resend_due(now, 2_500, &mut out);
+            sent_at.extend(out.drain(..).map(|_| now));
+        }
+        assert_eq!(sent_at, [0, 500, 1_500, 3_500, 6_000, 8_500]);
+    }
+
+    #[test]
+    fn finished_request_is_not_sent_again() {
+        let mut requests = PendingRequests::default();
+        let mut out = Vec::new();
+        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        assert!(matches!(requests.finish(1), Some(StoreRequest::Read)));
+        assert!(requests.finish(1).is_none());
+        out.clear();
+        requests.resend_due(1_000, 2_500, &mut out);
+        assert!(out.is_empty());
+    }
+}

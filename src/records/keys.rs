@@ -1,0 +1,231 @@
+//! Keys of the stored leases, the values of the small ones, and errors of stored values.
+
+use std::collections::BTreeMap;
+
+use thiserror::Error;
+
+use crate::codec::format::EncodeError;
+use crate::codec::record::RecordFormatError;
+use crate::metastorage::store::{Bytes, Entry, Range, Revision};
+use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use crate::model::ids::NodeId;
+
+/// Prefix of all keys but those of size rows and their buckets.
+pub const LEASE_PREFIX: &[u8] = b"lease/";
+/// Key of the snapshot.
+pub const BATCH_KEY: &[u8] = b"lease/batch";
+/// Prefix of the keys of deltas.
+pub const DELTA_PREFIX: &[u8] = b"lease/delta/";
+/// Key of the heartbeat.
+pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
+/// Key of the epoch.
+pub const EPOCH_KEY: &[u8] = b"lease/epoch";
+/// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
+pub const REACH_KEY: &[u8] = b"lease/reach";
+/// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
+pub const DONE_KEY: &[u8] = b"lease/done";
+/// A key that never exists. Its deletion takes as long as a write.
+pub const PROBE_KEY: &[u8] = b"lease/probe";
+/// Prefix of the keys of size rows.
+pub const SIZE_PREFIX: &[u8] = b"sizes/";
+/// Prefix of the keys of the buckets that old size rows are merged into.
+pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
+
+/// Length of a [`delta_key`].
+pub(super) const DELTA_KEY_BYTES: usize = DELTA_PREFIX.len() + 8;
+/// Length of a [`size_key`].
+pub(super) const SIZE_KEY_BYTES: usize = SIZE_PREFIX.len() + 16;
+
+/// Whether the value of a key contains a checksum: snapshots and deltas do.
+pub fn has_checksum(key: &[u8]) -> bool {
+    key == BATCH_KEY || key.starts_with(DELTA_PREFIX)
+}
+
+/// Returns the key of a delta. The first one has the index 1.
+pub fn delta_key(index: u64) -> Bytes {
+    let digits = format!("{index:08x}");
+    [DELTA_PREFIX, digits.as_bytes()].concat().into()
+}
+
+/// Returns the key of the size row of a batch written at this time.
+pub fn size_key(time: HybridTimestamp) -> Bytes {
+    time_key(SIZE_PREFIX, time).into()
+}
+
+/// Returns the key of the bucket that begins at this time, milliseconds since the Unix epoch.
+pub(super) fn size_bucket_key(start: u64) -> Bytes {
+    time_key(SIZE_BUCKET_PREFIX, first_timestamp(start)).into()
+}
+
+fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
+    [prefix, format!("{:016x}", time.packed()).as_bytes()].concat()
+}
+
+/// The first timestamp of a millisecond.
+fn first_timestamp(time: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time.min(MAX_PHYSICAL), 0).unwrap_or(HybridTimestamp::MIN)
+}
+
+/// Returns the time in the key of a size row or a bucket, milliseconds since the Unix epoch.
+pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
+    timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
+}
+
+/// The same, with its logical part.
+pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimestamp> {
+    let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
+    HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
+}
+
+/// Returns the range of the size rows or buckets from `since` until before `until`, milliseconds since the Unix epoch.
+pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range {
+    let mut range = Range::prefix(prefix);
+    range.start = time_key(prefix, first_timestamp(since));
+    if let Some(until) = until {
+        range.end = Some(time_key(prefix, first_timestamp(until)));
+    }
+    range
+}
+
+/// Returns the range of all size rows written at `since` or later, oldest first.
+pub fn size_range(since: Option<HybridTimestamp>) -> Range {
+    let mut range = Range::prefix(SIZE_PREFIX);
+    if let Some(since) = since {
+        range.start = size_key(since).to_vec();
+    }
+    range
+}
+
+/// Returns the value of a heartbeat or epoch.
+pub fn encode_time(time: HybridTimestamp) -> Bytes {
+    time.packed().to_be_bytes().into()
+}
+
+/// Decodes the value of a heartbeat or epoch.
+///
+/// # Errors
+/// If the value is not a timestamp.
+pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
+    let invalid = |reason| {
+        let key = String::from_utf8_lossy(&entry.key);
+        let reason = format!("{reason} (the key `{key}` can be deleted without a loss)");
+        RecordError::invalid("heartbeat or epoch", entry.mod_revision, reason)
+    };
+    let bytes = <[u8; 8]>::try_from(&*entry.value)
+        .map_err(|_| invalid(format!("{} bytes instead of 8", entry.value.len())))?;
+    HybridTimestamp::from_packed(u64::from_be_bytes(bytes))
+        .map_err(|error| invalid(error.to_string()))
+}
+
+/// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
+pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
+    let words = done_until.iter().flat_map(|(node, until)| {
+        let (high, low) = node.halves();
+        [high, low, until.packed()]
+    });
+    words.flat_map(u64::to_be_bytes).collect::<Vec<_>>().into()
+}
+
+/// Decodes the value of [`DONE_KEY`].
+///
+/// # Errors
+/// If the value is no such list.
+pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
+    let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
+    let size = entry.value.len();
+    if !size.is_multiple_of(24) {
+        return Err(invalid(format!("{size} bytes are no multiple of 24")));
+    }
+    let (words, _) = entry.value.as_chunks::<8>();
+    let (nodes, _) = words.as_chunks::<3>();
+    if !nodes.is_sorted() {
+        return Err(invalid("the nodes are not in ascending order".to_owned()));
+    }
+    let node = |words: &[[u8; 8]; 3]| {
+        let [high, low, until] = words.map(u64::from_be_bytes);
+        let until = HybridTimestamp::from_packed(until).map_err(|it| invalid(it.to_string()))?;
+        Ok((NodeId::from_halves(high, low), until))
+    };
+    nodes.iter().map(node).collect()
+}
+
+/// Why leases can't be stored, or stored values can't be read.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum RecordError {
+    /// The format can't represent the batch.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    /// The batch is too large for a record.
+    #[error(transparent)]
+    TooLarge(#[from] RecordFormatError),
+    /// A stored value is damaged, or a delta can't be applied to the batch before it.
+    #[error("{what} of revision {revision}: {reason}")]
+    Invalid {
+        /// Kind of the value.
+        what: &'static str,
+        /// Its revision.
+        revision: Revision,
+        /// What is wrong, and where in the value.
+        reason: String,
+    },
+    /// The next delta is missing, but a later one exists.
+    #[error(
+        "delta {delta_index} after the snapshot of revision {snapshot_revision} is missing, but a \
+         later one exists"
+    )]
+    MissingDelta {
+        /// Revision of the snapshot.
+        snapshot_revision: Revision,
+        /// Index of the missing delta.
+        delta_index: u64,
+    },
+    /// The snapshot is missing, but deltas exist or a batch was read before.
+    #[error("the snapshot (key lease/batch) is missing")]
+    MissingSnapshot,
+    /// The store returned fewer results than the transaction has reads.
+    #[error("the store returned {0} results, but the transaction has at least 3 reads")]
+    MissingReads(usize),
+}
+
+impl RecordError {
+    /// Whether keys are missing, as after a deletion. The values that exist may all be valid.
+    pub const fn is_missing_key(&self) -> bool {
+        matches!(self, Self::MissingDelta { .. } | Self::MissingSnapshot)
+    }
+
+    pub(crate) fn invalid(what: &'static str, revision: Revision, reason: impl ToString) -> Self {
+        Self::Invalid {
+            what,
+            revision,
+            reason: reason.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn done_round_trips_and_needs_ascending_nodes() {
+        let ids = [(1, u64::MAX), (2, 0)].map(|(high, low)| NodeId::from_halves(high, low));
+        let done = ids
+            .map(|id| (id, HybridTimestamp::MIN))
+            .into_iter()
+            .collect();
+        let decode = |value: Vec<u8>| {
+            decode_done(&Entry {
+                key: DONE_KEY.into(),
+                value: value.into(),
+                create_revision: 1,
+                mod_revision: 1,
+                version: 1,
+            })
+        };
+        let mut value = encode_done(&done).to_vec();
+        assert_eq!(decode(value.clone()), Ok(done));
+        value.rotate_left(24);
+        assert!(decode(value).is_err());
+    }
+}

@@ -1,0 +1,53 @@
+//! How leases are stored in the metastorage.
+//!
+//! | key | value |
+//! |---|---|
+//! | `lease/batch` | the **snapshot**: a whole batch of leases, as a [`record`](crate::codec::record) |
+//! | `lease/delta/` + index, 8 hexadecimal digits | a **delta**: the difference from the previous batch ([`crate::codec::delta`]) |
+//! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
+//! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
+//! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
+//! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
+//! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
+//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
+//! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
+//! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
+//! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
+//!
+//! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
+//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
+//! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
+//!
+//! One transaction writes a batch, its size row and a heartbeat. It has the conditions that the
+//! epoch, the snapshot and the last delta are unchanged, and that the next delta does not exist. So no
+//! driver can overwrite a batch that it has not read, or continue one that the store has lost.
+//!
+//! * `write` executes the requests of a driver; `read` reads the stored leases.
+//! * [`watch`] decodes the events of the store's watch.
+//! * [`sizes`] reads, sums up and merges size rows.
+//! * `renewals` writes renewals without a driver, to measure a store.
+//! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
+
+mod history;
+mod keys;
+pub mod outages;
+mod read;
+#[cfg(feature = "program")]
+pub mod renewals;
+pub mod request;
+pub mod sizes;
+pub mod verify;
+pub mod watch;
+mod write;
+
+pub use crate::records::keys::{
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError,
+    decode_done, decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
+};
+#[cfg(feature = "internals")]
+pub use crate::records::keys::{SIZE_BUCKET_PREFIX, SIZE_PREFIX};
+#[cfg(feature = "internals")]
+pub use crate::records::read::decode_batch;
+pub use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read, read_last_record};
+pub use crate::records::sizes::SizeRow;
+pub use crate::records::write::{encode, execute_request};

@@ -1,0 +1,463 @@
+//! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real store.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use crate::codec::Format;
+use crate::driver::messages::DriverEvent;
+use crate::records::request::StoreReply;
+use crate::records::watch::LeaseEvent;
+use crate::runtime::DaemonError;
+use crate::runtime::clock::{ScaledClock, Speed, monotonic as now, wall_clock};
+use crate::runtime::commands::{AdminReply, Command, CommandQueue};
+use crate::runtime::recovery::Recovered;
+use crate::runtime::state_machine::StateMachine;
+use crate::runtime::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
+use crate::runtime::view::View;
+use crate::runtime::view_updater::ViewUpdater;
+use crate::sim::cluster::context::Micros;
+use crate::sim::cluster::event::{ClusterEvent, ClusterOutput, StoreCall};
+use crate::sim::cluster::operations::AdminCommand;
+use crate::sim::scenario::StoreSettings;
+
+/// Maximum number of queued commands that are handled before due events.
+const MAX_COMMANDS_PER_TURN: usize = 1_024;
+
+/// Shortest real time between two runs of the periodic tasks.
+const TASK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// With `--speed max`: real time until a refused store call is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Real time by which an event must be late to count as a stall, milliseconds. Less with short leases.
+const STALL_THRESHOLD_MS: u64 = 1_000;
+
+/// How long to wait for queued messages of other processes after a stall.
+const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
+
+/// Runs a [`StateMachine`] in real time, or faster: waits until its next event is due, processes it, and carries out the
+/// outputs.
+///
+/// In real time, or on a shared store (except with `--speed max`), store calls run on threads and cluster time advances
+/// meanwhile (see [`StoreClient`]). Otherwise they run in this thread, and cluster time waits for them: a cluster that
+/// can't keep up with its speed gets slower.
+pub struct EventLoop {
+    machine: Box<dyn StateMachine>,
+    store: StoreClient,
+    view: ViewUpdater,
+    clock: ScaledClock,
+    speed: Speed,
+    /// Cluster time at which the event loop ends.
+    end: Micros,
+    /// A store call that was refused at full speed. Cluster time waits until it succeeds.
+    refused_call: Option<StoreCall>,
+    /// The settings of the store before their latest change, until a batch is stored with the new ones.
+    previous_settings: Option<StoreSettings>,
+    /// Draws the latency of the store at full speed.
+    latency_rng: ChaCha8Rng,
+    /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
+    last_visible_at: Micros,
+    tasks_run_at: Option<Instant>,
+}
+
+impl EventLoop {
+    /// An event loop for a recovered cluster. It ends after `run_for` of cluster time.
+    pub fn new(
+        recovered: Recovered<impl StateMachine + 'static>,
+        store: OpenStore,
+        view: Arc<View>,
+        speed: Speed,
+        run_for: Option<Duration>,
+    ) -> Result<Self, DaemonError> {
+        let start = match recovered.machine.as_cluster() {
+            Some(cluster) => cluster.now(),
+            // The time since the driver was created must not be missing on its clock.
+            None => wall_clock().max(recovered.machine.now()),
+        };
+        // Before the store is called, which may take seconds.
+        let clock = ScaledClock::new(start, speed);
+        let end = run_for.map_or(Micros::MAX, |run_for| {
+            start.saturating_add(u64::try_from(run_for.as_micros()).unwrap_or(u64::MAX))
+        });
+        let leases = recovered.state.as_ref().zip(recovered.update.as_ref());
+        Ok(Self {
+            store: StoreClient::new(
+                store,
+                recovered.revision,
+                recovered.metadata.clone(),
+                leases,
+                view.history_pins().clone(),
+            )?,
+            view: ViewUpdater::new(view, &recovered.machine, leases, speed),
+            clock,
+            latency_rng: ChaCha8Rng::seed_from_u64(recovered.machine.scenario().seed),
+            last_visible_at: 0,
+            machine: Box::new(recovered.machine),
+            speed,
+            end,
+            refused_call: None,
+            previous_settings: None,
+            tasks_run_at: None,
+        })
+    }
+
+    /// Moves store calls to threads, unless cluster time waits for the store. Results arrive through `commands`,
+    /// whose receiver must be passed to [`run`](Self::run).
+    pub fn start_store_threads(&mut self, commands: &CommandQueue) -> Result<(), DaemonError> {
+        let commands = commands.clone();
+        match self.speed {
+            Speed::Times(factor) if factor <= 1.0 || self.store.is_shared() => {
+                self.store.start_threads(move |event| {
+                    commands.send(Command::Store(event));
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs until [`Command::Stop`] or until the time is over.
+    ///
+    /// # Errors
+    /// If the store fails for good, if stored data can't be read, or after [`Command::Fail`].
+    pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
+        let result = self.run_loop(commands);
+        self.view.refresh(&mut *self.machine, 0);
+        self.store
+            .write_outages(self.view.outages.take_unstored(true));
+        let result = match self.store.end_threads() {
+            true => result.and_then(|()| self.store.write_metadata()),
+            // The store hangs: a write in this thread would hang, too.
+            false => result,
+        };
+        self.view.on_end(&mut *self.machine, result)
+    }
+
+    fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
+        if self.is_time_shared() {
+            // The store calls of the start are no stall.
+            self.machine.advance_to(self.cluster_time());
+        }
+        loop {
+            let due = (self.machine.next_at()).map_or(self.end, |at| at.min(self.end));
+            let timeout = match self.refused_call {
+                Some(_) => RETRY_DELAY,
+                None => self.clock.time_until(due),
+            };
+            self.view.on_wait(timeout);
+            let command = commands.recv_timeout(timeout);
+            let has_stalled = self.catch_up_with_clock(due);
+            let has_command = match command {
+                Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                Ok(command) => {
+                    self.handle_command(command)?;
+                    true
+                }
+                Err(RecvTimeoutError::Timeout) => false,
+            };
+            if !self.handle_queued_commands(commands, has_stalled)? {
+                return Ok(());
+            }
+            if has_command && !timeout.is_zero() {
+                // The command has arrived before the next event was due.
+                self.run_periodic_tasks(0)?;
+            } else if let Some(call) = self.refused_call.take() {
+                self.send_store_call(call)?;
+            } else if due == self.end {
+                self.machine.advance_to(due);
+                return Ok(());
+            } else {
+                self.process_due_events(due)?;
+            }
+        }
+    }
+
+    /// Whether other processes use the same cluster time, so that it must not wait for this one.
+    fn is_time_shared(&self) -> bool {
+        self.machine.as_cluster().is_none() || (self.store.is_shared() && self.speed != Speed::Max)
+    }
+
+    /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
+    /// processes may have queued up.
+    fn catch_up_with_clock(&mut self, due: Micros) -> bool {
+        let is_time_shared = self.is_time_shared();
+        let due = due.max(self.machine.now());
+        let Some(lag) = self.clock.time_since(due) else {
+            return false;
+        };
+        self.view.on_lag(lag);
+        if is_time_shared {
+            self.machine.advance_to(self.cluster_time());
+        }
+        if lag < Duration::from_millis(self.machine.scenario().timings.scaled(STALL_THRESHOLD_MS)) {
+            return false;
+        }
+        let stall = humantime::format_duration(Duration::from_millis(lag.as_millis() as u64));
+        if is_time_shared {
+            warn!("the event loop stalled for {stall}: this process was suspended or overloaded");
+        } else {
+            self.clock.resync(due);
+            warn!("cluster time stopped for {stall}: this process was suspended or overloaded");
+        }
+        is_time_shared
+    }
+
+    /// Handles the commands that have arrived. Returns false if the event loop must end.
+    ///
+    /// After a stall it also waits for messages that are on their way. Otherwise nodes would count as failed because
+    /// their messages were not read during the stall.
+    fn handle_queued_commands(
+        &mut self,
+        commands: &Receiver<Command>,
+        has_stalled: bool,
+    ) -> Result<bool, DaemonError> {
+        let deadline = match has_stalled {
+            true => now() + STALL_DRAIN_TIME,
+            false => now(),
+        };
+        for _ in 0..MAX_COMMANDS_PER_TURN {
+            match commands.recv_timeout(deadline.saturating_duration_since(now())) {
+                Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(false),
+                Ok(command) => self.handle_command(command)?,
+                Err(RecvTimeoutError::Timeout) => break,
+            }
+        }
+        Ok(true)
+    }
+
+    fn handle_command(&mut self, command: Command) -> Result<(), DaemonError> {
+        match command {
+            Command::Stop | Command::Ping => {}
+            Command::Fail(error) => return Err(error),
+            Command::Admin(command, reply) => return self.execute_admin_command(command, reply),
+            Command::Store(event) => return self.on_store_event(event),
+            Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),
+        }
+        Ok(())
+    }
+
+    /// Processes the events that are due by now, the first of them at `due`.
+    fn process_due_events(&mut self, due: Micros) -> Result<(), DaemonError> {
+        let due = due.max(self.machine.now());
+        // At full speed all events are due.
+        let (until, late) = match self.clock.now() {
+            Some(now) => (now.max(due), now.saturating_sub(due)),
+            None => (Micros::MAX, 0),
+        };
+        // Events at `end` are not processed.
+        let outputs = self.machine.step_until(until.min(self.end - 1));
+        self.apply_outputs(outputs)?;
+        // The next store call may be a renewal away.
+        if self.store.is_watch_behind() {
+            self.read_watch(self.machine.now())?;
+        }
+        self.run_periodic_tasks(late)
+    }
+
+    fn apply_outputs(&mut self, outputs: Vec<ClusterOutput>) -> Result<(), DaemonError> {
+        for output in outputs {
+            match output {
+                ClusterOutput::Store(call) => self.send_store_call(call)?,
+                ClusterOutput::Event(event) => self.on_cluster_event(&event)?,
+                ClusterOutput::Load(snapshot) => self.view.on_load(&*self.machine, snapshot),
+                // Only simulated stores can do this: `recover_cluster` refuses such scenarios.
+                ClusterOutput::StoreCrashed(_)
+                | ClusterOutput::ConcurrentWrite(_)
+                | ClusterOutput::RestoreStore(_)
+                | ClusterOutput::DeleteKeys(_)
+                | ClusterOutput::Compact(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn on_cluster_event(&mut self, event: &ClusterEvent) -> Result<(), DaemonError> {
+        match event {
+            ClusterEvent::Driver(_, DriverEvent::Halted(reason)) => {
+                return Err(DaemonError::Halted(reason.clone()));
+            }
+            // The driver's time-out is over, but the write is still running: its result counts.
+            ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_))
+                if self.store.has_pending_write() =>
+            {
+                return Ok(());
+            }
+            _ => self.view.on_cluster_event(&*self.machine, event),
+        }
+        // A driver stores its metadata itself.
+        let Some(cluster) = self.machine.as_cluster() else {
+            return Ok(());
+        };
+        match event {
+            ClusterEvent::NodeUp(_)
+            | ClusterEvent::MemberState(..)
+            | ClusterEvent::TablesCreated(_)
+            | ClusterEvent::TablesDropped(_) => self.store.update_metadata(cluster),
+            ClusterEvent::Driver(_, DriverEvent::StateLost(_)) => self.store.rewrite_metadata(),
+            _ => Ok(()),
+        }
+    }
+
+    fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
+        let retry = (self.speed == Speed::Max).then(|| call.clone());
+        let Some(completed) = self.store.request(call) else {
+            return Ok(());
+        };
+        if retry.is_some() && completed.is_refused() {
+            self.store.finish_call(completed.call)?;
+            self.view.on_call_completed(&completed);
+            self.refused_call = retry;
+            return Ok(());
+        }
+        self.on_call_completed(*completed)
+    }
+
+    fn on_store_event(&mut self, event: StoreEvent) -> Result<(), DaemonError> {
+        match event {
+            StoreEvent::CallCompleted(completed) => self.on_call_completed(*completed),
+            StoreEvent::Watched(event, decode_time) => {
+                let visible_at = self.cluster_time()
+                    + self
+                        .machine
+                        .as_cluster()
+                        .map_or(0, |cluster| cluster.injected_store_delay());
+                self.on_watched(visible_at, &event, decode_time);
+                Ok(())
+            }
+            StoreEvent::SizeRow(revision, row) => {
+                let stored = self.store.on_size_row(revision, row);
+                self.view.on_stored(&*self.machine, stored);
+                Ok(())
+            }
+            StoreEvent::MetadataWritten(result) => self.store.on_metadata_written(result),
+            StoreEvent::WatchFailed(error) => Err(error),
+            StoreEvent::Panicked(panic) => std::panic::resume_unwind(panic),
+        }
+    }
+
+    fn on_call_completed(&mut self, completed: CompletedCall) -> Result<(), DaemonError> {
+        self.store.finish_call(completed.call)?;
+        self.view.on_call_completed(&completed);
+        let CompletedCall {
+            call,
+            mut reply,
+            write,
+            store_time,
+            ..
+        } = completed;
+        if let StoreReply::Unencodable(reason) = reply {
+            self.change_format(&reason)?;
+            reply = StoreReply::Unavailable(reason);
+        }
+        let duration = match self.speed {
+            // Cluster time has advanced during the call.
+            _ if self.store.has_threads() => self.cluster_time().saturating_sub(self.machine.now()),
+            Speed::Times(_) => store_time.as_micros() as Micros,
+            Speed::Max => (self.machine.scenario().network).draw_store_us(&mut self.latency_rng),
+        };
+        let completed_at = self.machine.complete_store_call(duration, call, reply);
+        if let Some(write) = write {
+            if write.is_stored() {
+                self.previous_settings = None;
+            }
+            let time = self.machine.time_ms(self.cluster_time().max(completed_at));
+            let stored = self.store.on_written_batch(write, time);
+            self.view.on_stored(&*self.machine, stored);
+        }
+        self.read_watch(completed_at)
+    }
+
+    /// Handles the new revisions of a watch that is read in place.
+    fn read_watch(&mut self, visible_at: Micros) -> Result<(), DaemonError> {
+        while let Some((event, decode_time)) = self.store.next_watched()? {
+            self.on_watched(visible_at, &event, decode_time);
+        }
+        Ok(())
+    }
+
+    /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
+    fn on_watched(&mut self, visible_at: Micros, event: &LeaseEvent, decode_time: Duration) {
+        self.last_visible_at = self.last_visible_at.max(visible_at);
+        self.machine.on_watched(self.last_visible_at, event);
+        if let Some(update) = &event.update {
+            let time = self
+                .machine
+                .time_ms(self.cluster_time().max(self.last_visible_at));
+            let stored = self.store.on_watched_batch(update, time);
+            self.view.on_stored(&*self.machine, stored);
+        }
+        self.view.on_watched(&*self.machine, event, decode_time);
+    }
+
+    fn execute_admin_command(
+        &mut self,
+        command: AdminCommand,
+        reply: AdminReply,
+    ) -> Result<(), DaemonError> {
+        let before = self.machine.scenario().clone();
+        // The reply of a cluster is held back until its new settings are stored. A driver replies after it has stored them.
+        let (sender, mut result) = oneshot::channel();
+        let (sender, held_reply) = match self.machine.as_cluster() {
+            Some(_) => (sender, Some(reply)),
+            None => (reply, None),
+        };
+        let outputs = self.machine.execute(self.cluster_time(), command, sender);
+        if self.machine.scenario().store != before.store {
+            self.previous_settings = Some(before.store);
+            self.view.on_settings_changed(self.machine.scenario());
+            if let Some(cluster) = self.machine.as_cluster() {
+                self.store.update_settings(&before, cluster.scenario())?;
+            }
+        }
+        if let (Some(reply), Ok(result)) = (held_reply, result.try_recv()) {
+            // The receiver may be gone.
+            let _ = reply.send(result);
+        }
+        self.apply_outputs(outputs)
+    }
+
+    /// Changes the format of batches after one could not be encoded or was too large for the store: back to the
+    /// settings before their latest change, or to `columnar` if any leases are stored.
+    ///
+    /// # Errors
+    /// If neither differs from the present settings.
+    fn change_format(&mut self, reason: &str) -> Result<(), DaemonError> {
+        let present = self.machine.scenario().store;
+        let columnar = StoreSettings {
+            format: Format::Columnar,
+            ..present
+        };
+        let columnar = self.view.has_leases().then_some(columnar);
+        let mut candidates = [self.previous_settings, columnar].into_iter().flatten();
+        let settings = candidates.find(|settings| *settings != present);
+        let settings = settings.ok_or_else(|| DaemonError::Unencodable(reason.to_owned()))?;
+        let (format, layout) = (settings.format, settings.layout.name());
+        warn!("from now on batches are stored as {format}, layout {layout}: {reason}");
+        let (reply, _) = oneshot::channel();
+        self.execute_admin_command(AdminCommand::SetStoreSettings(settings), reply)?;
+        self.previous_settings = None;
+        Ok(())
+    }
+
+    /// Updates the view. `late` is the cluster time by which the latest event was late.
+    fn run_periodic_tasks(&mut self, late: Micros) -> Result<(), DaemonError> {
+        if (self.tasks_run_at).is_some_and(|at| at.elapsed() < TASK_INTERVAL) {
+            return Ok(());
+        }
+        self.tasks_run_at = Some(now());
+        self.view.refresh(&mut *self.machine, late);
+        self.store
+            .write_outages(self.view.outages.take_unstored(false));
+        self.store.write_metadata()
+    }
+
+    /// Cluster time; at full speed that of the latest event.
+    fn cluster_time(&self) -> Micros {
+        self.clock.now().unwrap_or(self.machine.now())
+    }
+}

@@ -1,0 +1,121 @@
+//! The daemon: runs a simulated cluster, a driver or a node in real time.
+//!
+//! * [`recovery`] opens the store and restores the cluster, with the [`metadata`], [`cluster_settings`] and
+//!   [`stored_settings`] that the store keeps, and the replicas of an [`imported`] cluster;
+//! * [`event_loop`] runs a [`state_machine`]: store calls go through [`store_client`], results are shown by
+//!   `view_updater` and `outage_log`;
+//! * [`driver`] is the state machine of `leasehold driver`; `metadata_sync` reads and changes its tables;
+//! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
+//!   cluster;
+//! * [`node`] runs the node of `leasehold node`, [`node_client`] calls the HTTP API of such nodes;
+//! * [`sockets`] connect drivers and nodes;
+//! * a [`registration`] keeps other processes from the etcd of a simulated cluster;
+//! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`].
+
+pub mod clock;
+pub mod cluster_settings;
+pub mod commands;
+pub mod driver;
+pub mod event_loop;
+pub mod http_client;
+pub mod imported;
+pub mod metadata;
+mod metadata_sync;
+pub mod metrics;
+pub mod node;
+pub mod node_client;
+mod outage_log;
+pub mod recovery;
+pub mod registration;
+pub mod sockets;
+pub mod state_machine;
+pub mod store_client;
+pub mod stored_settings;
+pub mod tls;
+pub mod view;
+mod view_updater;
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use crate::metastorage::store::StoreError;
+use crate::records::{ReadError, RecordError};
+use crate::runtime::cluster_settings::ClusterMismatch;
+use crate::sim::scenario::ScenarioError;
+
+/// Why the daemon can't start, or has ended.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum DaemonError {
+    /// The scenario is invalid.
+    #[error(transparent)]
+    Scenario(#[from] ScenarioError),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Stored leases can't be read. They are not overwritten.
+    #[error("{0}; nothing was changed. For details run `leasehold verify`")]
+    Record(#[from] RecordError),
+    /// The data directory can't be created.
+    #[error("can't create the data directory {}: {reason}", path.display())]
+    Directory {
+        /// The directory.
+        path: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+    /// The leases in a data directory are in version 1 of `columnar`.
+    #[error(
+        "{data}: its leases are stored in version 1 of columnar, which this build does not read; with \
+         the build that wrote them run `leasehold run --data '{data}' --format compact-v2 --layout full \
+         --speed max --for 15m`, then run this one with `--format columnar --layout delta`",
+        data = data.display()
+    )]
+    ColumnarVersion1 {
+        /// The directory.
+        data: PathBuf,
+    },
+    /// Another process uses the store.
+    #[error("{0}")]
+    InUse(String),
+    /// Another process has registered as the owner of the nodes.
+    #[error(
+        "another process has taken over the nodes of this cluster: {0}. This one was stopped or cut off from \
+         the store meanwhile, and its leases are void. Run one `leasehold run` for each --store prefix"
+    )]
+    Replaced(String),
+    /// This build has no support for etcd.
+    #[error(
+        "this build of leasehold has no etcd support: build it with `cargo build --release \
+         --features etcd` (which needs `protoc`, Debian's protobuf-compiler)"
+    )]
+    EtcdUnsupported,
+    /// The stored cluster has other settings than the requested ones.
+    #[error(transparent)]
+    ClusterMismatch(#[from] ClusterMismatch),
+    /// The cluster's metadata can't be read.
+    #[error("the metadata of the stored cluster can't be read: {0}")]
+    Metadata(String),
+    /// The leases can't be encoded in any format that is left to try.
+    #[error("the leases can't be stored in the chosen format: {0}")]
+    Unencodable(String),
+    /// The driver has found stored data that it can't read and must not overwrite.
+    #[error("the driver has stopped: {0}; nothing was changed")]
+    Halted(String),
+    /// No thread can be started.
+    #[error("can't start a thread for store calls: {0}")]
+    Thread(String),
+    /// A write has failed, and the store must be opened again.
+    #[error("the store has failed and nothing more is written: {0}")]
+    StoreFailed(StoreError),
+}
+
+impl From<ReadError> for DaemonError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Store(error) => Self::Store(error),
+            ReadError::Record(error) => Self::Record(error),
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! [`EmbeddedNode`]: a node in a program of one's own.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use serde::Deserialize;
+use tokio::sync::watch;
+
+use crate::exchange::config::BatchingConfig;
+use crate::exchange::message::{NAME_RULES, is_name};
+use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::lease::LeaseId;
+use crate::node::NodeConfig;
+use crate::runtime::clock::{monotonic, uptime, wall_clock};
+use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
+use crate::runtime::node::events::{LeaseEventSender, LeaseEvents};
+use crate::runtime::node::handle::NodeHandle;
+use crate::runtime::node::runtime::{NodeError, NodeRuntime};
+use crate::runtime::sockets::host_name;
+use crate::runtime::tls::Tls;
+
+/// Time-out for a connection to a driver. A connection with a longer round trip would be of no use.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time-out of a look-up at one driver.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum size of the answer to a look-up, bytes.
+const MAX_ROUTE_BYTES: usize = 4096;
+
+/// What an [`EmbeddedNode`] needs to join a cluster.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// Name of the node: 1 to 255 bytes. A new name joins the cluster; a second process with a name replaces the first.
+    pub name: String,
+    /// The URL of each `leasehold driver` of the cluster, such as `http://10.0.0.1:7117`.
+    pub drivers: Vec<String>,
+    /// The token that the drivers require, if they require one.
+    pub token: Option<String>,
+    /// The certificates for `https` URLs.
+    pub tls: Tls,
+    pub(crate) host: String,
+    pub(crate) versions: VersionRange,
+    /// Address of the HTTP server of `leasehold node`.
+    pub(crate) listen_address: Option<SocketAddr>,
+}
+
+impl NodeOptions {
+    /// Options without a token and without TLS.
+    pub fn new(
+        name: impl Into<String>,
+        drivers: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            drivers: drivers.into_iter().map(Into::into).collect(),
+            token: None,
+            tls: Tls::default(),
+            host: host_name(),
+            versions: SUPPORTED_VERSIONS,
+            listen_address: None,
+        }
+    }
+}
+
+/// A node of a cluster, in this process. Clones share it.
+///
+/// It runs on a thread of its own, so a busy runtime does not cost it its leases. It reconnects by itself. If all clones are
+/// dropped it leaves in the background; [`leave`](Self::leave) waits for that.
+///
+/// ```no_run
+/// use leasehold::{EmbeddedNode, NodeOptions};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let options = NodeOptions::new("a", ["http://127.0.0.1:7117"]);
+/// let (node, _events) = EmbeddedNode::join(options).await?;
+/// let group = "table/1/0".parse()?;
+/// match node.begin_request(group) {
+///     Some(request) => println!("write with token {}", request.token()),
+///     None => println!("try {:?}", node.find_holder(group).await?),
+/// }
+/// node.leave().await?;
+/// # Ok(()) }
+/// ```
+///
+/// docs/examples/counter.rs is a whole service.
+#[derive(Clone, Debug)]
+pub struct EmbeddedNode(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    handle: NodeHandle,
+    drivers: Vec<ServerUrl>,
+    client: HttpClient,
+    /// `None` until the node has ended.
+    result: watch::Receiver<Option<Result<(), NodeError>>>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.handle.call(|node, now| node.leave(now));
+    }
+}
+
+impl EmbeddedNode {
+    /// Starts a node, and waits until a driver has accepted it. That has no time limit: a driver may start later.
+    ///
+    /// # Errors
+    /// If the options are not valid, or all drivers refuse the node.
+    pub async fn join(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
+        let (node, events) = Self::start(options)?;
+        let mut summaries = node.handle().summaries().subscribe();
+        tokio::select! {
+            _ = summaries.wait_for(|summary| summary.totals.connections > 0) => {}
+            result = node.ended() => result?,
+        }
+        Ok((node, events))
+    }
+
+    /// Starts a node without waiting for a driver.
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
+    pub(crate) fn start(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
+        let invalid = |reason: &str| Err(NodeError::InvalidOptions(reason.to_owned()));
+        let mut drivers: Vec<ServerUrl> = Vec::new();
+        for text in &options.drivers {
+            match text.parse() {
+                Ok(url) if drivers.contains(&url) => {
+                    return invalid(&format!("the driver {url} is given twice: remove one"));
+                }
+                Ok(url) => drivers.push(url),
+                Err(error) => return invalid(&error.to_string()),
+            }
+        }
+        if drivers.is_empty() {
+            return invalid("a node needs the URL of at least one driver");
+        }
+        if !is_name(&options.name) {
+            return invalid(NAME_RULES);
+        }
+        let config = NodeConfig {
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: drivers.len(),
+            host: options.host,
+            versions: options.versions,
+        };
+        let client = |timeout| HttpClient::new(options.token.as_deref(), &options.tls, timeout);
+        let (sender, events) = LeaseEventSender::new();
+        let (name, address) = (options.name.as_str().into(), options.listen_address);
+        let (node, handle) = NodeRuntime::new(
+            name,
+            config,
+            drivers.clone(),
+            client(CONNECT_TIMEOUT),
+            address,
+            sender,
+        );
+        let (ended, result) = watch::channel(None);
+        let run = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            let runtime = runtime.map_err(|error| NodeError::Thread(error.to_string()));
+            ended.send_replace(Some(runtime.and_then(|it| it.block_on(node.run()))));
+        };
+        let thread = thread::Builder::new().name("node".to_owned()).spawn(run);
+        thread.map_err(|error| NodeError::Thread(error.to_string()))?;
+        let client = client(LOOK_UP_TIMEOUT);
+        Ok((
+            Self(Arc::new(Inner {
+                handle,
+                drivers,
+                client,
+                result,
+            })),
+            events,
+        ))
+    }
+
+    pub(crate) fn handle(&self) -> &NodeHandle {
+        &self.0.handle
+    }
+
+    /// Begins a request to a group. `None` if the node may not serve the group now.
+    pub fn begin_request(&self, group: GroupId) -> Option<RequestGuard> {
+        let (begun_at, wall_clock) = (uptime(), wall_clock());
+        let (lease, expires_at) =
+            (self.0.handle).call(|node, now| node.begin_request(now, group))?;
+        Some(RequestGuard {
+            handle: self.0.handle.clone(),
+            node: lease.holder_id,
+            lease: LeaseId {
+                group,
+                start: lease.start,
+            },
+            expires_at,
+            expires_on_wall_clock: wall_clock.saturating_add(expires_at.saturating_sub(begun_at)),
+        })
+    }
+
+    /// Asks a driver which node serves a group, or will serve it next. `None` if the group has no lease or does not exist.
+    ///
+    /// A client sends its request there, and asks again if that node does not serve.
+    ///
+    /// # Errors
+    /// If no driver answers.
+    pub async fn find_holder(&self, group: GroupId) -> Result<Option<NodeName>, NodeError> {
+        #[derive(Deserialize)]
+        struct Route {
+            node: NodeName,
+        }
+        let followed = self.0.handle.call(|node, _| node.followed_driver());
+        let drivers = self.0.drivers.iter().cycle().skip(followed.unwrap_or(0));
+        let (path, mut reason) = (format!("/v1/route/{group}"), String::new());
+        for driver in drivers.take(self.0.drivers.len()) {
+            let body =
+                async { read_body(self.0.client.get(driver, &path).await?, MAX_ROUTE_BYTES).await };
+            reason = match body.await.map(|body| serde_json::from_slice(&body)) {
+                Ok(Ok(Route { node })) => return Ok(Some(node)),
+                Err(HttpError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
+                Ok(Err(error)) => format!("{driver}: {error}"),
+                Err(error) => format!("{driver}: {error}"),
+            };
+        }
+        Err(NodeError::NoDriver(reason))
+    }
+
+    /// Hands all leases over, and ends the node. It serves until they expire, which takes up to one lease interval, and waits
+    /// for all [`RequestGuard`]s.
+    ///
+    /// # Errors
+    /// Those of [`ended`](Self::ended).
+    pub async fn leave(&self) -> Result<(), NodeError> {
+        self.0.handle.call(|node, now| node.leave(now));
+        self.ended().await
+    }
+
+    /// Waits until the node has ended. It serves nothing from then on.
+    ///
+    /// # Errors
+    /// If it has not ended by [`leave`](Self::leave): it was removed from the cluster, or another process has its name.
+    pub async fn ended(&self) -> Result<(), NodeError> {
+        let mut result = self.0.result.clone();
+        let result = result.wait_for(Option::is_some).await;
+        let result = result.ok().and_then(|result| result.clone());
+        result.unwrap_or_else(|| Err(NodeError::Thread("it has panicked".to_owned())))
+    }
+}
+
+/// A request that runs under a lease. Drop the guard when the request has ended.
+///
+/// While a guard exists, the node does not report that it is done with the lease. So the next holder does not begin early,
+/// but it does begin after the [deadline](Self::deadline) and the maximum clock skew. A process can be stopped for longer than
+/// that at any instruction: **only the [token](Self::token) makes a write safe**.
+#[derive(Debug)]
+#[must_use = "the request ends when the guard is dropped"]
+pub struct RequestGuard {
+    handle: NodeHandle,
+    node: NodeId,
+    lease: LeaseId,
+    /// As [`uptime`].
+    expires_at: u64,
+    /// As [`wall_clock`], which also advances while a virtual machine is frozen.
+    expires_on_wall_clock: u64,
+}
+
+impl RequestGuard {
+    /// The lease.
+    pub fn lease(&self) -> LeaseId {
+        self.lease
+    }
+
+    /// The fencing token: the lease's start. Each later lease of the group has a greater one. Storage must refuse a write whose
+    /// token is below one that it has seen for the group.
+    pub fn token(&self) -> u64 {
+        self.lease.start.packed()
+    }
+
+    /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
+    pub fn deadline(&self) -> Instant {
+        let now = monotonic();
+        let until = |end: u64, time: u64| end.wrapping_sub(time).cast_signed();
+        let left =
+            until(self.expires_at, uptime()).min(until(self.expires_on_wall_clock, wall_clock()));
+        let distance = Duration::from_micros(left.unsigned_abs());
+        // A deadline that has passed must also be before an instant that the caller has read just before this call.
+        match left {
+            0.. => now + distance,
+            _ => now.checked_sub(distance).unwrap_or(now),
+        }
+    }
+}
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.handle.call(|node, now| {
+            if node.incarnation().id == self.node {
+                node.end_request(now, self.lease.group);
+            }
+        });
+    }
+}

@@ -1,0 +1,576 @@
+//! Events that the cluster processes, and the outputs of its steps.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::driver::clock::ClockState;
+use crate::driver::messages::{self, DriverEvent, RequestId};
+use crate::exchange::connection::CloseReason;
+use crate::exchange::endpoint::ConnectionId;
+use crate::metastorage::store::Revision;
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
+use crate::model::row::Row;
+use crate::model::topology::{ReaderVersion, Topology};
+use crate::node::replica;
+use crate::records::request::{StoreReply, StoreRequest};
+use crate::records::watch::LeaseEvent;
+use crate::sim::cluster::members::MemberState;
+use crate::sim::cluster::queue::{Micros, TraceHash};
+use crate::sim::cluster::serving::{Guard, ServingStart, UnservedPeriod};
+use crate::sim::scenario::{Operation, Process};
+use crate::sketch::statistics::KeySnapshot;
+
+/// An event in the queue. `index` is that of a node or driver, from 0.
+///
+/// An event for a process carries the `id` of a node, the `generation` of a driver or the `incarnation` of the
+/// store. If the process has restarted since, the event is dropped.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)] // Fields have the same meaning in all variants.
+pub enum Event {
+    /// An input arrives at a driver.
+    Driver {
+        index: usize,
+        generation: u64,
+        input: messages::Input,
+    },
+    /// Periodic tick of a driver.
+    Tick { index: usize, generation: u64 },
+    /// A driver's request arrives at the store.
+    Request(StoreCall),
+    /// The store sends the reply to a request.
+    Replied {
+        incarnation: u64,
+        call: CallId,
+        reply: StoreReply,
+    },
+    /// All revisions up to this one are durable.
+    Synced {
+        incarnation: u64,
+        revision: Revision,
+    },
+    /// The store sends a revision to its watchers.
+    WatchSent {
+        incarnation: u64,
+        event: Box<LeaseEvent>,
+    },
+    /// The store restarts after a crash.
+    StoreUp,
+    /// A list of inputs arrives at a node's replica.
+    Node {
+        index: usize,
+        id: NodeId,
+        inputs: Vec<replica::Input>,
+    },
+    /// Leases may have expired on the clock of a node that watches the store.
+    Expiration { index: usize, id: NodeId },
+    /// A node's requests to these groups end.
+    RequestsEnd {
+        index: usize,
+        id: NodeId,
+        groups: Vec<GroupId>,
+    },
+    /// A stored batch arrives at a node.
+    Watch {
+        index: usize,
+        id: NodeId,
+        batch: WatchedBatch,
+    },
+    /// A node learns that it has received all batches stored before a time.
+    Progress {
+        index: usize,
+        id: NodeId,
+        time: HybridTimestamp,
+    },
+    /// An event of a connection between a driver and a node.
+    Connection(ConnectionEvent),
+    /// Periodic requests of clients.
+    ClientRequests,
+    /// Periodic reports of the nodes that watch the store.
+    NodeReports,
+    /// Periodic [`Progress`](Self::Progress) for all nodes, and check of their membership.
+    SafeTime,
+    /// The operation with this index in the scenario is due.
+    Operation(usize),
+    /// A node starts.
+    NodeUp(usize),
+    /// A node crashes.
+    NodeDown(usize),
+    /// A node announces its stop. It comes back after the downtime, with another release if one is given.
+    NodeLeaves {
+        index: usize,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    },
+    /// The membership service detects that a node has started.
+    Joined { index: usize, id: NodeId },
+    /// The membership service detects that a node is down.
+    Left { index: usize, id: NodeId },
+    /// The groups of a lost leader have elected new ones.
+    LeadersElected,
+    /// A driver starts.
+    DriverUp(usize),
+    /// The membership service detects that a driver is down.
+    DriverLeft { index: usize, generation: u64 },
+    /// A process stops. Its next start is with another release.
+    Upgraded {
+        process: Process,
+        reader_version: ReaderVersion,
+    },
+    /// The pause of a process may have ended.
+    Resumed(Process),
+    /// A network fault may have ended.
+    FaultExpired,
+    /// The replicas of these groups have finished moving.
+    ReplicasMoved(Vec<GroupId>),
+    /// All faults end.
+    Heal,
+}
+
+impl Event {
+    /// The process that handles the event. `None` for events that a paused process does not delay.
+    pub(crate) fn process(&self) -> Option<Process> {
+        match self {
+            Self::Driver { index, .. } | Self::Tick { index, .. } => Some(Process::Driver(*index)),
+            Self::Node { index, .. }
+            | Self::Expiration { index, .. }
+            | Self::RequestsEnd { index, .. }
+            | Self::Watch { index, .. }
+            | Self::Progress { index, .. } => Some(Process::Node(*index)),
+            Self::Connection(event) => event.process(),
+            Self::Request(_) => Some(Process::Store),
+            _ => None,
+        }
+    }
+
+    /// Whether the event may change which groups any node serves. This includes a periodic event, for leases that
+    /// expire.
+    pub(crate) fn may_change_serving(&self) -> bool {
+        matches!(
+            self,
+            Self::WatchSent { .. }
+                | Self::NodeUp(_)
+                | Self::NodeDown(_)
+                | Self::Operation(_)
+                | Self::Heal
+                | Self::Upgraded { .. }
+                | Self::SafeTime
+        )
+    }
+
+    /// Adds the event to the trace hash.
+    pub(crate) fn digest(&self, hash: &mut TraceHash) {
+        match self {
+            Self::Driver {
+                index,
+                generation,
+                input,
+            } => {
+                hash.add_words(&[1, *index as u64, *generation]);
+                digest_driver_input(input, hash);
+            }
+            Self::Tick { index, generation } => hash.add_words(&[2, *index as u64, *generation]),
+            Self::Request(call) => {
+                hash.add_words(&[3, call.driver as u64, call.generation, call.id]);
+                if let StoreRequest::Write(write) = &call.request {
+                    hash.add_words(&[
+                        write.delta_log.snapshot_revision(),
+                        write.delta_log.delta_index(),
+                        write.batch.common_expiration().packed(),
+                        write.batch.len() as u64,
+                        write.cause.changed().into(),
+                    ]);
+                }
+            }
+            Self::Node { index, id, inputs } => {
+                hash.add_words(&[4, *index as u64, id.halves().0]);
+                (inputs.iter()).for_each(|input| digest_node_input(input, hash));
+            }
+            Self::Expiration { index, .. } => hash.add_words(&[27, *index as u64]),
+            Self::RequestsEnd { index, .. } => hash.add_words(&[28, *index as u64]),
+            Self::NodeLeaves { index, .. } => hash.add_words(&[29, *index as u64]),
+            Self::Watch { index, id, batch } => hash.add_words(&[
+                5,
+                *index as u64,
+                id.halves().0,
+                batch.update.revision,
+                batch.update.time.packed(),
+                batch.required_version as u64,
+            ]),
+            Self::Progress { index, id, time } => {
+                hash.add_words(&[6, *index as u64, id.halves().0, time.packed()]);
+            }
+            Self::SafeTime => hash.add_word(7),
+            Self::Operation(index) => hash.add_words(&[8, *index as u64]),
+            Self::NodeUp(index) => hash.add_words(&[9, *index as u64]),
+            Self::Joined { index, id } => hash.add_words(&[10, *index as u64, id.halves().0]),
+            Self::Left { index, id } => hash.add_words(&[11, *index as u64, id.halves().0]),
+            Self::DriverUp(index) => hash.add_words(&[12, *index as u64]),
+            Self::NodeDown(index) => hash.add_words(&[13, *index as u64]),
+            Self::Replied {
+                incarnation,
+                call,
+                reply,
+            } => {
+                let call = [call.driver as u64, call.generation, call.id];
+                hash.add_words(&[14, *incarnation]);
+                hash.add_words(&call);
+                digest_reply(reply, hash);
+            }
+            Self::Synced {
+                incarnation,
+                revision,
+            } => hash.add_words(&[15, *incarnation, *revision]),
+            Self::WatchSent { incarnation, event } => {
+                hash.add_words(&[16, *incarnation, event.revision]);
+            }
+            Self::StoreUp => hash.add_word(17),
+            Self::Resumed(process) => hash.add_words(&[18, number(*process)]),
+            Self::FaultExpired => hash.add_word(19),
+            Self::ReplicasMoved(groups) => {
+                hash.add_words(&[20, groups.len() as u64]);
+                (groups.iter()).for_each(|group| hash.add_word(group.packed()));
+            }
+            Self::Heal => hash.add_word(21),
+            Self::DriverLeft { index, generation } => {
+                hash.add_words(&[22, *index as u64, *generation]);
+            }
+            Self::Upgraded {
+                process,
+                reader_version,
+            } => hash.add_words(&[23, number(*process), *reader_version as u64]),
+            Self::Connection(event) => event.digest(hash),
+            Self::ClientRequests => hash.add_word(24),
+            Self::NodeReports => hash.add_word(25),
+            Self::LeadersElected => hash.add_word(26),
+        }
+    }
+}
+
+fn number(process: Process) -> u64 {
+    match process {
+        Process::Store => 0,
+        Process::Driver(index) => 1 + 2 * index as u64,
+        Process::Node(index) => 2 + 2 * index as u64,
+    }
+}
+
+fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
+    hash.add_words(&match reply {
+        StoreReply::Committed(revision) => [1, *revision],
+        StoreReply::Conflict(stored) => [2, stored.revision],
+        StoreReply::Read(stored) => [3, stored.revision],
+        StoreReply::Unknown(_) => [4, 0],
+        StoreReply::Unavailable(_) => [5, 0],
+        StoreReply::Unreadable(_) => [6, 0],
+        StoreReply::Unencodable(_) => [7, 0],
+        StoreReply::Written { revision, .. } => [8, *revision],
+        StoreReply::TooNew { epoch, .. } => [9, *epoch],
+        StoreReply::Expired(revision) => [10, revision.unwrap_or(0)],
+    });
+}
+
+fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
+    use messages::Input;
+    match input {
+        Input::Start => hash.add_word(1),
+        Input::Tick => hash.add_word(2),
+        Input::Topology(topology) => {
+            let version = topology.min_reader_version() as u64;
+            hash.add_words(&[3, topology.len() as u64, version]);
+            for node in topology.nodes() {
+                hash.add_text(&node.name);
+                hash.add_word(node.id.halves().0);
+            }
+        }
+        Input::Assignments(changes) => {
+            hash.add_words(&[4, changes.len() as u64]);
+            for (group, change) in changes {
+                hash.add_words(&[group.packed(), change.is_some().into()]);
+            }
+        }
+        Input::Reply(id, reply) => {
+            hash.add_words(&[5, *id]);
+            digest_reply(reply, hash);
+        }
+        Input::KeysDeleted => hash.add_word(13),
+        Input::Observed {
+            epoch, heartbeat, ..
+        } => {
+            hash.add_words(&[6, epoch.unwrap_or(0), heartbeat.unwrap_or(0)]);
+        }
+        Input::Answers(answers) => {
+            for answer in answers {
+                let (group, node) = (answer.group.packed(), answer.node.halves().0);
+                hash.add_words(&[7, group, answer.start.packed(), node, answer.sent.packed()]);
+            }
+        }
+        Input::Ready(ready) => {
+            hash.add_words(&[14, ready.node.halves().0, ready.leases.len() as u64])
+        }
+        Input::Draining(nodes) => hash.add_words(&[15, nodes.len() as u64]),
+        Input::StopProlongation(stop) => {
+            hash.add_words(&[8, stop.group.packed(), stop.holder.halves().0])
+        }
+        Input::SetStorageFormat(format) => hash.add_words(&[9, format.snapshot_every.into()]),
+        Input::Load(report) => {
+            let node = report.node.id.halves().0;
+            hash.add_words(&[10, node, report.window, report.sequence]);
+            for (group, cost) in report.costs.iter() {
+                hash.add_words(&[group.packed(), *cost]);
+            }
+        }
+        Input::NodeReport(report) => hash.add_words(&[
+            11,
+            report.node.halves().0,
+            report.sent.packed(),
+            report.last_driver_time.map_or(0, HybridTimestamp::packed),
+            report.last_offer_time.map_or(0, HybridTimestamp::packed),
+        ]),
+        Input::Leaders(report) => {
+            hash.add_words(&[12, report.node.halves().0, report.groups.len() as u64]);
+            (report.groups.iter()).for_each(|group| hash.add_word(group.packed()));
+        }
+    }
+}
+
+fn digest_node_input(input: &replica::Input, hash: &mut TraceHash) {
+    use replica::Input;
+    hash.add_words(&match input {
+        Input::Offered { offer, .. } => [1, offer.group.packed(), offer.start.packed()],
+        Input::CaughtUp(group, start) => [2, group.packed(), start.packed()],
+        Input::Resign(group, _) => [4, group.packed(), 0],
+        Input::Prepare(prepare) => [5, prepare.leases.len() as u64, prepare.sent.packed()],
+        Input::Prepared(leases) => [6, leases.len() as u64, 0],
+    });
+}
+
+/// An event of a connection between a driver and a node. `at` is the process at the end where it happens.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)] // Fields have the same meaning in all variants.
+pub enum ConnectionEvent {
+    /// The timer of the node with this index is due.
+    NodeTimer { index: usize },
+    /// The driver's timer of a connection is due.
+    DriverTimer {
+        connection: ConnectionId,
+        driver: usize,
+    },
+    /// A packet arrives.
+    Packet {
+        connection: ConnectionId,
+        at: Process,
+        bytes: Bytes,
+    },
+    /// Blocked packets are sent again.
+    Retransmit {
+        connection: ConnectionId,
+        to: Process,
+    },
+    /// A process detects that the other end has closed the connection.
+    Closed {
+        connection: ConnectionId,
+        at: Process,
+    },
+}
+
+impl ConnectionEvent {
+    fn process(&self) -> Option<Process> {
+        match self {
+            Self::NodeTimer { index } => Some(Process::Node(*index)),
+            Self::Packet { at, .. } | Self::Closed { at, .. } => Some(*at),
+            Self::Retransmit { .. } => None,
+            Self::DriverTimer { driver, .. } => Some(Process::Driver(*driver)),
+        }
+    }
+
+    fn digest(&self, hash: &mut TraceHash) {
+        let (kind, subject, detail) = match self {
+            Self::NodeTimer { index } => (1, *index as u64, 0),
+            Self::Packet {
+                connection, bytes, ..
+            } => (2, *connection, crc32fast::hash(bytes).into()),
+            Self::DriverTimer { connection, .. } => (3, *connection, 0),
+            Self::Retransmit { connection, .. } => (4, *connection, 0),
+            Self::Closed { connection, .. } => (5, *connection, 0),
+        };
+        hash.add_words(&[24, kind, subject, detail]);
+    }
+}
+
+/// A stored batch as nodes receive it.
+#[derive(Clone, Debug)]
+pub struct WatchedBatch {
+    /// The leases, and the changes since the previous batch.
+    pub update: Arc<LeaseUpdate>,
+    /// The release that is needed to read the batch.
+    pub required_version: ReaderVersion,
+}
+
+impl WatchedBatch {
+    /// Groups whose lease a node has accepted.
+    pub(crate) fn held_by(&self, id: NodeId) -> Vec<GroupId> {
+        let batch = &self.update.batch;
+        let is_held =
+            |row: &&Row| row.is_accepted() && batch.dictionary().node(row.holder()).0 == id;
+        batch
+            .rows()
+            .iter()
+            .filter(is_held)
+            .map(Row::group)
+            .collect()
+    }
+}
+
+/// A driver's request to the store.
+#[derive(Clone, Debug)]
+pub struct StoreCall {
+    /// Index of the driver.
+    pub driver: usize,
+    pub(crate) generation: u64,
+    pub(crate) id: RequestId,
+    /// Time of the first attempt.
+    pub sent_at: Micros,
+    /// What the driver's release can read.
+    pub reader_version: ReaderVersion,
+    /// The request.
+    pub request: StoreRequest,
+    /// If set, a read returns corrupted data, drawn with this seed. For a write, the event that watchers
+    /// receive is corrupted.
+    pub corruption_seed: Option<u64>,
+    /// Whether the driver gets an unknown outcome instead of the reply.
+    pub(crate) is_ack_dropped: bool,
+}
+
+impl StoreCall {
+    /// A request of the only driver of a process.
+    #[cfg(feature = "program")]
+    pub(crate) fn new(id: RequestId, sent_at: Micros, request: StoreRequest) -> Self {
+        Self {
+            driver: 0,
+            generation: 0,
+            id,
+            sent_at,
+            reader_version: ReaderVersion::default(),
+            request,
+            corruption_seed: None,
+            is_ack_dropped: false,
+        }
+    }
+
+    /// Identifies the call in [`Cluster::complete_store_call`](crate::sim::cluster::Cluster::complete_store_call).
+    pub fn call_id(&self) -> CallId {
+        let compact_revision = match self.request {
+            StoreRequest::Compact(revision) => Some(revision),
+            _ => None,
+        };
+        CallId {
+            driver: self.driver,
+            generation: self.generation,
+            id: self.id,
+            compact_revision,
+            is_ack_dropped: self.is_ack_dropped,
+        }
+    }
+}
+
+/// Identifies a [`StoreCall`] until its reply is delivered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CallId {
+    /// Index of the driver.
+    pub driver: usize,
+    pub(crate) generation: u64,
+    pub(crate) id: RequestId,
+    /// For a compaction: its revision.
+    pub(crate) compact_revision: Option<Revision>,
+    pub(crate) is_ack_dropped: bool,
+}
+
+/// Actions and events returned by [`Cluster::handle`](crate::sim::cluster::Cluster::handle). The caller, a
+/// simulator or the daemon, carries out the actions.
+#[derive(Debug)]
+pub enum ClusterOutput {
+    /// Execute the request, then call
+    /// [`complete_store_call`](crate::sim::cluster::Cluster::complete_store_call).
+    Store(StoreCall),
+    /// Simulate a crash of the store that loses all later revisions.
+    StoreCrashed(Revision),
+    /// Write the current leases to the store as a concurrent writer would. The drawn number decides whether
+    /// one lease is denied and whether the write is a delta.
+    ConcurrentWrite(u64),
+    /// Compact the store's history up to this revision.
+    Compact(Revision),
+    /// Restore the store from a backup of this revision.
+    RestoreStore(Revision),
+    /// Delete the keys with this prefix.
+    DeleteKeys(String),
+    /// Key statistics of a simulated node for the last window.
+    Load(Arc<KeySnapshot>),
+    /// An event for observers. Needs no action.
+    Event(ClusterEvent),
+}
+
+/// An event for observers, logs and counters.
+#[derive(Clone, Debug)]
+pub enum ClusterEvent {
+    /// An event of the driver with this index.
+    Driver(usize, DriverEvent),
+    /// A node started with a new id.
+    NodeUp(Incarnation),
+    /// A node stopped.
+    NodeDown(NodeName),
+    /// Tables with this number of groups were created.
+    TablesCreated(usize),
+    /// Tables with this number of groups were dropped.
+    TablesDropped(usize),
+    /// A holder's request to stop prolongation was answered: whether it was accepted.
+    StopAnswered(bool),
+    /// A driver stopped.
+    DriverDown(usize),
+    /// A driver started.
+    DriverUp(usize),
+    /// The nodes that the driver with this index considers up have changed.
+    Topology(usize, Topology),
+    /// The clock of the driver with this index has become wrong, or right again.
+    DriverClock(usize, ClockState),
+    /// The driver with this index adds this number of milliseconds to its machine's clock from now on.
+    DriverClockMoved(usize, i64),
+    /// The node with this index and id has applied leases, with these changes since the last ones that it had.
+    LeasesApplied(usize, NodeId, Arc<LeaseUpdate>, LeaseChanges),
+    /// The node with this index has received an offer over a connection.
+    OfferReceived(usize, LeaseGranted),
+    /// An operation was carried out.
+    OperationExecuted(Box<Operation>),
+    /// All faults have ended.
+    Healed,
+    /// The node with this index answered an offer. Its replica is in the state of that moment.
+    OfferAnswered(usize, LeaseGrantedResponse),
+    /// A node is ready for the leases after some others.
+    Ready(Ready),
+    /// The node with this index and id is done with the leases that expire until a time.
+    Done(usize, NodeId, HybridTimestamp),
+    /// A holder requests that its lease is not prolonged.
+    StopRequested(StopProlongation),
+    /// The node with this index has given guards that clients keep until a time.
+    LongRequests(usize, Vec<(GroupId, Guard)>, Micros),
+    /// A node has a new state.
+    MemberState(NodeName, MemberState),
+    /// An operation of the scenario was refused, for this reason.
+    OperationRefused(String),
+    /// Nodes serve groups that no node served before this event.
+    ServingStarted(Vec<ServingStart>),
+    /// All groups are served again that had been served before.
+    AllServed(UnservedPeriod),
+    /// The node with this index received a revision that its release can't read.
+    UnreadableBatch(usize, Revision),
+    /// A connection of this node was closed.
+    Disconnected(NodeName, CloseReason),
+    /// A message was lost.
+    MessageLost(Process, Process),
+    /// The watch of a process could not resume after a compaction, so the process read the stored leases
+    /// again.
+    WatchResynced(Process),
+}

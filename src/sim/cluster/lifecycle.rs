@@ -1,0 +1,408 @@
+//! Starts, stops and upgrades of processes, and their membership in the cluster.
+
+use std::sync::Arc;
+
+use crate::driver::lost_leases::Members;
+use crate::driver::messages::Input;
+use crate::driver::{Driver, DriverInput};
+use crate::model::ids::{Incarnation, NodeId, NodeName};
+use crate::model::topology::{Assignments, ReaderVersion};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
+use crate::sim::cluster::event::{ClusterEvent, Event};
+use crate::sim::cluster::members::{MemberState, NodeCommand, NodeCommandError};
+use crate::sim::cluster::process::{NodeProcess, ProcessClock, node_index, report_interval};
+use crate::sim::scenario::{Operation, Process, ProcessSelector};
+
+impl Cluster {
+    pub(super) fn start_node(&mut self, index: usize) {
+        if self.nodes[index].id().is_some() || !self.is_member(index) {
+            return;
+        }
+        if self.ctx.scenario.rules().elects_any_replica {
+            // A leader is elected when it is looked up, which must happen while this node is still down.
+            for group in self.catalog.groups().collect::<Vec<_>>() {
+                self.leader(group);
+            }
+        }
+        let id = self.ctx.draw_node_id();
+        let node = &mut self.nodes[index];
+        let incarnation = node.start(&self.ctx, id);
+        if !node.uses_push() {
+            node.join(&mut self.ctx, id);
+        }
+        self.ctx.emit(ClusterEvent::NodeUp(incarnation));
+        if let Some(batch) = self.store.latest().cloned() {
+            self.stream_to_node(index, batch);
+        }
+        self.step_connected_node(index, |_, _| {});
+    }
+
+    /// Stops a node as an injected fault.
+    pub(super) fn crash_node(&mut self, index: usize) {
+        self.nodes[index].stops += u64::from(self.nodes[index].id().is_some());
+        self.stop_node(index);
+    }
+
+    pub(super) fn stop_node(&mut self, index: usize) {
+        let Some(id) = self.nodes[index].id() else {
+            return;
+        };
+
+        let node = Process::Node(index);
+        self.close_connections(node);
+        self.network.reset_stream(node);
+        self.nodes[index].stop(&mut self.ctx, id);
+        self.changed_nodes.push(index);
+    }
+
+    /// Adds a node to the topology, if it can be reached.
+    pub(super) fn on_node_joined(&mut self, index: usize, id: NodeId) {
+        let node = &mut self.nodes[index];
+        if !node.on_joined(self.ctx.now, &self.network) {
+            return;
+        }
+        let (name, reader_version) = (node.name.clone(), node.reader_version());
+        let previous = self.topology.id_of(&name);
+        let has_restarted = previous.is_some_and(|previous| previous != id);
+        self.topology
+            .add_node(Incarnation { name, id }, reader_version);
+        self.publish_topology();
+        if has_restarted {
+            self.report_leaders();
+        }
+    }
+
+    /// Removes a node from the topology. The groups that it led elect new leaders.
+    pub(super) fn on_node_left(&mut self, index: usize, id: NodeId) {
+        let node = &self.nodes[index];
+        if self.topology.id_of(&node.name) == Some(id) {
+            let name = node.name.clone();
+            match node.leaving_since.is_some() && self.ctx.scenario.rules().hands_over_leases {
+                true => self.topology.set_leaving(Incarnation {
+                    name: name.clone(),
+                    id,
+                }),
+                false => self.topology.remove_node(&name),
+            }
+            self.publish_topology();
+            self.report_leaders_after_election(&name);
+        }
+    }
+
+    /// The groups that a node has led elect new leaders, which then report to the drivers.
+    pub(super) fn report_leaders_after_election(&mut self, name: &str) {
+        let node = node_index(&self.nodes, name).and_then(|index| self.nodes.get(index));
+        let away_since = node
+            .and_then(|node| node.away_since())
+            .unwrap_or(self.ctx.now);
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        self.ctx.schedule(
+            self.ctx.now.max(away_since + election),
+            Event::LeadersElected,
+        );
+    }
+
+    /// A graceful restart, with another release if one is given. The node leaves the topology, and stops when it is done with
+    /// its leases. If the model has no handover, it stops at once.
+    pub(super) fn shut_down_node(
+        &mut self,
+        index: usize,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    ) {
+        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let reader_version = reader_version.unwrap_or(node.reader_version);
+        let Some(id) = node.id() else {
+            node.reader_version = reader_version;
+            return self.ctx.schedule(now + downtime, Event::NodeUp(index));
+        };
+        node.leaving_since = node.leaving_since.or(Some(now));
+        node.restart = Some((downtime, reader_version));
+        self.on_node_left(index, id);
+        self.step_connected_node(index, |node, now| node.leave(now));
+        if !self.ctx.scenario.rules().hands_over_leases {
+            self.crash_node(index);
+        } else if let Some((replica, physical)) = self.nodes[index].watching(now) {
+            replica.leave(physical, self.ctx.scenario.timings.lease_interval_ms);
+            self.finish_expired(index);
+        }
+    }
+
+    /// Schedules the restart of a node as one of several. Returns when the next one may begin.
+    pub(super) fn schedule_restart(
+        &mut self,
+        index: usize,
+        at: Micros,
+        downtime: Micros,
+        reader_version: Option<ReaderVersion>,
+    ) -> Micros {
+        let timings = &self.ctx.scenario.timings;
+        let mut next_at = at + downtime + self.settling_time();
+        if self.ctx.scenario.rules().hands_over_leases {
+            next_at += (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
+            self.ctx.schedule(
+                at,
+                Event::NodeLeaves {
+                    index,
+                    downtime,
+                    reader_version,
+                },
+            );
+        } else if let Some(reader_version) = reader_version {
+            let process = Process::Node(index);
+            self.ctx.schedule(
+                at,
+                Event::Upgraded {
+                    process,
+                    reader_version,
+                },
+            );
+            self.ctx.schedule(at + downtime, Event::NodeUp(index));
+        } else {
+            self.restart_node(index, at - self.ctx.now, downtime);
+        }
+        next_at
+    }
+
+    /// Whether a node is part of the cluster.
+    pub(crate) fn is_member(&self, index: usize) -> bool {
+        self.member_states.of(&self.nodes[index].name) != MemberState::Removed
+    }
+
+    /// Indexes of the nodes that are part of the cluster.
+    pub(super) fn member_indexes(&self) -> Vec<usize> {
+        (0..self.nodes.len())
+            .filter(|it| self.is_member(*it))
+            .collect()
+    }
+
+    /// Drains, resumes, adds or removes a node. An added node starts at once.
+    pub(super) fn change_node(
+        &mut self,
+        command: NodeCommand,
+        name: &str,
+    ) -> Result<(), NodeCommandError> {
+        let known = self.names.node(name).ok();
+        let name = known.map_or(name.into(), |index| self.nodes[index].name.clone());
+        let mut states = self.member_states.clone();
+        states.apply(command, &name, self.names.nodes())?;
+        if command == NodeCommand::Remove {
+            let is_up = |name: &NodeName| self.topology().id_of(name).is_some();
+            states.check_removal(&name, &self.catalog, is_up)?;
+        }
+        let state = states.of(&name);
+        let index = self.names.add_node(&name);
+        if index == self.nodes.len() {
+            let clock = ProcessClock::new(0, self.ctx.scenario.clock_bound_ms());
+            (self.nodes).push(NodeProcess::new(index, name, clock, &self.ctx.scenario));
+            self.network.add_receiver(Process::Node(index));
+        }
+        if state == MemberState::Joining {
+            self.set_member_state(index, MemberState::Member);
+            self.start_node(index);
+        } else {
+            self.set_member_state(index, state);
+        }
+        Ok(())
+    }
+
+    /// Completes the removal of the nodes that no lease names any more.
+    pub(super) fn finish_removals(&mut self) {
+        let driver = self.main_driver().map(Driver::placement);
+        let removing = self.member_states.with_state(MemberState::Removing);
+        let drained = removing.filter(|name| driver.is_some_and(|it| it.is_drained(name)));
+        let indexes: Vec<_> = drained
+            .filter_map(|name| node_index(&self.nodes, name))
+            .collect();
+        for index in indexes {
+            self.set_member_state(index, MemberState::Removed);
+            self.stop_node(index);
+        }
+    }
+
+    /// Sets the state of a node, places the replicas, and informs the drivers.
+    fn set_member_state(&mut self, index: usize, state: MemberState) {
+        let name = self.nodes[index].name.clone();
+        self.member_states.set(&name, state);
+        self.ctx.emit(ClusterEvent::MemberState(name, state));
+        for driver in 0..self.drivers.len() {
+            self.step_driver(driver, DriverInput::Members(self.members()));
+        }
+        self.stream_to_drivers(None, &Input::Draining(self.member_states.draining()));
+        let nodes = self.member_states.with_replicas(self.names.nodes());
+        let groups = self.catalog.set_nodes(nodes);
+        self.publish_assignments(&groups);
+    }
+
+    /// The processes of the cluster, for the drivers.
+    fn members(&self) -> Members {
+        let nodes = self.member_indexes().into_iter();
+        let nodes: Arc<[_]> = nodes.map(|index| self.nodes[index].name.clone()).collect();
+        Members {
+            node_count: nodes.len(),
+            nodes,
+            removed: self
+                .member_states
+                .with_state(MemberState::Removed)
+                .cloned()
+                .collect(),
+            removals: self.member_states.removals(),
+            has_other_drivers: self.drivers.len() > 1,
+            min_wait_ms: 0,
+        }
+    }
+
+    /// Removes nodes from the topology that have been unreachable for too long. They join again, under the
+    /// same id, when they can be reached.
+    pub(super) fn check_membership(&mut self) {
+        for index in 0..self.nodes.len() {
+            let node = &mut self.nodes[index];
+            let (Some(id), false) = (node.id(), node.uses_push()) else {
+                continue;
+            };
+            let is_member = self.topology.id_of(&node.name) == Some(id);
+            let (ctx, network) = (&mut self.ctx, &self.network);
+            if node.check_membership(ctx, network, id, is_member) {
+                self.on_node_left(index, id);
+            }
+        }
+    }
+
+    /// Sends the periodic reports of the nodes that watch the store.
+    pub(super) fn send_node_reports(&mut self) {
+        self.ctx.schedule(
+            self.ctx.now + report_interval(&self.ctx.scenario),
+            Event::NodeReports,
+        );
+        for index in 0..self.nodes.len() {
+            self.send_node_report(index);
+        }
+    }
+
+    /// Sends a node's report to all drivers. A standby needs it to know whether it reaches the node.
+    pub(super) fn send_node_report(&mut self, index: usize) {
+        let Some(report) = self.nodes[index].report(self.ctx.now) else {
+            return;
+        };
+        std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
+        for (number, driver) in self.drivers.iter().enumerate() {
+            if driver.is_active()
+                || (driver.running.is_some() && self.ctx.scenario.rules().tracks_node_health)
+            {
+                let event = driver.event(Input::NodeReport(report));
+                self.network.send(
+                    &mut self.ctx,
+                    Process::Node(index),
+                    Process::Driver(number),
+                    event,
+                );
+            }
+        }
+        std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
+    }
+
+    pub(super) fn start_driver(&mut self, index: usize, assignments: Arc<Assignments>) {
+        self.network.reset_stream(Process::Driver(index));
+        let members = self.members();
+        let driver = &mut self.drivers[index];
+        driver.start(&self.ctx, assignments, members);
+        // The topology has the driver's release before the driver starts its work, so that other drivers write
+        // a format that it can read.
+        let previous = self.topology.min_reader_version();
+        (self.topology).add_driver(driver.name(), driver.reader_version);
+        if self.topology.min_reader_version() != previous {
+            self.publish_topology();
+        }
+        self.drivers[index].schedule_first_inputs(
+            &mut self.ctx,
+            &self.topology,
+            self.member_states.draining(),
+        );
+    }
+
+    pub(super) fn stop_driver(&mut self, index: usize) {
+        let Some(driver) = &self.drivers[index].running else {
+            return;
+        };
+        self.stopped_traffic.merge(&driver.endpoint().counts());
+        self.close_connections(Process::Driver(index));
+        self.network.reset_stream(Process::Driver(index));
+        self.drivers[index].stop(&mut self.ctx);
+    }
+
+    /// Stops a driver, and starts it again after its downtime.
+    pub(super) fn restart_driver(&mut self, index: usize, downtime: Micros) {
+        self.stop_driver(index);
+        let up_at = self.ctx.now + downtime;
+        self.ctx.schedule(up_at, Event::DriverUp(index));
+    }
+
+    /// Removes a driver from the topology, unless it has started again.
+    pub(super) fn on_driver_left(&mut self, index: usize, generation: u64) {
+        let driver = &self.drivers[index];
+        if driver.running.is_some() || driver.generation != generation + 1 {
+            return;
+        }
+        let previous = self.topology.min_reader_version();
+        self.topology.remove_driver(&driver.name());
+        if self.topology.min_reader_version() != previous {
+            self.publish_topology();
+        }
+    }
+
+    /// Schedules a restart of the nodes and then of the drivers, one after the other, with another release.
+    ///
+    /// Each waits until the previous process works again, and each driver also until another one could take
+    /// over. If all drivers were down at once, none could store the leases in a format that the older release
+    /// reads.
+    pub(super) fn rolling_upgrade(&mut self, operation: &Operation, target: ProcessSelector) {
+        let reader_version = operation.reader_version.unwrap_or_default();
+        let downtime = micros(operation.down());
+        let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;
+        let mut at = self.ctx.now;
+        for index in self.member_indexes() {
+            if target.covers(Process::Node(index)) {
+                at = self.schedule_restart(index, at, downtime, Some(reader_version));
+            }
+        }
+        for index in 0..self.drivers.len() {
+            let process = Process::Driver(index);
+            if target.covers(process) {
+                self.ctx.schedule(
+                    at,
+                    Event::Upgraded {
+                        process,
+                        reader_version,
+                    },
+                );
+                self.ctx.schedule(at + downtime, Event::DriverUp(index));
+                at += downtime + self.settling_time() + takeover;
+            }
+        }
+    }
+
+    /// Stops a process whose next start is with another release.
+    pub(super) fn upgrade(&mut self, process: Process, reader_version: ReaderVersion) {
+        if self.healed_at.is_some() {
+            return;
+        }
+        match process {
+            Process::Node(index) => {
+                self.crash_node(index);
+                self.nodes[index].reader_version = reader_version;
+            }
+            Process::Driver(index) => {
+                self.stop_driver(index);
+                self.drivers[index].reader_version = reader_version;
+            }
+            Process::Store => {}
+        }
+    }
+
+    /// Time after its start until a node may have been granted leases.
+    pub(super) fn settling_time(&self) -> Micros {
+        let scenario = &self.ctx.scenario;
+        (scenario.failures.join_ms + 2 * scenario.timings.tick_ms) * MICROS_PER_MILLI
+    }
+}

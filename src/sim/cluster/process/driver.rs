@@ -1,0 +1,265 @@
+//! A placement driver as a process: its clock, its requests to the store, and its crashes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::driver::leadership::Role;
+use crate::driver::lost_leases::Members;
+use crate::driver::messages::{Input, Output, RequestId};
+use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
+use crate::model::ids::NodeName;
+use crate::model::topology::{Assignments, ReaderVersion, Topology};
+use crate::records::request::{StoreReply, StoreRequest};
+use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros};
+use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
+use crate::sim::cluster::network::Network;
+use crate::sim::cluster::process::{Mailbox, ProcessClock};
+use crate::sim::scenario::{CrashPoint, Process};
+
+#[derive(Debug)]
+pub(crate) struct SimulatedDriver {
+    index: usize,
+    /// The driver, if it is up.
+    pub running: Option<Driver>,
+    /// Number of starts and stops so far. Events for an earlier generation are dropped.
+    pub generation: u64,
+    pub clock: ProcessClock,
+    /// The error of the machine's clock when the process last read it, microseconds.
+    pub clock_error: i64,
+    /// Whether the process has halted and is about to start again.
+    pub has_failed: bool,
+    pub mailbox: Mailbox,
+    pub crash_trigger: Option<CrashTrigger>,
+    /// Batch writes don't reach the store until this time. Other requests do.
+    pub blocked_until: Micros,
+    /// What the driver's release can read.
+    pub reader_version: ReaderVersion,
+    /// Time of the next tick. A tick that was queued for an earlier time is dropped.
+    pub next_tick_at: Micros,
+    /// The last batch write, and the time of its first attempt.
+    last_write: Option<(RequestId, Micros)>,
+}
+
+/// Makes a driver crash at a point of its work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CrashTrigger {
+    pub point: CrashPoint,
+    pub downtime: Micros,
+}
+
+/// Result of [`SimulatedDriver::step`].
+#[derive(Debug, Default)]
+pub(crate) struct DriverStep {
+    pub outputs: Vec<DriverOutput>,
+    /// Downtime, if the driver crashes after these outputs.
+    pub crash: Option<Micros>,
+}
+
+impl SimulatedDriver {
+    /// A driver that is down.
+    pub fn new(index: usize, clock: ProcessClock, reader_version: ReaderVersion) -> Self {
+        Self {
+            index,
+            running: None,
+            generation: 0,
+            clock,
+            clock_error: 0,
+            has_failed: false,
+            mailbox: Mailbox::default(),
+            crash_trigger: None,
+            blocked_until: 0,
+            reader_version,
+            next_tick_at: 0,
+            last_write: None,
+        }
+    }
+
+    /// Name of the driver in the topology.
+    pub fn name(&self) -> NodeName {
+        Process::Driver(self.index).to_string().into()
+    }
+
+    /// Role of the driver, if it is up.
+    pub fn role(&self) -> Option<&Role> {
+        self.running
+            .as_ref()
+            .map(|driver| driver.placement().role())
+    }
+
+    /// Whether the driver considers itself the active one.
+    pub fn is_active(&self) -> bool {
+        self.role().is_some_and(Role::is_active)
+    }
+
+    /// An event that gives this generation an input.
+    pub fn event(&self, input: Input) -> Event {
+        Event::Driver {
+            index: self.index,
+            generation: self.generation,
+            input,
+        }
+    }
+
+    /// The clocks of the driver's machine.
+    pub fn clocks(&self, now: Micros) -> DriverClocks {
+        DriverClocks {
+            physical: now.saturating_add_signed(self.clock.ahead(now) + self.clock_error),
+            monotonic: now,
+        }
+    }
+
+    /// Starts a new generation.
+    pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>, members: Members) {
+        (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
+        let mut placement = ctx.scenario.placement_driver(self.reader_version);
+        placement.set_assignments(assignments);
+        placement.set_nonce(100 * self.index as u16);
+        self.running = Some(Driver::new(
+            placement,
+            ctx.scenario
+                .driver_config(self.index, self.reader_version, members),
+        ));
+        self.generation += 1;
+    }
+
+    /// Queues the first inputs of a generation.
+    pub fn schedule_first_inputs(
+        &mut self,
+        ctx: &mut Context,
+        topology: &Topology,
+        draining: BTreeSet<NodeName>,
+    ) {
+        let draining = (!draining.is_empty()).then_some(Input::Draining(draining));
+        for input in draining
+            .into_iter()
+            .chain([Input::Topology(topology.clone().into()), Input::Start])
+        {
+            ctx.schedule(ctx.now, self.event(input));
+        }
+        self.schedule_tick(ctx);
+        ctx.emit(ClusterEvent::DriverUp(self.index));
+    }
+
+    /// Queues the next tick.
+    pub fn schedule_tick(&mut self, ctx: &mut Context) {
+        self.schedule_tick_after(ctx, ctx.scenario.timings.tick_ms * MICROS_PER_MILLI);
+    }
+
+    /// Queues a tick instead of the next one. Further ticks count from it.
+    pub fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Micros) {
+        self.next_tick_at = ctx.now + delay;
+        let tick = Event::Tick {
+            index: self.index,
+            generation: self.generation,
+        };
+        ctx.schedule(self.next_tick_at, tick);
+    }
+
+    /// Stops the driver. It loses all state, and events that it has not handled.
+    pub fn stop(&mut self, ctx: &mut Context) {
+        let left = Event::DriverLeft {
+            index: self.index,
+            generation: self.generation,
+        };
+        let detection = ctx.scenario.failures.detection_ms * MICROS_PER_MILLI;
+        ctx.schedule(ctx.now + detection, left);
+        ctx.emit(ClusterEvent::DriverDown(self.index));
+        self.running = None;
+        self.generation += 1;
+        self.mailbox = Mailbox::default();
+        self.crash_trigger = None;
+        self.last_write = None;
+    }
+
+    /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
+    pub fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
+        let mut step = DriverStep::default();
+        if matches!(input, DriverInput::Placement(Input::Tick))
+            && self
+                .running
+                .as_ref()
+                .is_some_and(Driver::must_read_wall_clock)
+        {
+            self.clock_error = self.clock.error(ctx.now);
+        }
+        let clocks = self.clocks(ctx.now);
+        let Some(driver) = &mut self.running else {
+            return step;
+        };
+        let Some(CrashTrigger { point, downtime }) = self.crash_trigger else {
+            driver.step(clocks, input, &mut step.outputs);
+            return step;
+        };
+        let is_triggered = is_triggered_by(point, &input);
+        let mut outputs = Vec::new();
+        driver.step(clocks, input, &mut outputs);
+        for output in outputs {
+            let is_write = matches!(
+                output,
+                DriverOutput::Placement(Output::Store(_, StoreRequest::Write(_)))
+            );
+            let is_event = matches!(output, DriverOutput::Placement(Output::Event(_)));
+            if (is_triggered && !is_event) || (is_write && point == CrashPoint::BeforeWrite) {
+                step.crash = Some(downtime);
+                return step;
+            }
+            step.outputs.push(output);
+            if is_write && point == CrashPoint::AfterWrite {
+                step.crash = Some(downtime);
+                return step;
+            }
+        }
+        step.crash = is_triggered.then_some(downtime);
+        step
+    }
+
+    /// Sends a request to the store, and schedules its time-out.
+    pub fn send_request(
+        &mut self,
+        ctx: &mut Context,
+        network: &mut Network,
+        id: RequestId,
+        request: StoreRequest,
+    ) {
+        let timeout_ms = ctx.scenario.network.timeout_ms;
+        let reply = StoreReply::Unknown(format!("no answer within {timeout_ms} ms"));
+        let timeout = self.event(Input::Reply(id, reply));
+        ctx.schedule(ctx.now + timeout_ms * MICROS_PER_MILLI, timeout);
+        let is_write = matches!(request, StoreRequest::Write(_));
+        let mut sent_at = ctx.now;
+        if is_write {
+            match self.last_write {
+                Some((last, first_sent_at)) if last == id => sent_at = first_sent_at,
+                _ => self.last_write = Some((id, ctx.now)),
+            }
+        }
+        if is_write && ctx.now < self.blocked_until {
+            return;
+        }
+        let call = StoreCall {
+            driver: self.index,
+            generation: self.generation,
+            id,
+            sent_at,
+            reader_version: self.reader_version,
+            request,
+            corruption_seed: None,
+            is_ack_dropped: false,
+        };
+        let driver = Process::Driver(self.index);
+        network.send(ctx, driver, Process::Store, Event::Request(call));
+    }
+}
+
+/// Whether the driver crashes when it gets this input, before it sends anything.
+fn is_triggered_by(point: CrashPoint, input: &DriverInput<'_>) -> bool {
+    let DriverInput::Placement(Input::Reply(_, reply)) = input else {
+        return false;
+    };
+    match point {
+        CrashPoint::AfterTakeover => matches!(reply, StoreReply::Committed(_)),
+        CrashPoint::AfterRead => matches!(reply, StoreReply::Read(_)),
+        CrashPoint::AfterAck => matches!(reply, StoreReply::Written { .. }),
+        CrashPoint::Now | CrashPoint::BeforeWrite | CrashPoint::AfterWrite => false,
+    }
+}

@@ -1,0 +1,428 @@
+//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
+
+use std::sync::Arc;
+
+use rand::RngExt;
+
+use crate::driver::leadership::Role;
+use crate::driver::messages::{DriverEvent, Input, Output};
+use crate::driver::{DriverInput, DriverOutput};
+use crate::metastorage::store::Revision;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::lease::{LeaderReport, LeaseGranted, Prepare};
+use crate::model::row::Row;
+use crate::model::tracker::route;
+use crate::node::replica::{self, DelayedInputs};
+use crate::records::watch::LeaseEvent;
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{Context, MICROS_PER_MILLI};
+use crate::sim::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
+use crate::sim::cluster::process::{NodeProcess, node_index};
+use crate::sim::scenario::Process;
+use crate::sketch::statistics::KeySnapshot;
+
+/// Time until a service manager starts a driver again that has halted, microseconds. As in docs/OPERATIONS.md.
+const RESTART_DELAY: u64 = 2_000_000;
+
+impl Cluster {
+    /// Gives a driver an input, and carries out its outputs.
+    pub(super) fn step_driver(&mut self, index: usize, input: DriverInput<'_>) {
+        let step = self.drivers[index].step(&self.ctx, input);
+        for output in step.outputs {
+            match output {
+                DriverOutput::Placement(output) => self.on_driver_output(index, output),
+                DriverOutput::Transmit(id) => self.transmit_from_driver(index, id),
+                DriverOutput::Topology(topology) => {
+                    self.ctx.emit(ClusterEvent::Topology(index, topology))
+                }
+                DriverOutput::NodeDown(node) => self.report_leaders_after_election(&node.name),
+                DriverOutput::NodeUp(_) => {}
+                DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
+                DriverOutput::Disconnected(node, reason) => {
+                    self.ctx.emit(ClusterEvent::Disconnected(node, reason))
+                }
+                DriverOutput::Clock(state) => {
+                    self.ctx.emit(ClusterEvent::DriverClock(index, state))
+                }
+                DriverOutput::ClockMoved(added_ms) => self
+                    .ctx
+                    .emit(ClusterEvent::DriverClockMoved(index, added_ms)),
+            }
+        }
+        if let Some(downtime) = step.crash {
+            self.restart_driver(index, downtime);
+        } else if matches!(self.drivers[index].role(), Some(Role::Halted(_))) {
+            self.restart_driver(index, RESTART_DELAY);
+            self.drivers[index].has_failed = true;
+        }
+    }
+
+    fn on_driver_output(&mut self, index: usize, output: Output) {
+        match output {
+            Output::Store(id, request) => {
+                let driver = &mut self.drivers[index];
+                driver.send_request(&mut self.ctx, &mut self.network, id, request);
+            }
+            Output::Offers(id, offers) => self.offer_leases(index, id, offers),
+            Output::Prepare(id, prepare) => self.prepare_node(index, id, prepare),
+            Output::StopAnswer(_, answer) => {
+                let is_accepted = answer.expiration.is_some();
+                self.ctx.emit(ClusterEvent::StopAnswered(is_accepted));
+            }
+            Output::Event(event) => {
+                if matches!(event, DriverEvent::Active { .. }) {
+                    self.report_leaders();
+                    let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
+                    if is_takeover && self.ctx.scenario.rules().store_elects_driver {
+                        self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
+                    }
+                }
+                self.ctx.emit(ClusterEvent::Driver(index, event));
+            }
+        }
+    }
+
+    /// Offers leases to a node that watches the store.
+    fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
+        let with_leader = |offer: LeaseGranted| replica::Input::Offered {
+            leader: self.leader(offer.group),
+            offer,
+        };
+        let inputs: Vec<_> = offers.into_iter().map(with_leader).collect();
+        match self.ctx.scenario.rules().hands_over_leases {
+            true => self.send_to_node(driver, id, inputs),
+            false => {
+                (inputs.into_iter()).for_each(|input| self.send_to_node(driver, id, vec![input]))
+            }
+        }
+    }
+
+    /// Prepares a node that watches the store. It can't catch up with a group that elects a leader after a failure.
+    fn prepare_node(&mut self, driver: usize, id: NodeId, prepare: Prepare) {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let is_electing = |node: &NodeProcess| {
+            node.leaving_since.is_none()
+                && node
+                    .away_since()
+                    .is_some_and(|since| self.ctx.now < since + election)
+        };
+        let has_elections = self.nodes.iter().any(is_electing);
+        let leases = (prepare.leases.iter())
+            .filter(|lease| !has_elections || self.leader(lease.group).is_some());
+        let leases: Arc<[_]> = leases.copied().collect();
+        if !leases.is_empty() {
+            let input = replica::Input::Prepare(Prepare { leases, ..prepare });
+            self.send_to_node(driver, id, vec![input]);
+        }
+    }
+
+    /// Sends one message from a driver to a node, if that is up and watches the store.
+    fn send_to_node(&mut self, driver: usize, id: NodeId, inputs: Vec<replica::Input>) {
+        let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
+        if let Some(index) = self.nodes.iter().position(is_receiver) {
+            let (from, to) = (Process::Driver(driver), Process::Node(index));
+            let event = Event::Node { index, id, inputs };
+            self.network.send(&mut self.ctx, from, to, event);
+        }
+    }
+
+    /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
+    pub(super) fn keep_offer_during_election(
+        &mut self,
+        index: usize,
+        id: NodeId,
+        offer: LeaseGranted,
+    ) {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let leader = self.leader(offer.group);
+        let ends = (self.nodes.iter()).filter_map(|node| Some(node.away_since()? + election));
+        let next_end = ends
+            .filter(|end| leader.is_none() && *end > self.ctx.now)
+            .min();
+        let inputs = vec![replica::Input::Offered { offer, leader }];
+        match next_end {
+            Some(end) => self.ctx.schedule(end, Event::Node { index, id, inputs }),
+            None => self.step_node(index, id, inputs),
+        }
+    }
+
+    /// Gives a node a list of inputs, and carries out its outputs.
+    pub(super) fn step_node(&mut self, index: usize, id: NodeId, inputs: Vec<replica::Input>) {
+        let mut outputs = Vec::new();
+        for input in inputs {
+            match (self.nodes[index].watching(self.ctx.now), input) {
+                (Some((replica, physical)), input) => replica.step(physical, input, &mut outputs),
+                (None, replica::Input::Resign(group, candidate)) => {
+                    self.step_connected_node(index, |node, now| node.resign(now, group, candidate));
+                }
+                (None, _) => {}
+            }
+        }
+        let (mut answers, mut delayed) = (Vec::new(), DelayedInputs::default());
+        for output in outputs {
+            match output {
+                replica::Output::Answer(answer) => {
+                    self.ctx
+                        .emit(ClusterEvent::OfferAnswered(index, answer.clone()));
+                    answers.push(answer);
+                }
+                replica::Output::Ready(ready) => {
+                    self.ctx.emit(ClusterEvent::Ready(ready.clone()));
+                    self.send_to_active_drivers(index, Input::Ready(ready));
+                }
+                replica::Output::Stop(stop) => {
+                    self.ctx.emit(ClusterEvent::StopRequested(stop.clone()));
+                    self.send_to_active_drivers(index, Input::StopProlongation(stop));
+                }
+                replica::Output::TakeLeadership(group) => {
+                    let name = self.nodes[index].name.clone();
+                    self.catalog.set_leader(group, name);
+                }
+                other => delayed.add(other),
+            }
+        }
+        if !answers.is_empty() {
+            self.send_to_active_drivers(index, Input::Answers(answers));
+        }
+        let (node, now) = (Process::Node(index), self.ctx.now);
+        let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
+        let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
+        let catch_up = || (self.network).shared_delay(&mut self.ctx, (node, node), draw);
+        for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
+            self.ctx
+                .schedule(now + delay, Event::Node { index, id, inputs });
+        }
+    }
+
+    /// Lets a node that watches the store report Done, and stop if it has left. Sets its timer if a lease expires before the
+    /// next safe time.
+    pub(super) fn finish_expired(&mut self, index: usize) {
+        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let is_running = self.ctx.scenario.rules().hands_over_leases && !node.is_paused();
+        let (id, clock) = (node.id(), node.clock.micros(now));
+        let (Some(id), Some((replica, physical))) = (id.filter(|_| is_running), node.watching(now))
+        else {
+            return;
+        };
+        let done_until = replica.finish_expired(physical);
+        let (has_left, next) = (replica.has_left(physical), replica.next_expiration());
+        let delay = next.map(|it| (it.ceiling_ms() * MICROS_PER_MILLI).saturating_sub(clock));
+        let max_delay = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
+        if let Some(at) = delay
+            .filter(|delay| *delay < max_delay)
+            .map(|delay| now + delay)
+            && std::mem::replace(&mut node.timer_at, at) != at
+        {
+            self.ctx.schedule(at, Event::Expiration { index, id });
+        }
+        if let Some(until) = done_until {
+            self.ctx.emit(ClusterEvent::Done(index, id, until));
+            self.send_node_report(index);
+        }
+        if has_left {
+            self.stop_node(index);
+        }
+    }
+
+    /// Sends a message from a node to every driver that considers itself active.
+    pub(super) fn send_to_active_drivers(&mut self, node: usize, input: Input) {
+        for (index, driver) in self.drivers.iter().enumerate() {
+            if driver.is_active() {
+                let (from, to) = (Process::Node(node), Process::Driver(index));
+                let event = driver.event(input.clone());
+                self.network.send(&mut self.ctx, from, to, event);
+            }
+        }
+    }
+
+    /// Streams an event from the store or the membership service to a process. `revision` is that of a
+    /// watched change.
+    fn stream(&mut self, to: Process, revision: Option<Revision>, event: Event) {
+        let is_store_up = self.store.is_up();
+        (self.network).stream(&mut self.ctx, is_store_up, to, revision, event);
+    }
+
+    /// Streams an input to all drivers that are up.
+    pub(super) fn stream_to_drivers(&mut self, revision: Option<Revision>, input: &Input) {
+        for index in 0..self.drivers.len() {
+            let driver = &self.drivers[index];
+            if driver.running.is_some() {
+                let event = driver.event(input.clone());
+                self.stream(Process::Driver(index), revision, event);
+            }
+        }
+    }
+
+    /// Streams a batch to a node, if that is up and watches the store.
+    pub(super) fn stream_to_node(&mut self, index: usize, batch: WatchedBatch) {
+        let node = &self.nodes[index];
+        if let (Some(id), false) = (node.id(), node.uses_push()) {
+            let revision = Some(batch.update.revision);
+            let event = Event::Watch { index, id, batch };
+            self.stream(Process::Node(index), revision, event);
+        }
+    }
+
+    /// Sends events that waited for the store or for a link.
+    pub(super) fn resume_streams(&mut self) {
+        if !self.store.is_up() {
+            return;
+        }
+        let (nodes, drivers, store) = (&self.nodes, &self.drivers, &self.store);
+        let reread = |to| match to {
+            Process::Store => None,
+            Process::Node(index) => Some(Event::Watch {
+                index,
+                id: nodes.get(index)?.id()?,
+                batch: store.latest()?.clone(),
+            }),
+            Process::Driver(index) => Some(drivers.get(index)?.event(Input::Observed {
+                epoch: Some(store.epoch()),
+                heartbeat: None,
+                reached_nodes: None,
+            })),
+        };
+        let compacted = store.compacted_revision();
+        (self.network).resume_streams(&mut self.ctx, compacted, reread);
+    }
+
+    pub(super) fn publish_topology(&mut self) {
+        self.stream_to_drivers(None, &Input::Topology(self.topology.clone().into()));
+    }
+
+    /// Sends a stored revision to all watchers.
+    pub(super) fn on_watch(&mut self, event: &LeaseEvent) {
+        let batch = self.store.on_watch(event);
+
+        for input in Input::from_watch(event) {
+            self.stream_to_drivers(Some(event.revision), &input);
+        }
+        let Some(batch) = batch else { return };
+        for index in 0..self.nodes.len() {
+            self.stream_to_node(index, batch.clone());
+        }
+
+        // A prepared successor takes the leadership with the lease.
+        for change in batch.update.changes.iter() {
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && new.accepted
+                && new.start != old.start
+                && self.catalog.contains(new.group)
+            {
+                self.catalog.set_leader(new.group, new.holder_name.clone());
+            }
+        }
+        let leases = (batch.update.changes.iter()).filter_map(|change| change.new.as_ref());
+        let denied = leases.filter(|lease| !lease.prolongable);
+        self.report_leaders_of(denied.map(|lease| lease.group).collect());
+    }
+
+    /// Checks the membership of all nodes, and sends progress to those that watch the store.
+    pub(super) fn on_safe_time(&mut self) {
+        let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
+        self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
+        self.check_membership();
+        (0..self.nodes.len()).for_each(|index| self.finish_expired(index));
+        self.finish_removals();
+        let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
+        let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
+            return;
+        };
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            if let (Some(id), false) = (node.id(), node.uses_push()) {
+                let event = Event::Progress { index, id, time };
+                self.stream(Process::Node(index), None, event);
+            }
+        }
+    }
+
+    /// Sends the requests of clients to the leaseholders. Nodes report their load when a window has ended.
+    pub(super) fn on_client_requests(&mut self) {
+        self.clients.schedule_requests(&mut self.ctx);
+        if let Some(window) = self.clients.close_window(self.ctx.now) {
+            for index in 0..self.nodes.len() {
+                match self.nodes[index].close_window(window) {
+                    Some(statistics) => self.report_load(index, Arc::new(statistics)),
+                    None => self.set_node_timer(index, self.ctx.now),
+                }
+            }
+        }
+        let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
+        for request in (self.clients).draw_requests(&self.ctx, self.catalog.objects()) {
+            let batch = self.store.latest().map(|latest| &latest.update.batch);
+            let node = batch.and_then(|batch| route(batch, request.group, time));
+            let index = node.and_then(|name| node_index(&self.nodes, name));
+            let is_served =
+                index.is_some_and(|index| self.nodes[index].serve_request(self.ctx.now, &request));
+            self.clients.unserved += u64::from(!is_served);
+        }
+    }
+
+    /// Sends the load of a node to the active drivers.
+    pub(super) fn report_load(&mut self, index: usize, statistics: Arc<KeySnapshot>) {
+        let report = statistics.load.clone();
+        self.ctx.outputs.push(ClusterOutput::Load(statistics));
+        self.send_to_active_drivers(index, Input::Load(report));
+    }
+
+    /// The leader of a group's consensus; `None` during an election.
+    pub(super) fn leader(&mut self, group: GroupId) -> Option<NodeName> {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let away_since = |name: &str| match node_index(&self.nodes, name) {
+            Some(index) => self.nodes[index].away_since(),
+            None => Some(0),
+        };
+        let elects_any = self.ctx.scenario.rules().elects_any_replica;
+        (self.catalog).leader(group, self.ctx.now, election, elects_any, away_since)
+    }
+
+    /// Leaders report all groups that need a new lease: those without a lease, and those whose lease is not
+    /// prolonged.
+    pub(super) fn report_leaders(&mut self) {
+        let latest = self.store.latest();
+        let batch = latest.map(|latest| &latest.update.batch);
+        let is_prolonged = |row: &&Row| {
+            let node = batch.map(|batch| batch.dictionary().node(row.holder()));
+            row.is_prolongable()
+                && node.is_some_and(|(id, name)| self.topology().id_of(name) == Some(id))
+        };
+        let rows = batch.into_iter().flat_map(|batch| batch.rows());
+        let mut prolonged = rows.filter(is_prolonged).map(Row::group).peekable();
+        let needs_lease = |group: &GroupId| {
+            while prolonged.next_if(|next| next < group).is_some() {}
+            prolonged.peek() != Some(group)
+        };
+        let groups = self.catalog.groups().filter(needs_lease).collect();
+        self.report_leaders_of(groups);
+    }
+
+    /// The nodes that watch the store report to the active drivers which of these groups they lead.
+    pub(super) fn report_leaders_of(&mut self, groups: Vec<GroupId>) {
+        if groups.is_empty() || !self.ctx.scenario.rules().knows_leaders {
+            return;
+        }
+        let mut led = vec![Vec::new(); self.nodes.len()];
+        for group in groups {
+            let leader = self.leader(group);
+            if let Some(index) = leader.and_then(|name| node_index(&self.nodes, &name)) {
+                led[index].push(group);
+            }
+        }
+        for (index, groups) in led.into_iter().enumerate() {
+            let node = &self.nodes[index];
+            let member = self.topology.id_of(&node.name);
+            if let Some(id) = member.filter(|id| node.id() == Some(*id))
+                && !groups.is_empty()
+                && !node.is_paused()
+            {
+                let report = LeaderReport {
+                    node: id,
+                    groups: groups.into(),
+                };
+                self.send_to_active_drivers(index, Input::Leaders(report));
+            }
+        }
+    }
+}

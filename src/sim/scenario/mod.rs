@@ -1,0 +1,455 @@
+//! Scenarios: the cluster to simulate, and what happens to it.
+//!
+//! Their serialized form is that of JSON reports. For files see
+//! [`settings`](crate::sim::settings).
+
+mod config;
+mod effect;
+mod expectation;
+mod generator;
+mod incident;
+mod initial_state;
+mod operation;
+mod process;
+mod settings;
+mod swarm;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::rules::{Model, Rules, StoreMajority};
+use crate::driver::balance::{BalanceConfig, BalancePolicy};
+use crate::model::duration::millis_text;
+use crate::model::ids::NodeName;
+use crate::model::timings::Timings;
+use crate::sim::cluster::catalog::Objects;
+use crate::sim::scenario::operation::MAX_PPM;
+use crate::sim::scenario::settings::{check_range, check_time};
+
+pub use crate::sim::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
+pub use crate::sim::scenario::initial_state::InitialState;
+pub use crate::sim::scenario::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
+pub(crate) use crate::sim::scenario::process::{ACTIVE, STANDBY};
+pub use crate::sim::scenario::process::{Process, ProcessNames, ProcessSelector};
+pub use crate::sim::scenario::settings::{
+    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
+    ScenarioError, StoreSettings, nearest_name,
+};
+pub(crate) use crate::sim::scenario::settings::{TableError, from_table};
+
+/// Shortest detection time of a driver process, milliseconds.
+const MIN_PROCESS_DETECTION_MS: u64 = 100;
+
+/// Maximum offset of a clock, milliseconds: one hour.
+const MAX_CLOCK_BOUND_MS: u64 = 3_600_000;
+
+/// A scenario.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Scenario {
+    /// Purpose of the scenario, in one line.
+    pub description: String,
+    /// Length of the run in cluster time. By default it does not end.
+    #[serde(
+        with = "settings::optional_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub duration: Option<Duration>,
+    /// Whose placement driver is simulated.
+    pub model: Model,
+    /// Seed of all random draws.
+    pub seed: u64,
+    /// Time at which all faults end. The cluster must then recover within a bound.
+    #[serde(
+        with = "settings::optional_duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub heal: Option<Duration>,
+    /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub crash_at_heal: bool,
+    /// Names of the first nodes. The others are numbered.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_names: Vec<NodeName>,
+    /// Size of the cluster.
+    pub cluster: ClusterShape,
+    /// Timings of the protocol.
+    pub timings: Timings,
+    /// How batches are stored, and for how long.
+    pub store: StoreSettings,
+    /// Delays of messages and of store requests.
+    pub network: NetworkSettings,
+    /// Packets between drivers and nodes.
+    pub exchange: Exchange,
+    /// Requests of clients.
+    pub load: Load,
+    /// Balancing of leases.
+    pub balance: BalanceConfig,
+    /// Clocks of nodes and drivers.
+    pub clocks: Clocks,
+    /// Times that follow a failure.
+    pub failures: Failures,
+    /// Faults and settings that each seed draws for itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub swarm: Option<Swarm>,
+    /// What happens.
+    #[serde(rename = "operation", skip_serializing_if = "Vec::is_empty")]
+    pub operations: Vec<Operation>,
+    /// What the measured values of a simulation must fulfil.
+    #[serde(rename = "expect", skip_serializing_if = "Vec::is_empty")]
+    pub expectations: Vec<Expectation>,
+    /// The tables and leases that a simulation begins with. By default the cluster is new.
+    #[serde(skip)]
+    pub initial_state: Option<Arc<InitialState>>,
+}
+
+impl Default for Scenario {
+    fn default() -> Self {
+        Self {
+            description: String::new(),
+            duration: None,
+            model: Model::default(),
+            seed: 1,
+            heal: None,
+            crash_at_heal: false,
+            cluster: ClusterShape::default(),
+            timings: Timings::default(),
+            store: StoreSettings::default(),
+            network: NetworkSettings::default(),
+            exchange: Exchange::default(),
+            load: Load::default(),
+            balance: BalanceConfig::default(),
+            clocks: Clocks::default(),
+            failures: Failures::default(),
+            swarm: None,
+            operations: Vec::new(),
+            node_names: Vec::new(),
+            expectations: Vec::new(),
+            initial_state: None,
+        }
+    }
+}
+
+impl Scenario {
+    /// The default settings of a model, for a cluster with this number of nodes.
+    pub fn of_model(model: Model, nodes: u32) -> Self {
+        let defaults = model.defaults(nodes);
+        let mut scenario = Self {
+            model,
+            ..Self::default()
+        };
+        scenario.cluster.nodes = nodes;
+        scenario.cluster.replicas = scenario.cluster.replicas.min(nodes);
+        scenario.cluster.drivers = defaults.drivers;
+        scenario.failures.detection_ms = defaults.detection_ms;
+        scenario.failures.election_ms = defaults.election_ms;
+        scenario.store.format = defaults.storage.format;
+        scenario.store.retain = defaults.retain;
+        if !model.rules().hands_over_leases {
+            scenario.balance.by = BalancePolicy::Off;
+        }
+        if defaults.storage.snapshot_every == 1 {
+            scenario.store.layout = Layout::Full;
+        }
+        scenario
+    }
+
+    /// The rules of the model.
+    pub const fn rules(&self) -> Rules {
+        self.model.rules()
+    }
+
+    /// Time without a heartbeat after which a driver takes over, milliseconds. A single voter elects itself at once.
+    pub(crate) const fn takeover_ms(&self) -> u64 {
+        match self.rules().store_elects_driver && self.cluster.drivers == 1 {
+            true => 0,
+            false => self.timings.takeover_ms,
+        }
+    }
+
+    /// Whether the store can write while this number of nodes is down.
+    pub fn store_majority(&self, down: usize) -> StoreMajority {
+        (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+    }
+
+    /// The number of partitions of each table and zone at the start.
+    pub fn objects(&self) -> Objects {
+        match &self.initial_state {
+            Some(state) => state.objects.clone(),
+            None => self.cluster.objects(),
+        }
+    }
+
+    /// Whether new tables get no leases, because they share those of their zones.
+    pub const fn has_only_zone_leases(&self) -> bool {
+        self.rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
+    }
+
+    /// The names of the nodes and drivers.
+    pub fn process_names(&self) -> ProcessNames {
+        ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
+    }
+
+    /// The same, followed by the nodes that operations add.
+    pub(crate) fn all_process_names(&self) -> ProcessNames {
+        let mut names = self.process_names();
+        let additions = self
+            .operations
+            .iter()
+            .filter(|it| it.action == Action::AddNode);
+        for name in additions.filter_map(|it| it.node.as_deref()) {
+            names.add_node(name);
+        }
+        names
+    }
+
+    /// Whether any operation has one of these actions.
+    pub(crate) fn has_any(&self, actions: &[Action]) -> bool {
+        self.operations
+            .iter()
+            .any(|it| actions.contains(&it.action))
+    }
+
+    /// Maximum offset between a clock and cluster time, milliseconds.
+    pub fn clock_bound_ms(&self) -> u64 {
+        let default = self.timings.max_skew_ms.max(self.clocks.max_offset_ms);
+        self.clocks.bound_ms.unwrap_or(default)
+    }
+
+    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving,
+    /// microseconds. Negative if it is too late. `until_expiration_us` is the time from storing to the old expiration.
+    ///
+    /// Subtracts `max-skew`, by which a holder's clock may be ahead. If holders always stop that much early, also
+    /// subtracts `clock-skew`.
+    pub fn margin_us(&self, until_expiration_us: i64) -> i64 {
+        let ahead_ms = match self.rules().stops_serving_early {
+            true => self.clocks.max_offset_ms,
+            false => 0,
+        };
+        let early_ms = self.timings.max_skew_ms.saturating_add(ahead_ms);
+        until_expiration_us.saturating_sub_unsigned(early_ms.saturating_mul(1_000))
+    }
+
+    /// Checks the timings of the protocol and the times that follow a failure.
+    pub(crate) fn validate_timings(&self) -> Result<(), ScenarioError> {
+        let timings = self.timings.validate_with(self.rules().restricts_timings);
+        timings.map_err(|error| ScenarioError(error.to_string()))?;
+        self.failures.validate()
+    }
+
+    /// Checks ranges, and settings that depend on each other.
+    pub fn validate(&self) -> Result<(), ScenarioError> {
+        let invalid = |reason: String| Err(ScenarioError(reason));
+        self.cluster.validate()?;
+        self.store.validate(&self.cluster)?;
+        self.validate_timings()?;
+
+        self.network.validate()?;
+        if self.duration.is_some_and(|duration| duration.is_zero()) {
+            return invalid("duration must not be 0".to_owned());
+        }
+        if let (Some(heal), Some(duration)) = (self.heal, self.duration)
+            && heal >= duration
+        {
+            return invalid(format!(
+                "heal = {} must be before the end, duration = {}",
+                humantime::format_duration(heal),
+                humantime::format_duration(duration)
+            ));
+        }
+        let bound_ms = self.clock_bound_ms();
+        check_time(
+            "clock-skew",
+            self.clocks.max_offset_ms,
+            0..=MAX_CLOCK_BOUND_MS,
+            millis_text,
+        )?;
+        check_time("clock-bound", bound_ms, 0..=MAX_CLOCK_BOUND_MS, millis_text)?;
+        check_range(
+            "clock-drift",
+            self.clocks.drift_ppm,
+            0..=MAX_PPM.unsigned_abs(),
+        )?;
+        self.exchange.validate(&self.cluster)?;
+        self.load.validate()?;
+        let balance = self.balance.validate();
+        balance.map_err(|reason| ScenarioError(format!("balance: {reason}")))?;
+        if self.balance.by == BalancePolicy::Count && !self.rules().hands_over_leases {
+            return invalid("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
+        }
+        if let Some(swarm) = &self.swarm {
+            swarm.validate(self.heal)?;
+        }
+        let mut seen = BTreeSet::new();
+        for name in &self.node_names {
+            if name.is_empty() || name.contains(char::is_control) || !seen.insert(name) {
+                return invalid(format!(
+                    "node_names: {name:?} is empty, has a control character, or occurs twice"
+                ));
+            }
+        }
+        let (mut ids, mut seen) = (
+            self.initial_state.iter().flat_map(|state| &state.node_ids),
+            BTreeSet::new(),
+        );
+        if let Some(id) = ids.find(|id| !seen.insert(**id)) {
+            return invalid(format!("several nodes have the id {id}"));
+        }
+        for (expectation, number) in self.expectations.iter().zip(1..) {
+            if let Err(reason) = expectation.limits() {
+                return invalid(format!("[[expect]] number {number}: {reason}"));
+            }
+        }
+        let names = self.all_process_names();
+        for operation in &self.operations {
+            let result = operation.validate(&names);
+            let result = result.and_then(|()| self.check_effect(operation, &names));
+            result.map_err(|error| match self.operations.len() {
+                1 => error,
+                _ => ScenarioError(format!("{error} (in `{operation}`)")),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Checks that nodes or drivers can run in processes of their own.
+    ///
+    /// # Errors
+    /// If the model needs one process, or the detection time is too short.
+    pub fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
+        if self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
+            return Err(ScenarioError(format!(
+                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
+            )));
+        }
+        match self.rules() == Rules::default() {
+            true => Ok(()),
+            false => Err(ScenarioError(format!(
+                "the model {} needs all nodes and drivers in one process: run the cluster with --model leasehold",
+                self.model.name()
+            ))),
+        }
+    }
+
+    /// Checks that no operation needs a simulated store.
+    ///
+    /// # Errors
+    /// If one does, or if the scenario draws faults, which may need one.
+    pub fn validate_for_real_store(&self) -> Result<(), ScenarioError> {
+        if self.swarm.is_some() {
+            return Err(ScenarioError(
+                "`swarm` draws faults of a simulated store: use `leasehold check`".into(),
+            ));
+        }
+        let mut operations = self.operations.iter();
+        operations.try_for_each(Operation::validate_for_real_store)
+    }
+
+    /// Checks that no operation needs a store that can lose writes.
+    ///
+    /// # Errors
+    /// If the store is to crash, or to be restored.
+    pub fn validate_for_durable_store(&self) -> Result<(), ScenarioError> {
+        let mut actions = self.operations.iter().map(|operation| operation.action);
+        match actions.find(|action| action.needs_store_in_memory()) {
+            Some(action) => Err(ScenarioError(format!(
+                "`{action}` needs a store in memory, which can lose writes"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_file_is_the_default_scenario() {
+        assert_eq!(Scenario::parse("").unwrap(), Scenario::default());
+    }
+
+    #[test]
+    fn written_scenario_parses_to_the_same() {
+        let text = "description = 'x'\nseed = 7\nheal = '13m'\nduration = '14m'\n[clocks]\nclock-bound = '9ms'\n\
+                    [store]\nformat = 'naive'\n[swarm]\n[[operation]]\nat = '1500ms'\n\
+                    do = 'drop'\nfrom = 'driver1'\nfor = '2s'\npercent = 30\n";
+        let scenario = Scenario::parse(text).unwrap();
+        let written = scenario.to_toml().unwrap();
+        let mut parsed = Scenario::parse(&written).unwrap();
+        // The written file has all settings, so its swarm would draw none.
+        parsed.swarm.as_mut().unwrap().fixed = scenario.swarm.clone().unwrap().fixed;
+        assert_eq!(parsed, scenario, "{written}");
+    }
+
+    #[test]
+    fn unknown_names_hint_at_the_nearest() {
+        for (text, hint) in [
+            ("[cluster]\ntabels = 3", "did you mean `tables`?"),
+            ("[timing]\ntick = '3ms'", "did you mean `timings`?"),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'restart'",
+                "did you mean `restart-node`?",
+            ),
+        ] {
+            let message = Scenario::parse(text).unwrap_err().to_string();
+            assert!(message.contains(hint), "{message}");
+            assert!(message.contains("line"), "{message}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_errors() {
+        for (text, reason) in [
+            (
+                "operation = [{at = '1s', do = 'crash-node'}, {at = '2s', do = 'crash-node', node = 'n9'}]",
+                "node3 (in `",
+            ),
+            (
+                "[cluster]\nnodes = 2\nreplicas = 3",
+                "replicas = 3 is more than nodes = 2",
+            ),
+            ("[timings]\nlease-interval = '2s'", "at least 3750ms"),
+            (
+                "lease-interval = '2m'\nmax-skew = '20s'\nacceptance-limit = '5s'",
+                "above 2 x max-skew",
+            ),
+            ("duration = '5 parsecs'", "not a duration"),
+            (
+                "[cluster]\nzones = 1\n[store]\nformat = 'naive'",
+                "carries tables only",
+            ),
+            (
+                "[network]\nnetwork-delay = '20s'",
+                "network-delay = 20s must be from 0s to 15s",
+            ),
+            (
+                "[[operation]]\nat = '1s'\nevery = '1ns'\ndo = 'resign'",
+                "at least 10ms",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ncount = 4000000000\ndo = 'create-tables'",
+                "outside 1..=100000",
+            ),
+            ("[store]\nformat = 'zip'", "not a format"),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'crash-node'\nnode = 'n1'",
+                "no node `n1`",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'cut'\nfrom = 'node4'",
+                "no `node4` among 3 nodes and 1 drivers",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'compact'\nfor = '3s'",
+                "`compact` has no `for`: it takes only `at` and `every`",
+            ),
+        ] {
+            let message = Scenario::parse(text).unwrap_err().to_string();
+            assert!(message.contains(reason), "{message}");
+        }
+    }
+}

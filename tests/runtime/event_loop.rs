@@ -1,0 +1,44 @@
+//! Creates event loops without a server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold::internals::metastorage::store::Metastorage;
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::event_loop::EventLoop;
+use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
+use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold::internals::runtime::view::{Status, View};
+use leasehold::internals::sim::scenario::Scenario;
+
+pub fn open_store(store: Arc<dyn Metastorage>) -> OpenStore {
+    OpenStore {
+        store,
+        sled: None,
+        is_shared: false,
+    }
+}
+
+/// Recovers a cluster from a store. The event loop ends after `run_for` of cluster time, or never.
+pub fn event_loop(
+    store: &OpenStore,
+    scenario: &str,
+    speed: Speed,
+    run_for: Option<Duration>,
+) -> (EventLoop, Arc<View>) {
+    let scenario = Scenario::parse(scenario).unwrap();
+    let recovered = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
+    let view = Arc::new(View::new(store.store.clone(), Status::default()));
+    let event_loop =
+        EventLoop::new(recovered, store.clone(), view.clone(), speed, run_for).unwrap();
+    (event_loop, view)
+}
+
+/// Runs a cluster for some seconds of cluster time. Returns its status at the end.
+pub fn run(store: &OpenStore, scenario: &str, speed: Speed, seconds: u64) -> Status {
+    let run_for = Some(Duration::from_secs(seconds));
+    let (mut event_loop, view) = event_loop(store, scenario, speed, run_for);
+    let (_commands, receiver) = std::sync::mpsc::channel();
+    event_loop.run(&receiver).unwrap();
+    view.status()
+}

@@ -1,0 +1,52 @@
+//! A full disk: the daemon continues without storing, and stores again when there is space.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::metadata::ClusterMetadata;
+use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold::internals::runtime::view::Status;
+
+use crate::event_loop;
+
+const SCENARIO: &str = "[cluster]\ntables = 2\npartitions = 5\n\
+    [[operation]]\nat = '5s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '1s'";
+
+fn run(store: &OpenStore, speed: Speed, seconds: u64) -> (Status, ClusterMetadata) {
+    let status = event_loop::run(store, SCENARIO, speed, seconds);
+    let metadata = ClusterMetadata::read(&*store.store).unwrap().unwrap();
+    (status, metadata)
+}
+
+#[test]
+fn node_restart_during_a_full_disk_is_stored_when_there_is_space() {
+    let folder = tempfile::tempdir().unwrap();
+    static FREE_SPACE: AtomicU64 = AtomicU64::new(u64::MAX);
+    let options = SledOptions {
+        free_space: |_| Ok(FREE_SPACE.load(Ordering::Relaxed)),
+        ..SledOptions::create_if_missing()
+    };
+    let sled = Arc::new(SledStore::open(folder.path().join("store"), options).unwrap());
+    let store = OpenStore {
+        store: sled.clone(),
+        sled: Some(sled),
+        is_shared: false,
+    };
+    let (status, before) = run(&store, Speed::Max, 4);
+    assert_eq!((status.accepted, status.error), (10, None));
+    let revision = store.store.revision().unwrap();
+
+    FREE_SPACE.store(0, Ordering::Relaxed);
+    let (status, during) = run(&store, Speed::Times(20.0), 10);
+    assert!(status.error.unwrap().contains("no space"));
+    assert_eq!(store.store.revision().unwrap(), revision);
+    assert_eq!(during, before);
+
+    FREE_SPACE.store(u64::MAX, Ordering::Relaxed);
+    let (status, after) = run(&store, Speed::Max, 60);
+    assert_eq!((status.accepted, status.error), (10, None));
+    assert_ne!(after.nodes[0].id, before.nodes[0].id);
+    assert_eq!(after.nodes[1..], before.nodes[1..]);
+}

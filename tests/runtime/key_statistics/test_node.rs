@@ -1,0 +1,98 @@
+//! The HTTP server of a node that does not run: the test provides its windows.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use leasehold::internals::exchange::config::BatchingConfig;
+use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId};
+use leasehold::internals::model::lease::LoadReport;
+use leasehold::internals::node::load_meter::LoadMeter;
+use leasehold::internals::node::{Node, NodeConfig};
+use leasehold::internals::runtime::clock::uptime;
+use leasehold::internals::runtime::node::handle::NodeHandle;
+use leasehold::internals::server::auth::Access;
+use leasehold::internals::server::node::{NodeService, serve};
+use leasehold::internals::sketch::statistics::KeySnapshot;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+/// Dropping it ends the server.
+pub struct TestNode {
+    pub address: SocketAddr,
+    pub incarnation: Incarnation,
+    pub handle: NodeHandle,
+    server: JoinHandle<()>,
+}
+
+impl TestNode {
+    /// Starts a server. Older releases do not support the binary encoding.
+    pub async fn start(number: u64, supports_binary: bool) -> Self {
+        Self::with_token(number, supports_binary, None).await
+    }
+
+    pub async fn with_token(number: u64, supports_binary: bool, token: Option<&str>) -> Self {
+        let incarnation = incarnation(number);
+        let config = NodeConfig {
+            host: "host".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: 0,
+        };
+        let handle = NodeHandle::new(Node::new(uptime(), incarnation.clone(), config, 0));
+        let access = Access {
+            token: token.map(str::to_owned),
+            local_only: true,
+            ..Access::default()
+        };
+        let service = NodeService {
+            node: handle.clone(),
+            access,
+            versions: VersionRange {
+                min: 0,
+                max: supports_binary.into(),
+            },
+            requests: Default::default(),
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self {
+            address: listener.local_addr().unwrap(),
+            incarnation,
+            handle,
+            server: tokio::spawn(serve(listener, service)),
+        }
+    }
+
+    /// Adds the statistics of a window. Returns its load report.
+    pub fn add_window(&self, window: u64) -> LoadReport {
+        let snapshot = snapshot(&self.incarnation, window);
+        let load = snapshot.load.clone();
+        self.handle.add_window(snapshot);
+        load
+    }
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        self.server.abort();
+    }
+}
+
+pub fn incarnation(number: u64) -> Incarnation {
+    Incarnation {
+        name: Arc::from(format!("node{number}")),
+        id: NodeId::from_halves(number, 1),
+    }
+}
+
+/// Statistics of requests for three tables with different loads.
+pub fn snapshot(node: &Incarnation, window: u64) -> KeySnapshot {
+    let mut meter = LoadMeter::new(node.clone(), 1);
+    for request in 0..3_000_u64 {
+        let table = [1, 2, 2, 3, 3, 3][request as usize % 6];
+        let group: GroupId = format!("table/{table}/{}", request % 4).parse().unwrap();
+        meter.record(group, 1 + request % 2, || format!("user{request:08}"));
+    }
+    meter.close_window(window)
+}

@@ -1,0 +1,129 @@
+//! A slow store, with the default timings and in real time. Leases are renewed as long as a write takes no
+//! longer than 1.5 s.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use leasehold::internals::metastorage::faulty::FaultyStore;
+use leasehold::internals::runtime::clock::Speed;
+use leasehold::internals::runtime::recovery::{StoreKind, open};
+use leasehold::internals::runtime::store_client::OpenStore;
+
+use crate::support::live::Live;
+use crate::support::wait_until;
+
+const SCENARIO: &str = "[cluster]\ntables = 10\npartitions = 20";
+const LEASES: u64 = 200;
+
+/// Asserts that no lease expires during three renewals while each call of the store takes 1.5 s.
+fn assert_renewed_with_latency(kind: &StoreKind) {
+    let store = open(kind, Speed::Times(1.0)).unwrap();
+    let live = Live::impaired(store, SCENARIO, |store| {
+        store.with_faults("latency=1500ms".parse().unwrap(), 1)
+    });
+    live.until_held();
+    let renewals = live.server.view.status().renewals + 3;
+    live.until("the leases are renewed", |view| {
+        let status = view.status();
+        assert_eq!((status.accepted, status.expired), (LEASES, 0), "{status:?}");
+        status.renewals >= renewals
+    });
+    for renewal in live.server.view.renewals(3) {
+        // The clocks are equal, so the 500 ms for their skew are left too.
+        assert!(renewal.margin_ms > -500, "{renewal:?}");
+        assert!(renewal.store_us >= 1_500_000, "{renewal:?}");
+    }
+}
+
+#[test]
+fn slow_memory_store_costs_no_lease() {
+    assert_renewed_with_latency(&StoreKind::Memory);
+}
+
+#[test]
+fn slow_disk_costs_no_lease() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_renewed_with_latency(&StoreKind::Sled(folder.path().join("data")));
+}
+
+#[test]
+fn operation_that_slows_the_store_also_delays_the_nodes() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let slow = "[[operation]]\nat = '2s'\ndo = 'slow-store'\ndelay = '3s'\nfor = '3s'";
+    let live = Live::impaired(store, &format!("{SCENARIO}\n{slow}"), |store| store);
+    live.until("the leases have lapsed", |view| view.status().outages > 0);
+}
+
+#[test]
+fn cluster_that_never_serves_is_degraded() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let live = Live::impaired(store, SCENARIO, |store| {
+        store.with_faults("latency=6s".parse().unwrap(), 1)
+    });
+    live.until("three lease intervals have passed", |view| {
+        view.status().elapsed_ms > 15_000
+    });
+    let status = live.server.view.status();
+    assert!(status.served == 0 && status.error.is_some(), "{status:?}");
+}
+
+/// Current latency of each call.
+static LATENCY_MS: AtomicU64 = AtomicU64::new(0);
+
+fn with_variable_latency(store: OpenStore) -> OpenStore {
+    let faults = "latency=1ms".parse().unwrap();
+    let sleep = |_| std::thread::sleep(Duration::from_millis(LATENCY_MS.load(Ordering::Relaxed)));
+    let faulty = FaultyStore::new(store.store, faults, 1, |_| false, sleep);
+    OpenStore {
+        store: Arc::new(faulty),
+        ..store
+    }
+}
+
+#[test]
+fn expired_leases_are_served_again_after_each_slow_write() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let live = Live::impaired(store, SCENARIO, with_variable_latency);
+    live.until_held();
+    LATENCY_MS.store(3_000, Ordering::Relaxed);
+    let renewals = live.server.view.status().renewals;
+    // The first write may have started before the latency changed.
+    live.until("a slow write serves the leases", |view| {
+        let status = view.status();
+        status.renewals >= renewals + 2 && status.accepted == LEASES
+    });
+    LATENCY_MS.store(0, Ordering::Relaxed);
+    // The next write may have started before the latency changed.
+    live.until("a slow write and a fast one", |view| {
+        view.status().renewals >= renewals + 4
+    });
+    let expired = live.server.view.status().expired;
+    live.until("the leases are renewed", |view| {
+        let status = view.status();
+        assert_eq!((status.accepted, status.expired), (LEASES, expired));
+        status.renewals >= renewals + 5
+    });
+}
+
+#[test]
+fn health_fails_while_the_event_loop_stands_still() {
+    let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
+    let live = Live::start_with(store, SCENARIO, Speed::Times(2.0), |store| {
+        store.with_faults("latency=6s".parse().unwrap(), 1)
+    });
+    let request = || ureq::get(format!("{}/healthz", live.server.url)).config();
+    wait_until("the health check fails", || {
+        let response = request()
+            .http_status_as_error(false)
+            .build()
+            .call()
+            .unwrap();
+        response.status() == 503
+            && response
+                .into_body()
+                .read_to_string()
+                .unwrap()
+                .contains("stood still")
+    });
+}
