@@ -45,7 +45,6 @@ bugs! {
     TooManyIdsPacked "compact-v1 encodes more than 8 node ids under at most 8 names",
     DeltaOnWrongSnapshot "a delta is applied to another snapshot than its own",
     AckBeforeFlush "the store acknowledges writes before it has synced them",
-    ReaderVersionIgnored "a batch is stored in a format that a node of an older release can't read",
     ExpirationNotSent "a node is not informed that one of its leases was not prolonged",
     RenewOnlyWhenDue "a write for another reason does not renew leases",
     HeartbeatIgnored "a standby driver takes over although the active one sends heartbeats",

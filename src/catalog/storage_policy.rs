@@ -1,12 +1,6 @@
 //! Storage policy: the format of stored batches, and how long history is kept.
-//!
-//! Nodes and standby drivers report what their releases can read. The driver stores batches in the
-//! newest format that all of them can read, up to the preferred one. If an older node joins, the
-//! driver stores the leases in an older format first and offers leases to that node then. etcd
-//! chooses its cluster version in the same way: it is the lowest version of all members.
 
 use crate::codec::Format;
-use crate::model::topology::ReaderVersion;
 
 /// How batches are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,44 +22,13 @@ impl Default for StorageFormat {
 }
 
 impl StorageFormat {
-    /// Returns the newest storage format up to this one that a reader can read.
-    #[must_use]
-    pub fn for_reader(self, reader: ReaderVersion) -> Self {
-        if reader >= ReaderVersion::Deltas {
-            return self;
-        }
-        let format = match reader {
-            _ if required_version_for(self.format) <= reader => self.format,
-            ReaderVersion::CompactV1 => Format::CompactV1,
-            _ => Format::CompactV2,
-        };
-        Self {
-            format,
-            snapshot_every: 1,
-        }
-    }
-
     /// Returns the format for leases that `format` can't represent, such as those of 9 node ids
     /// under 8 names in `compact-v1`.
-    pub fn substitute(self, reader: ReaderVersion) -> Format {
+    pub fn substitute(self) -> Format {
         match self.format {
-            Format::CompactV1 | Format::CompactV1TablesOnly
-                if reader >= ReaderVersion::CompactV2 =>
-            {
-                Format::CompactV2
-            }
-            Format::CompactV1 | Format::CompactV1TablesOnly => Format::Naive,
+            Format::CompactV1 | Format::CompactV1TablesOnly => Format::CompactV2,
             format => format,
         }
-    }
-}
-
-/// Returns what a reader must support to read a whole batch in this format.
-pub fn required_version_for(format: Format) -> ReaderVersion {
-    match format {
-        Format::Naive | Format::CompactV1TablesOnly | Format::CompactV1 => ReaderVersion::CompactV1,
-        Format::CompactV2 => ReaderVersion::CompactV2,
-        Format::Columnar => ReaderVersion::Columnar,
     }
 }
 
@@ -133,29 +96,6 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn storage_format_is_readable_and_not_newer_than_preferred() {
-        for format in Format::ALL {
-            for snapshot_every in [1, 64] {
-                let preferred = StorageFormat {
-                    format,
-                    snapshot_every,
-                };
-                for reader in ReaderVersion::ALL {
-                    let chosen = preferred.for_reader(reader);
-                    let required = required_version_for(chosen.format);
-                    assert!(required <= reader);
-                    assert!(required <= required_version_for(format));
-                    assert!(required_version_for(chosen.substitute(reader)) <= reader);
-                    assert!(chosen.snapshot_every == 1 || reader == ReaderVersion::Deltas);
-                    if reader == ReaderVersion::Deltas {
-                        assert_eq!(chosen, preferred);
-                    }
-                }
-            }
-        }
-    }
 
     #[test]
     fn size_rows_are_kept_longer_than_their_batches() {

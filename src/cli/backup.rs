@@ -20,8 +20,7 @@ use crate::metastorage::backup::{BackupSummary, ReadError, Reader, WriteError, e
 use crate::metastorage::sled::{RestoreError, SledOptions, SledStore};
 use crate::metastorage::store::{Entry, Revision};
 use crate::records::{BATCH_KEY, DELTA_PREFIX, StoredState};
-use crate::runtime::DaemonError;
-use crate::runtime::recovery::{check_readable, store_path};
+use crate::runtime::recovery::store_path;
 
 /// Copy the stored data at one revision into a file
 ///
@@ -263,17 +262,16 @@ impl Restore {
             };
         }
         let directory = NewDataDirectory::prepare(&self.data)?;
-        let (contents, readable) = restore_backup(backup, &directory.store(), &name, &self.data)?;
+        let contents = restore_backup(backup, &directory.store(), &name)?;
         directory.finish()?;
         let data = self.data.display().to_string();
         if self.json {
             return output::print_json(&contents.json("data", &data));
         }
         let contents = contents.text();
-        output::print(&match readable {
-            Ok(()) => format!("{contents}; continue with `leasehold run --data {data}`\n"),
-            Err(why) => format!("{contents}\n{why}\n"),
-        })
+        output::print(&format!(
+            "{contents}; continue with `leasehold run --data {data}`\n"
+        ))
     }
 }
 
@@ -285,23 +283,22 @@ fn check_backup(mut backup: Reader<impl Read>) -> Result<Contents, ReadError> {
     Ok(progress.finish(backup.summary()))
 }
 
-/// Restores a backup into a new store. The inner result says whether this release can run on it.
+/// Restores a backup into a new store.
 fn restore_backup(
     backup: Reader<impl Read>,
     store: &Path,
     name: &str,
-    data: &Path,
-) -> Result<(Contents, Result<(), DaemonError>), CommandError> {
+) -> Result<Contents, CommandError> {
     let mut progress = CopyProgress::new();
     let options = SledOptions::create_if_missing();
     let restored = SledStore::restore(store, options, backup, |entry, summary| {
         progress.add(summary.revision, entry);
     });
-    let (store, summary) = restored.map_err(|error| match error {
+    let (_, summary) = restored.map_err(|error| match error {
         RestoreError::Backup(error) => CommandError::with_context(name, error),
         RestoreError::Store(error) => error.into(),
     })?;
-    Ok((progress.finish(summary), check_readable(&store, data)))
+    Ok(progress.finish(summary))
 }
 
 /// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.

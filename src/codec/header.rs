@@ -63,15 +63,9 @@ pub enum RecordFormatError {
         "byte 0: not a stored record: expected the magic 89 4c 48 52, or 89 4c 48 43 of columnar"
     )]
     NotARecord,
-    /// A newer release wrote the record.
-    #[error("byte 4: version {0} is not supported: a newer release wrote it")]
+    /// Another release wrote the record.
+    #[error("byte 4: version {0} is not supported: another release wrote it")]
     UnknownVersion(u8),
-    /// Version 1 of `columnar`, which was never released.
-    #[error(
-        "byte 4: version 1 of columnar, which this build does not read; with the build that wrote it, \
-         `leasehold decode FILE | leasehold encode --format compact-v2 -o NEW` converts a file"
-    )]
-    ColumnarVersion1,
     /// The record is intact, but a newer release wrote its payload.
     #[error("byte 5: format code {0} is not supported: a newer release wrote it")]
     UnknownFormat(u8),

@@ -151,12 +151,4 @@ mod tests {
             Err(RecordFormatError::NotARecord)
         );
     }
-
-    #[test]
-    fn columnar_version_1_has_its_own_error() {
-        assert_eq!(
-            decode_record(b"\x89LHC\x01"),
-            Err(RecordFormatError::ColumnarVersion1)
-        );
-    }
 }

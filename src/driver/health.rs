@@ -343,7 +343,7 @@ impl NodeHealth {
             |id: NodeId| (self.wrong_clocks.get(&id)).is_some_and(|it| it.is_fast(timings));
         let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
         if 2 * fast <= topology.len() {
-            topology.retain_nodes(|id, _| !is_fast(id));
+            topology.retain_nodes(|id| !is_fast(id));
         }
     }
 

@@ -62,9 +62,6 @@ impl Role {
     }
 }
 
-/// Pause before stored leases in a too new format are read again, milliseconds.
-const REREAD_INTERVAL_MS: u64 = 1_000;
-
 /// A driver's role, and the times at which it has to act. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
@@ -75,8 +72,6 @@ pub(crate) struct Leadership {
     heartbeat_revision: Revision,
     /// When this driver last sent a heartbeat.
     heartbeat_sent_at: Option<u64>,
-    /// When to read the store again, if this release can't read the stored leases.
-    reread_at: Option<u64>,
     /// Time of this driver's last takeover.
     epoch_time: Option<HybridTimestamp>,
     /// Number of nodes that the active driver reaches, and when a heartbeat last had that number.
@@ -116,8 +111,7 @@ impl Leadership {
         match self.role {
             Role::Unknown => true,
             Role::Reading { .. } => now >= self.read_at,
-            Role::Standby { .. } => self.reread_at.is_some_and(|reread_at| now >= reread_at),
-            Role::Active { .. } | Role::Halted(_) => false,
+            Role::Standby { .. } | Role::Active { .. } | Role::Halted(_) => false,
         }
     }
 
@@ -128,7 +122,7 @@ impl Leadership {
         timings: &Timings,
     ) -> Option<(Revision, Revision)> {
         match self.role {
-            Role::Standby { epoch } if self.reread_at.is_none() => {
+            Role::Standby { epoch } => {
                 let is_overdue = epoch == 0 || now >= self.heartbeat_seen_at + timings.takeover_ms;
                 is_overdue.then_some((epoch, self.heartbeat_revision))
             }
@@ -145,7 +139,7 @@ impl Leadership {
     pub fn impaired_driver(&self, now: u64, timings: &Timings) -> Option<(Revision, u32)> {
         let (nodes, seen_at) = self.reached_by_active?;
         match self.role {
-            Role::Standby { epoch } if self.reread_at.is_none() => {
+            Role::Standby { epoch } => {
                 (now < seen_at + timings.takeover_ms).then_some((epoch, nodes))
             }
             _ => None,
@@ -209,7 +203,6 @@ impl Leadership {
         self.reaches_more_since = None;
         self.heartbeat_seen_at = now;
         self.heartbeat_sent_at = None;
-        self.reread_at = None;
     }
 
     /// A takeover was refused. Returns whether this standby knew the last heartbeat, but had an epoch from before a restore.
@@ -222,15 +215,6 @@ impl Leadership {
             self.role = Role::Standby { epoch };
         }
         is_wrong
-    }
-
-    /// This release can't read the stored leases: the driver becomes a standby that does not take
-    /// over before it can. Returns whether this is new.
-    pub fn wait_for_readable_format(&mut self, epoch: Revision, now: u64) -> bool {
-        let is_new = self.reread_at.is_none();
-        self.become_standby(epoch, self.heartbeat_revision, now);
-        self.reread_at = Some(now + REREAD_INTERVAL_MS);
-        is_new
     }
 
     /// The store has committed a takeover by this driver. Returns whether the epoch is valid: the

@@ -19,7 +19,7 @@ pub struct Member {
     pub is_leaving: bool,
     /// The previous incarnation, if that has announced its end.
     predecessor: Option<NodeId>,
-    /// Its last status; `None` if it has been silent for the detection time, or is of an older release.
+    /// Its last status; `None` if it has been silent for the detection time.
     pub status: Option<NodeStatus>,
     /// Monotonic time of its last heartbeat, microseconds.
     heard_at: u64,
@@ -50,16 +50,12 @@ impl Membership {
     }
 
     /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
-    pub fn record_heartbeat(
-        &mut self,
-        now: u64,
-        node: &Incarnation,
-        status: Option<NodeStatus>,
-    ) -> bool {
-        let has_time = status.is_none_or(|status| status.sent.is_some());
+    pub fn record_heartbeat(&mut self, now: u64, node: &Incarnation, status: NodeStatus) -> bool {
+        let has_time = status.sent.is_some();
         self.update(now, node, |member| {
             if has_time {
-                (member.heard_at, member.status, member.is_up) = (now, status, !member.is_leaving);
+                (member.heard_at, member.status, member.is_up) =
+                    (now, Some(status), !member.is_leaving);
             }
         });
         has_time

@@ -8,9 +8,9 @@ use crate::metastorage::store::Revision;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
     LeaderReport, LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready,
-    StopProlongation, StopProlongationResponse,
+    StopProlongation,
 };
-use crate::model::topology::{Assignment, ReaderVersion, Topology};
+use crate::model::topology::{Assignment, Topology};
 use crate::outages::OutageRecord;
 use crate::records::request::{Cause, StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
@@ -89,12 +89,6 @@ pub enum Output {
     Offers(NodeId, Vec<LeaseGranted>),
     /// Prepare the node with this id for the leases that it gets next.
     Prepare(NodeId, Prepare),
-    /// Answer a holder's [`Input::StopProlongation`].
-    #[allow(
-        dead_code,
-        reason = "no node needs the answer, but tests check its receiver"
-    )]
-    StopAnswer(NodeId, StopProlongationResponse),
     /// Record an event in logs and metrics.
     Event(DriverEvent),
 }
@@ -165,8 +159,6 @@ pub enum DriverEvent {
         /// Number of nodes that the active driver reaches.
         active: u32,
     },
-    /// The stored leases need a newer release. The driver waits as a standby.
-    TooNew(ReaderVersion),
     /// The stored leases are unreadable, and the driver has stopped. Contains the reason.
     Halted(String),
 }

@@ -88,7 +88,7 @@ use crate::exchange::endpoint::{ConnectionId, Endpoint};
 use crate::exchange::message::{Heartbeat, NodeMessage, Offer};
 use crate::model::ids::{Incarnation, NodeName};
 use crate::model::timings::{MICROS_PER_MILLI, Timings};
-use crate::model::topology::{ReaderVersion, Topology};
+use crate::model::topology::Topology;
 use crate::records::request::StoreReply;
 
 /// Maximum number of nodes of a cluster.
@@ -162,7 +162,7 @@ pub struct Driver {
     config: DriverConfig,
     endpoint: Endpoint,
     membership: Membership,
-    /// The nodes that watch the store and are up, and the drivers.
+    /// The nodes that watch the store and are up.
     watchers: Topology,
     /// These, and the connected nodes that are up.
     topology: Topology,
@@ -438,6 +438,9 @@ impl Driver {
         heartbeat: &Heartbeat,
         out: &mut Vec<DriverOutput>,
     ) {
+        let Some(status) = heartbeat.status else {
+            return;
+        };
         let members = self.config.members.as_ref();
         if members.is_some_and(|it| it.removed.contains(&node.name)) {
             return;
@@ -449,33 +452,25 @@ impl Driver {
             self.update_members();
         }
         // The store may have lost the batch that the node has.
-        let batch_time = heartbeat.status.and_then(|it| it.leases.batch_time);
+        let batch_time = status.leases.batch_time;
         self.clock.stored_ms = self
             .clock
             .stored_ms
             .max(batch_time.map_or(0, |time| time.physical()));
         let has_time = self
             .membership
-            .record_heartbeat(clocks.monotonic, node, heartbeat.status);
+            .record_heartbeat(clocks.monotonic, node, status);
         self.report_membership(clocks, out);
         // With a wrong clock, the driver would blame the nodes for the difference.
         let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
-        match heartbeat
-            .status
-            .and_then(|status| status.to_report(node.id))
-        {
+        match status.to_report(node.id) {
             Some(mut report) if can_judge => {
                 let member = self.members().get(&node.name);
                 report.is_leaving = member.is_some_and(|member| member.has_left(node.id));
                 self.step_placement(clocks, Input::NodeReport(report), out)
             }
             _ if has_time => self.placement.record_heartbeat(node.id),
-            _ => {
-                if let Some(status) = heartbeat.status {
-                    self.placement
-                        .record_leases_without_time(node.id, &status.leases);
-                }
-            }
+            _ => (self.placement).record_leases_without_time(node.id, &status.leases),
         }
     }
 
@@ -523,8 +518,7 @@ impl Driver {
         for (name, member) in self.membership.members().iter() {
             let (name, id) = (name.clone(), member.id);
             if member.is_up {
-                // The node does not read the store, so it does not limit the format.
-                (self.topology).add_node(Incarnation { name, id }, ReaderVersion::default());
+                (self.topology).add_node(Incarnation { name, id });
             } else if member.is_leaving {
                 self.topology.set_leaving(Incarnation { name, id });
             }

@@ -83,7 +83,7 @@ impl Negotiation {
 /// The driver's view of nodes and replicas.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterView {
-    /// Nodes that may hold leases: up, able to read the stored leases, without a fast clock.
+    /// Nodes that may hold leases: up, and without a fast clock.
     pub topology: Topology,
     /// The replicas of all groups.
     pub assignments: Arc<Assignments>,

@@ -3,7 +3,6 @@
 //! The methods are in this order: ticks, batches (`renew`), replies of the store (`on_write_reply`
 //! handles a **lost acknowledgement**), leadership, nodes, outages. `renewal.rs` decides about each lease.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::rules::Rules;
@@ -30,11 +29,10 @@ use crate::model::hlc::{HybridClock, HybridTimestamp};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
     AppliedLeases, GrantDecision, LeaseGrantedResponse, NodeReport, StopProlongation,
-    StopProlongationResponse,
 };
 use crate::model::row::Row;
 use crate::model::timings::Timings;
-use crate::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
+use crate::model::topology::{Assignment, Assignments, Topology};
 use crate::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
 use crate::records::MAX_READ_ATTEMPTS;
 use crate::records::outages::PRUNE_EVERY;
@@ -98,10 +96,6 @@ pub struct PlacementDriver {
     /// Whether the store answers the active driver too late to renew leases in time.
     is_store_slow: bool,
 
-    /// What this driver's release can read.
-    reader_version: ReaderVersion,
-    /// What a reader must support to read the stored leases.
-    required_version: Option<ReaderVersion>,
     retention: Retention,
 
     outages: OutageDetector,
@@ -118,18 +112,16 @@ impl Default for PlacementDriver {
             Timings::default(),
             RetentionConfig::default(),
             StorageFormat::default(),
-            ReaderVersion::default(),
         )
     }
 }
 
 impl PlacementDriver {
-    /// Creates a driver. `timings` must be valid. `reader_version` is what this release can read.
+    /// Creates a driver. `timings` must be valid.
     pub fn new(
         timings: Timings,
         retention_config: RetentionConfig,
         preferred_format: StorageFormat,
-        reader_version: ReaderVersion,
     ) -> Self {
         Self {
             now: 0,
@@ -162,8 +154,6 @@ impl PlacementDriver {
             read_failures: 0,
             writer: BatchWriter::new(preferred_format),
             is_store_slow: false,
-            reader_version,
-            required_version: None,
             retention: Retention::new(retention_config),
             outages: OutageDetector::new(timings),
             ticked_at: None,
@@ -346,7 +336,7 @@ impl PlacementDriver {
                 self.stops.insert(stop.group, stop);
                 self.write_denials();
             }
-            Input::StopProlongation(stop) => self.outputs.push(stop_answer(&stop, None)),
+            Input::StopProlongation(_) => {}
             Input::SetStorageFormat(format) => {
                 self.writer.preferred_format = format;
                 self.writer.snapshot_requested = is_active;
@@ -594,13 +584,6 @@ impl PlacementDriver {
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
         }
-        // What all nodes and drivers can read.
-        let mut common_version = self.reader_version;
-        if !bug_enabled(Bug::ReaderVersionIgnored) {
-            common_version = common_version.min(self.reported_topology.min_reader_version());
-        }
-        // A process that can't read the stored leases has joined: they are written again.
-        let is_fallback = (self.required_version).is_some_and(|required| required > common_version);
         let last_tick = self.last_tick.map_or(time, |(_, last)| last);
         // Only a stored batch ends the state in which the driver sends no heartbeats.
         let is_retry = self.writer.is_stuck(self.now, &self.timings)
@@ -617,7 +600,7 @@ impl PlacementDriver {
             timings: &self.timings,
             rules: self.rules,
             are_grants_due: self.are_grants_due,
-            is_write_forced: is_fallback || is_retry || self.writer.snapshot_requested,
+            is_write_forced: is_retry || self.writer.snapshot_requested,
             max_grants: match self.rules.repeats_offers {
                 true => self.grants.available(),
                 false => usize::MAX,
@@ -627,7 +610,6 @@ impl PlacementDriver {
         }
         .plan();
         self.are_grants_due = false;
-        plan.cause.fallback = is_fallback;
         plan.cause.confirmation |= is_retry && plan.cause == Cause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
         if plan.is_held_back {
@@ -639,12 +621,11 @@ impl PlacementDriver {
         }
         self.grants.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
-        self.refuse_unplanned_stops(&plan);
+        (self.stops).retain(|group, _| plan.stopped.binary_search(group).is_ok());
         if plan.cause == Cause::default() {
             return false;
         }
-        let write =
-            (self.writer).begin(plan, &self.leases, (epoch, time), common_version, self.now);
+        let write = (self.writer).begin(plan, &self.leases, (epoch, time), self.now);
         self.lost_leases.record_batch(time);
         self.leadership.heartbeat_sent(self.now);
         self.send(StoreRequest::Write(Box::new(write)));
@@ -657,18 +638,6 @@ impl PlacementDriver {
             let time = self.clock.now(self.physical);
             self.renew(time);
         }
-    }
-
-    /// Answers the requests to stop prolongation that the next batch does not fulfil.
-    fn refuse_unplanned_stops(&mut self, plan: &RenewalPlan) {
-        let planned: BTreeSet<_> = plan.stopped.iter().map(|(stop, _)| stop.group).collect();
-        self.stops.retain(|group, stop| {
-            let is_planned = planned.contains(group);
-            if !is_planned {
-                self.outputs.push(stop_answer(stop, None));
-            }
-            is_planned
-        });
     }
 
     // Replies of the store
@@ -722,7 +691,7 @@ impl PlacementDriver {
                 return;
             }
             StoreReply::Unavailable(_) if !is_write => return,
-            StoreReply::Read(_) | StoreReply::Conflict(_) | StoreReply::TooNew { .. } => {
+            StoreReply::Read(_) | StoreReply::Conflict(_) => {
                 self.read_failures = 0;
             }
             _ => {}
@@ -748,13 +717,6 @@ impl PlacementDriver {
             return;
         };
         match (request, reply) {
-            (
-                _,
-                StoreReply::TooNew {
-                    epoch,
-                    required_version,
-                },
-            ) => self.on_too_new(epoch, required_version),
             (StoreRequest::Write(write), reply) => {
                 self.on_write_reply(*write, reply);
                 self.write_denials();
@@ -804,10 +766,8 @@ impl PlacementDriver {
             StoreReply::Written {
                 revision,
                 delta_log,
-                required_version,
             } => {
                 self.on_batch_stored(write, plan, (revision, delta_log));
-                self.set_required_version(required_version);
             }
             // Lost acknowledgement: the stored leases are those of this write.
             StoreReply::Conflict(stored)
@@ -816,7 +776,6 @@ impl PlacementDriver {
                     && *stored.delta_log.batch() == write.batch =>
             {
                 self.on_batch_stored(write, plan, (stored.revision, stored.delta_log));
-                self.set_required_version(stored.required_version.unwrap_or_default());
             }
             StoreReply::Conflict(stored) => {
                 let is_lost = stored.revision < write.previous_revision;
@@ -842,7 +801,6 @@ impl PlacementDriver {
             }
             StoreReply::Committed(_)
             | StoreReply::Read(_)
-            | StoreReply::TooNew { .. }
             | StoreReply::Expired(_)
             | StoreReply::Unknown(_)
             | StoreReply::Unreadable(_) => {}
@@ -895,9 +853,8 @@ impl PlacementDriver {
             outages.on_batch(&batch, write.time.physical(), time, groups);
         });
         self.send_offers(&offered);
-        for (stop, expiration) in plan.stopped {
-            self.stops.remove(&stop.group);
-            self.outputs.push(stop_answer(&stop, Some(expiration)));
+        for group in plan.stopped {
+            self.stops.remove(&group);
         }
         self.emit(DriverEvent::BatchStored {
             revision,
@@ -919,9 +876,8 @@ impl PlacementDriver {
     /// Refuses the requests to stop prolongation that the batch was to fulfil.
     fn on_write_failed(&mut self, plan: RenewalPlan) {
         self.writer.on_failed(&plan, self.now, &self.timings);
-        for (stop, _) in plan.stopped {
-            self.stops.remove(&stop.group);
-            self.outputs.push(stop_answer(&stop, None));
+        for group in plan.stopped {
+            self.stops.remove(&group);
         }
     }
 
@@ -930,7 +886,6 @@ impl PlacementDriver {
         if let Some(time) = stored.time {
             self.clock.restore(time);
         }
-        self.required_version = stored.required_version;
         self.view.topology = self.eligible_nodes();
         self.are_all_groups_reached = None;
         self.leases.revision = stored.revision;
@@ -1126,22 +1081,10 @@ impl PlacementDriver {
         self.balancer.reset();
         self.share_balancer = ShareBalancer::default();
         self.outages.deactivate();
-        for stop in std::mem::take(&mut self.stops).values() {
-            self.outputs.push(stop_answer(stop, None));
-        }
+        self.stops.clear();
 
         self.leases = LeaseTable::default();
         self.emit(DriverEvent::SteppedDown);
-    }
-
-    /// The stored leases need a newer release. The driver stays a standby until it can read them.
-    fn on_too_new(&mut self, epoch: Revision, required_version: ReaderVersion) {
-        if self.role().is_active() {
-            self.step_down();
-        }
-        if (self.leadership).wait_for_readable_format(epoch, self.now) {
-            self.emit(DriverEvent::TooNew(required_version));
-        }
     }
 
     fn halt(&mut self, reason: String) {
@@ -1306,13 +1249,6 @@ impl PlacementDriver {
         }
     }
 
-    fn set_required_version(&mut self, required_version: ReaderVersion) {
-        if self.required_version != Some(required_version) {
-            self.required_version = Some(required_version);
-            self.update_eligible_nodes();
-        }
-    }
-
     fn update_eligible_nodes(&mut self) {
         let eligible = self.eligible_nodes();
         if eligible != self.view.topology {
@@ -1324,10 +1260,9 @@ impl PlacementDriver {
         }
     }
 
-    /// The nodes that may hold leases: they can read the stored leases and have no fast clock.
+    /// The nodes that may hold leases: they are up and have no fast clock.
     fn eligible_nodes(&self) -> Topology {
         let mut nodes = self.reported_topology.clone();
-        nodes.retain_nodes(|_, version| Some(version) >= self.required_version);
         self.view
             .health
             .remove_fast_clocks(&mut nodes, &self.timings);
@@ -1423,15 +1358,6 @@ fn is_about_role(request: &StoreRequest) -> bool {
     )
 }
 
-/// Answers a request to stop prolongation. `expiration` is `None` if the request is refused.
-fn stop_answer(stop: &StopProlongation, expiration: Option<HybridTimestamp>) -> Output {
-    let answer = StopProlongationResponse {
-        group: stop.group,
-        expiration,
-    };
-    Output::StopAnswer(stop.holder, answer)
-}
-
 #[cfg(test)]
 impl PlacementDriver {
     /// The injected bugs that mishandle a reply of the store. Returns the reply as the driver then sees it.
@@ -1444,7 +1370,6 @@ impl PlacementDriver {
                 StoreReply::Written {
                     revision: 0,
                     delta_log: encoded.map(|it| it.delta_log(0)).unwrap_or_default(),
-                    required_version: self.required_version.unwrap_or_default(),
                 }
             }
             (Some(StoreRequest::Write(write)), StoreReply::Conflict(mut stored))

@@ -62,8 +62,8 @@ pub(crate) struct RenewalPlan {
     pub common_expiration: Option<HybridTimestamp>,
     /// Negotiations to begin once the batch is stored.
     pub negotiations: Vec<Negotiation>,
-    /// Requests to stop prolongation that this batch fulfils, each with the lease's expiration.
-    pub stopped: Vec<(StopProlongation, HybridTimestamp)>,
+    /// The groups whose request to stop prolongation this batch fulfils.
+    pub stopped: Vec<GroupId>,
     /// The Done of each node whose leases are replaced before they have expired on every clock.
     pub done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// The shares of the nodes with these changes. They are counted for the first grant.
@@ -426,22 +426,17 @@ impl RenewalPlanner<'_> {
             || bug_enabled(Bug::StopWithoutStart);
         if is_same_start
             && self.leases.holder(row) == stop.holder
-            && let Some(expiration) = self.plan_denial(plan, row, stop.candidate.clone())
+            && self.plan_denial(plan, row, stop.candidate.clone())
         {
-            plan.stopped.push((stop.clone(), expiration));
+            plan.stopped.push(stop.group);
         }
     }
 
-    /// Stops the prolongation of a lease, and returns its expiration: an accepted lease keeps it, an unaccepted one ends at
-    /// once. `None` if the lease has expired or changes otherwise.
-    fn plan_denial(
-        &self,
-        plan: &mut RenewalPlan,
-        row: &Row,
-        successor: Option<NodeName>,
-    ) -> Option<HybridTimestamp> {
+    /// Stops the prolongation of a lease: an accepted lease keeps its expiration, an unaccepted one ends at
+    /// once. Returns false if the lease has expired or changes otherwise.
+    fn plan_denial(&self, plan: &mut RenewalPlan, row: &Row, successor: Option<NodeName>) -> bool {
         if self.is_too_late_to_prolong(row) || plan.changes.contains_key(&row.group()) {
-            return None;
+            return false;
         }
         let lease = self.leases.batch().lease(row);
         let expiration = match lease.accepted {
@@ -456,7 +451,7 @@ impl RenewalPlanner<'_> {
         };
         plan.cause.denied += 1;
         plan.changes.insert(row.group(), Some(denied));
-        Some(expiration)
+        true
     }
 
     fn is_too_late_to_prolong(&self, row: &Row) -> bool {

@@ -8,7 +8,6 @@ use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::timings::Timings;
-use crate::model::topology::ReaderVersion;
 use crate::records::request::{BatchWrite, Epoch, RecordKind};
 
 /// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
@@ -80,18 +79,17 @@ impl BatchWriter {
             && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
-    /// Returns the write of a plan, in a format for readers of `version`. It is pending from now on.
+    /// Returns the write of a plan. It is pending from now on.
     pub fn begin(
         &mut self,
         mut plan: RenewalPlan,
         leases: &LeaseTable,
         (epoch, time): (Epoch, HybridTimestamp),
-        version: ReaderVersion,
         now: u64,
     ) -> BatchWrite {
         let (batch, naive_bytes) = plan.apply(leases);
         let changed: Vec<GroupId> = plan.changes.keys().copied().collect();
-        let storage = self.preferred_format.for_reader(version);
+        let storage = self.preferred_format;
         // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
         // there are. Renewals replace each other, so they add to neither.
         let needs_snapshot = std::mem::take(&mut self.snapshot_requested)
@@ -111,7 +109,7 @@ impl BatchWriter {
                 _ => RecordKind::Delta,
             },
             format: storage.format,
-            substitute: storage.substitute(version),
+            substitute: storage.substitute(),
             batch,
             changed,
             done_until: std::mem::take(&mut plan.done_until),

@@ -236,7 +236,7 @@ fn accept(
         catch_up_ms: config.catch_up_ms,
         heartbeat_ms: config.heartbeat_ms,
         lease_interval_ms: config.lease_interval_ms,
-        compression: Some(config.batching.compression),
+        compression: config.batching.compression,
     };
     connection.send(PacketKind::Welcome, |out| welcome.write(out));
     connection.set_version(version);

@@ -85,9 +85,7 @@ impl NodeConnection {
                     }
                     connection.set_version(welcome.version);
                     connection.set_heartbeat_interval(welcome.heartbeat_ms);
-                    if let Some(level) = welcome.compression {
-                        connection.compression_level = level;
-                    }
+                    connection.compression_level = welcome.compression;
                     if welcome.local {
                         connection.locality = Locality::Local;
                     }

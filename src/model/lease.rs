@@ -304,7 +304,7 @@ mod packed_groups {
 pub struct StopProlongation {
     /// The group.
     pub group: GroupId,
-    /// Start of the lease, so that a late request does not end a later one. An older release sends none.
+    /// Start of the lease, so that a late request does not end a later one. Exchange versions below 2 have none.
     pub start: Option<HybridTimestamp>,
     /// The sender, which must be the leaseholder.
     pub holder: NodeId,
@@ -322,16 +322,6 @@ impl StopProlongation {
             candidate: Some(holder.name.clone()),
         }
     }
-}
-
-/// Driver → leaseholder: the answer to [`StopProlongation`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StopProlongationResponse {
-    /// The group.
-    pub group: GroupId,
-    /// Expiration of the lease. `None` if the request failed: the change was not stored, or the
-    /// sender does not hold the lease.
-    pub expiration: Option<HybridTimestamp>,
 }
 
 /// Length of a load window, in milliseconds of cluster time.

@@ -1,8 +1,6 @@
-//! The nodes and drivers that are up, the stored formats that they can read, and the replicas of
-//! groups.
+//! The nodes that are up, and the replicas of groups.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -11,35 +9,34 @@ use serde::{Deserialize, Serialize};
 use crate::model::group_map::GroupMap;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 
-/// The nodes and drivers that are up.
+/// The nodes that are up.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
-    nodes: BTreeMap<NodeName, (NodeId, ReaderVersion)>,
+    nodes: BTreeMap<NodeName, NodeId>,
     /// The same nodes, for searches. A driver needs several for each lease that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
-    drivers: BTreeMap<NodeName, ReaderVersion>,
     /// Nodes that are not up, because they have announced their end.
     leaving: BTreeMap<NodeName, NodeId>,
 }
 
 impl Topology {
-    /// Nodes of the newest release, without drivers.
+    /// A topology with these nodes.
     pub fn new(nodes: impl IntoIterator<Item = Incarnation>) -> Self {
         let mut topology = Self::default();
         for node in nodes {
-            topology.add_node(node, ReaderVersion::default());
+            topology.add_node(node);
         }
         topology
     }
 
     /// Adds a node. Replaces an earlier incarnation of it.
-    pub fn add_node(&mut self, node: Incarnation, version: ReaderVersion) {
+    pub fn add_node(&mut self, node: Incarnation) {
         self.leaving.remove(&node.name);
         self.remove_node(&node.name);
         self.ids.insert(node.name.clone(), node.id);
         self.names.insert(node.id, node.name.clone());
-        self.nodes.insert(node.name, (node.id, version));
+        self.nodes.insert(node.name, node.id);
     }
 
     /// Removes a node that has announced its end.
@@ -61,16 +58,6 @@ impl Topology {
         }
     }
 
-    /// Adds a driver.
-    pub fn add_driver(&mut self, name: NodeName, version: ReaderVersion) {
-        self.drivers.insert(name, version);
-    }
-
-    /// Removes a driver.
-    pub fn remove_driver(&mut self, name: &str) {
-        self.drivers.remove(name);
-    }
-
     /// Id of a node's current incarnation. `None` if the node is down.
     #[inline]
     pub fn id_of(&self, name: &str) -> Option<NodeId> {
@@ -87,16 +74,9 @@ impl Topology {
         self.names.contains_key(&id)
     }
 
-    /// The newest version that all nodes and drivers can read.
-    pub fn min_reader_version(&self) -> ReaderVersion {
-        let nodes = self.nodes.values().map(|(_, version)| *version);
-        let all = nodes.chain(self.drivers.values().copied());
-        all.min().unwrap_or_default()
-    }
-
-    /// Removes the nodes for which `is_retained` is false. Keeps all drivers.
-    pub fn retain_nodes(&mut self, is_retained: impl Fn(NodeId, ReaderVersion) -> bool) {
-        (self.nodes).retain(|_, (id, version)| is_retained(*id, *version));
+    /// Removes the nodes for which `is_retained` is false.
+    pub fn retain_nodes(&mut self, is_retained: impl Fn(NodeId) -> bool) {
+        (self.nodes).retain(|_, id| is_retained(*id));
         if self.nodes.len() < self.ids.len() {
             self.ids.retain(|name, _| self.nodes.contains_key(name));
             self.names.retain(|_, name| self.nodes.contains_key(name));
@@ -105,7 +85,7 @@ impl Topology {
 
     /// The nodes, sorted by name.
     pub fn nodes(&self) -> impl Iterator<Item = Incarnation> + '_ {
-        self.nodes.iter().map(|(name, (id, _))| Incarnation {
+        self.nodes.iter().map(|(name, id)| Incarnation {
             name: name.clone(),
             id: *id,
         })
@@ -119,51 +99,6 @@ impl Topology {
     /// Whether no node is up.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
-    }
-}
-
-/// The stored formats that a process can read. Each version includes all earlier ones, and all can
-/// read the `naive` format.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
-)]
-#[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum ReaderVersion {
-    /// `compact-v1`, with and without zones.
-    CompactV1,
-    /// Adds `compact-v2`.
-    CompactV2,
-    /// Adds `columnar`.
-    Columnar,
-    /// Adds deltas after a snapshot.
-    #[default]
-    Deltas,
-}
-
-impl ReaderVersion {
-    /// All versions, oldest first.
-    pub const ALL: [Self; 4] = [
-        Self::CompactV1,
-        Self::CompactV2,
-        Self::Columnar,
-        Self::Deltas,
-    ];
-
-    /// Its name in scenarios and reports.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::CompactV1 => "compact-v1",
-            Self::CompactV2 => "compact-v2",
-            Self::Columnar => "columnar",
-            Self::Deltas => "deltas",
-        }
-    }
-}
-
-impl fmt::Display for ReaderVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

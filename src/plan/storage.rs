@@ -235,11 +235,7 @@ fn written_bytes(trial: &Trial, storage: StorageFormat, per_day: f64, days: f64)
 }
 
 fn chosen(trial: &Trial) -> StorageFormat {
-    trial
-        .scenario
-        .store
-        .storage_format()
-        .for_reader(trial.scenario.cluster.reader_version)
+    trial.scenario.store.storage_format()
 }
 
 fn renewals_per_day(trial: &Trial) -> f64 {

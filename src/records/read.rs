@@ -2,7 +2,6 @@
 
 use thiserror::Error;
 
-use crate::catalog::storage_policy::required_version_for;
 use crate::codec::delta::DeltaLog;
 use crate::codec::record::decode_record;
 use crate::codec::{Decoded, Format};
@@ -11,7 +10,6 @@ use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::model::topology::ReaderVersion;
 use crate::records::keys::{BATCH_KEY, DELTA_PREFIX, RecordError, delta_key};
 
 /// How often unreadable leases are read before they count as damaged in the store. The first
@@ -29,8 +27,6 @@ pub struct StoredState {
     pub snapshot_format: Option<Format>,
     /// Size of the last record, bytes.
     pub record_bytes: u64,
-    /// What a reader must support to read the leases.
-    pub required_version: ReaderVersion,
 }
 
 impl StoredState {
@@ -68,7 +64,6 @@ impl StoredState {
             delta_log: DeltaLog::new(snapshot.mod_revision, decoded.batch),
             snapshot_format: Some(decoded.format),
             record_bytes: snapshot.value.len() as u64,
-            required_version: required_version_for(decoded.format),
         })
     }
 
@@ -103,7 +98,6 @@ impl StoredState {
         self.delta_log = delta_log;
         self.revision = revision;
         self.record_bytes = delta.value.len() as u64;
-        self.required_version = ReaderVersion::Deltas;
         Ok(changes)
     }
 }

@@ -4,7 +4,6 @@ use crate::codec::delta::DeltaLog;
 use crate::codec::{Format, naive_size};
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
-use crate::model::topology::ReaderVersion;
 use crate::model::workload::{RENEWAL_INTERVAL_MS, Workload};
 use crate::records;
 use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
@@ -75,7 +74,7 @@ impl QuietRenewals {
             heartbeat: Some(0),
             time,
         };
-        match records::execute_request(store, ReaderVersion::default(), take_epoch, None) {
+        match records::execute_request(store, take_epoch, None) {
             StoreReply::Committed(revision) => {
                 self.epoch = Epoch {
                     revision,
@@ -131,7 +130,7 @@ impl QuietRenewals {
             records::encode(&write).map_err(|why| RenewalError::Refused(why.to_string()))?;
         let bytes = encoded.bytes();
         let request = StoreRequest::Write(Box::new(write));
-        match records::execute_request(store, ReaderVersion::default(), request, Some(encoded)) {
+        match records::execute_request(store, request, Some(encoded)) {
             StoreReply::Written {
                 revision,
                 delta_log,

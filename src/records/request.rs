@@ -10,7 +10,6 @@ use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
-use crate::model::topology::ReaderVersion;
 use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
 
 /// A store request. [`execute_request`](crate::records::execute_request) executes it.
@@ -137,8 +136,6 @@ pub struct Cause {
     pub removed: u32,
     /// Number of the granted, published and removed leases that belong to new or dropped tables.
     pub for_tables: u32,
-    /// Whether a node or driver could not read the stored format.
-    pub fallback: bool,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
     /// Whether the batch is written only so that the nodes confirm it: see [`lost_leases`](crate::driver::lost_leases).
@@ -147,13 +144,12 @@ pub struct Cause {
 
 impl Cause {
     /// Names of the reasons. Size rows store them as bits in this order.
-    pub(crate) const NAMES: [&str; 8] = [
+    pub(crate) const NAMES: [&str; 7] = [
         "renewal",
         "grant",
         "publish",
         "deny",
         "remove",
-        "fallback",
         "snapshot",
         "confirmation",
     ];
@@ -164,7 +160,7 @@ impl Cause {
     }
 
     /// Joins the [names](Self::NAMES) that apply.
-    pub(crate) fn describe(applies: [bool; 8]) -> String {
+    pub(crate) fn describe(applies: [bool; 7]) -> String {
         let names = Self::NAMES.into_iter().zip(applies);
         let names: Vec<_> = (names.filter_map(|(name, applies)| applies.then_some(name))).collect();
         match names.is_empty() {
@@ -183,7 +179,6 @@ impl fmt::Display for Cause {
             self.published + self.handed_over > 0,
             self.denied > 0,
             self.removed > 0,
-            self.fallback,
             self.snapshot,
             self.confirmation,
         ]))
@@ -201,8 +196,6 @@ pub enum StoreReply {
         revision: Revision,
         /// The stored leases.
         delta_log: DeltaLog,
-        /// What a reader must support to read them.
-        required_version: ReaderVersion,
     },
     /// A condition did not hold, and nothing was changed. Contains the store's contents.
     Conflict(Box<StoreContents>),
@@ -216,13 +209,6 @@ pub enum StoreReply {
     Unavailable(String),
     /// Nothing was changed, because the stored leases are damaged.
     Unreadable(String),
-    /// Nothing was changed, because the stored leases need a newer release than the driver's.
-    TooNew {
-        /// The epoch; 0 if there is none yet.
-        epoch: Revision,
-        /// What a reader must support to read them.
-        required_version: ReaderVersion,
-    },
     /// Nothing was changed, because the format can't represent the batch or the batch is too large.
     Unencodable(String),
 }
@@ -244,8 +230,6 @@ pub struct StoreContents {
     pub delta_log: DeltaLog,
     /// Format of their snapshot; `None` if no batch is stored.
     pub snapshot_format: Option<Format>,
-    /// What a reader must support to read them; `None` if no batch is stored.
-    pub required_version: Option<ReaderVersion>,
     /// Revision of the last heartbeat; 0 if there is none yet.
     pub heartbeat: Revision,
     /// Time of the last heartbeat.

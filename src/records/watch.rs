@@ -9,7 +9,6 @@ use std::sync::Arc;
 use crate::metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::topology::ReaderVersion;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, decode_time,
 };
@@ -30,8 +29,6 @@ pub struct LeaseEvent {
     pub has_deletions: bool,
     /// A new batch.
     pub update: Option<Arc<LeaseUpdate>>,
-    /// What a reader must support to read the batch.
-    pub required_version: ReaderVersion,
     /// Whether the batch was stored as a snapshot.
     pub is_snapshot: bool,
     /// Why the leases were read again from the store, if they were.
@@ -149,7 +146,6 @@ impl WatchDecoder {
             batch: state.delta_log.batch().clone(),
             changes,
         }));
-        event.required_version = state.required_version;
         self.state = state;
     }
 

@@ -1,6 +1,5 @@
 //! Execution of a driver's store requests, and the encoding of batches.
 
-use crate::catalog::storage_policy::required_version_for;
 use crate::codec::delta::DeltaLog;
 use crate::codec::record::encode_record;
 use crate::codec::{self, Format};
@@ -10,7 +9,6 @@ use crate::metastorage::store::{
 };
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::topology::ReaderVersion;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
     SIZE_PREFIX, decode_time, delta_key, encode_done, encode_time, size_key, timestamp_in_key,
@@ -22,11 +20,10 @@ use crate::records::request::{
 };
 use crate::records::sizes::{self, SizeRow};
 
-/// Executes a driver's request. `reader` is what the driver's release can read. `encoded` is the
+/// Executes a driver's request. `encoded` is the
 /// record of a batch write, if the caller has encoded it already to measure the time. May block.
 pub fn execute_request(
     store: &dyn Metastorage,
-    reader: ReaderVersion,
     request: StoreRequest,
     encoded: Option<EncodedBatch>,
 ) -> StoreReply {
@@ -38,7 +35,7 @@ pub fn execute_request(
                 ..Transaction::default()
             };
             (store.invoke(transaction))
-                .map(|outcome| contents_reply(&outcome.reads, reader, StoreReply::Read))
+                .map(|outcome| contents_reply(&outcome.reads, StoreReply::Read))
         }
         StoreRequest::TakeEpoch {
             expected_epoch,
@@ -53,7 +50,6 @@ pub fn execute_request(
             }
             commit(
                 store,
-                reader,
                 conditions,
                 vec![Op::Put(EPOCH_KEY.into(), encode_time(time))],
             )
@@ -67,16 +63,11 @@ pub fn execute_request(
             puts.extend(
                 reached_nodes.map(|nodes| Op::Put(REACH_KEY.into(), nodes.to_be_bytes().into())),
             );
-            commit(store, reader, epoch_conditions(epoch), puts)
+            commit(store, epoch_conditions(epoch), puts)
         }
-        StoreRequest::Probe => commit(
-            store,
-            reader,
-            Vec::new(),
-            vec![Op::Delete(PROBE_KEY.into())],
-        ),
-        StoreRequest::DeleteRemains(epoch) => delete_remains(store, reader, epoch),
-        StoreRequest::Write(write) => write_batch(store, reader, &write, encoded),
+        StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
+        StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
+        StoreRequest::Write(write) => write_batch(store, &write, encoded),
         StoreRequest::WriteOutage {
             epoch,
             record,
@@ -114,17 +105,10 @@ fn read_contents() -> Vec<Op> {
 /// Returns `reply` with the contents, or why the driver can't use them.
 fn contents_reply(
     entries: &[Option<Entry>],
-    reader: ReaderVersion,
     reply: fn(Box<StoreContents>) -> StoreReply,
 ) -> StoreReply {
     match decode_contents(entries) {
-        Ok(contents) => match contents.required_version {
-            Some(required_version) if required_version > reader => StoreReply::TooNew {
-                epoch: contents.epoch.revision,
-                required_version,
-            },
-            _ => reply(contents.into()),
-        },
+        Ok(contents) => reply(contents.into()),
         Err(error) => StoreReply::Unreadable(error.to_string()),
     }
 }
@@ -154,7 +138,6 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         revision: state.as_ref().map_or(0, |state| state.revision),
         batch_time: None,
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
-        required_version: state.as_ref().map(|state| state.required_version),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
         heartbeat: revision(heartbeat),
         time: heartbeat.as_ref().map(decode_time).transpose()?,
@@ -175,7 +158,6 @@ fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
 /// Runs operations if the conditions hold. Otherwise returns the store's contents.
 fn commit(
     store: &dyn Metastorage,
-    reader: ReaderVersion,
     conditions: Vec<Condition>,
     success: Vec<Op>,
 ) -> Result<StoreReply, StoreError> {
@@ -186,16 +168,12 @@ fn commit(
     })?;
     Ok(match outcome.succeeded {
         true => StoreReply::Committed(outcome.revision),
-        false => contents_reply(&outcome.reads, reader, StoreReply::Conflict),
+        false => contents_reply(&outcome.reads, StoreReply::Conflict),
     })
 }
 
 /// Deletes the snapshot and the deltas if some of them are missing. A repeated request deletes no new leases.
-fn delete_remains(
-    store: &dyn Metastorage,
-    reader: ReaderVersion,
-    epoch: Epoch,
-) -> Result<StoreReply, StoreError> {
+fn delete_remains(store: &dyn Metastorage, epoch: Epoch) -> Result<StoreReply, StoreError> {
     let entries = read_entries(store, None)?;
     let is_incomplete =
         StoredState::from_entries(&entries).is_err_and(|error| error.is_missing_key());
@@ -208,7 +186,6 @@ fn delete_remains(
     let remains = entries.into_iter().flatten().filter(|_| is_incomplete);
     commit(
         store,
-        reader,
         conditions,
         remains.map(|entry| Op::Delete(entry.key)).collect(),
     )
@@ -216,7 +193,6 @@ fn delete_remains(
 
 fn write_batch(
     store: &dyn Metastorage,
-    reader: ReaderVersion,
     write: &BatchWrite,
     encoded: Option<EncodedBatch>,
 ) -> Result<StoreReply, StoreError> {
@@ -227,12 +203,11 @@ fn write_batch(
     match store.invoke(write_transaction(write, &encoded)) {
         Ok(outcome) if outcome.succeeded => Ok(StoreReply::Written {
             revision: outcome.revision,
-            required_version: encoded.required_version(),
             delta_log: encoded.delta_log(outcome.revision),
         }),
         Ok(mut outcome) => {
             let own_row = outcome.reads.pop().flatten();
-            let mut reply = contents_reply(&outcome.reads, reader, StoreReply::Conflict);
+            let mut reply = contents_reply(&outcome.reads, StoreReply::Conflict);
             if let StoreReply::Conflict(stored) = &mut reply
                 && stored.epoch == write.epoch
             {
@@ -429,14 +404,6 @@ impl EncodedBatch {
     /// Format of the record; for a delta, the format of snapshots.
     pub fn format(&self) -> Format {
         self.format
-    }
-
-    /// What a reader must support to read the stored leases.
-    pub fn required_version(&self) -> ReaderVersion {
-        match self.record_kind {
-            RecordKind::Delta => ReaderVersion::Deltas,
-            _ => required_version_for(self.format),
-        }
     }
 
     /// Returns the stored leases after the write at this revision.

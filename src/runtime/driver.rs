@@ -13,10 +13,10 @@ use crate::driver::membership::Member;
 use crate::driver::messages::{DriverEvent, Input, Output};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
+use crate::exchange::packet::SUPPORTED_VERSIONS;
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::{Lease, StopProlongation};
-use crate::model::topology::ReaderVersion;
 use crate::records::request::StoreReply;
 use crate::records::watch::LeaseEvent;
 use crate::runtime::DaemonError;
@@ -84,9 +84,9 @@ impl DriverRuntime {
             has_other_drivers,
             min_wait_ms,
         };
-        let mut config = scenario.driver_config(0, ReaderVersion::default(), members.clone());
+        let mut config = scenario.driver_config(0, SUPPORTED_VERSIONS.max, members.clone());
         config.connections.host = host;
-        let mut placement = scenario.placement_driver(ReaderVersion::default());
+        let mut placement = scenario.placement_driver();
         placement.set_nonce(random_seed() as u16);
         let now = wall_clock();
         let mut process = Self {
@@ -137,9 +137,7 @@ impl DriverRuntime {
                     self.emit(ClusterEvent::Driver(0, event));
                 }
                 // The node has lost its connection. The driver repeats the offer.
-                DriverOutput::Placement(
-                    Output::Offers(..) | Output::Prepare(..) | Output::StopAnswer(..),
-                )
+                DriverOutput::Placement(Output::Offers(..) | Output::Prepare(..))
                 | DriverOutput::Topology(_) => {}
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),

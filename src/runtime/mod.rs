@@ -65,17 +65,6 @@ pub enum DaemonError {
         /// The reason.
         reason: String,
     },
-    /// The leases in a data directory are in version 1 of `columnar`.
-    #[error(
-        "{data}: its leases are stored in version 1 of columnar, which this build does not read; with \
-         the build that wrote them run `leasehold run --data '{data}' --format compact-v2 --layout full \
-         --speed max --for 15m`, then run this one with `--format columnar --layout delta`",
-        data = data.display()
-    )]
-    ColumnarVersion1 {
-        /// The directory.
-        data: PathBuf,
-    },
     /// Another process uses the store.
     #[error("{0}")]
     InUse(String),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::record::{RecordFormatError, decode_record};
 use crate::driver::lost_leases::Members;
 #[cfg(feature = "etcd")]
 use crate::metastorage::etcd::EtcdStore;
@@ -23,7 +22,7 @@ use crate::model::ids::NodeId;
 use crate::model::topology::Assignments;
 use crate::records::watch::LeaseEvent;
 use crate::records::{
-    self, BATCH_KEY, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time, outages,
+    self, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time, outages,
 };
 use crate::runtime::DaemonError;
 use crate::runtime::clock::{self, Speed};
@@ -94,29 +93,11 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
         }
         Err(error) => return Err(error.into()),
     };
-    check_readable(&*sled, data)?;
     Ok(OpenStore {
         store: sled.clone(),
         sled: Some(sled),
         is_shared: false,
     })
-}
-
-/// Checks that this build can read the leases in a data directory. Damaged leases are reported when they are read.
-///
-/// # Errors
-/// If only an earlier build can read them.
-pub fn check_readable(store: &dyn Metastorage, data: &Path) -> Result<(), DaemonError> {
-    match store.get(BATCH_KEY, None) {
-        Ok(Some(batch))
-            if decode_record(&batch.value) == Err(RecordFormatError::ColumnarVersion1) =>
-        {
-            Err(DaemonError::ColumnarVersion1 {
-                data: data.to_owned(),
-            })
-        }
-        _ => Ok(()),
-    }
 }
 
 #[cfg(feature = "etcd")]
@@ -488,7 +469,6 @@ impl StoredData {
         LeaseEvent {
             revision: update.revision,
             update: Some(Arc::new(update)),
-            required_version: state.required_version,
             ..LeaseEvent::default()
         }
     }

@@ -539,7 +539,7 @@ fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> 
         });
     }
     let began = now();
-    let reply = records::execute_request(store, call.reader_version, call.request, encoded);
+    let reply = records::execute_request(store, call.request, encoded);
     let store_time = began.elapsed();
     if let (Some(write), StoreReply::Written { revision, .. }) = (&mut write, &reply) {
         write.row.revision = *revision;

@@ -685,9 +685,6 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
     match event {
         DriverEvent::Active { epoch } => info!(driver, epoch, "driver is active"),
         DriverEvent::SteppedDown => warn!(driver, "driver stepped down"),
-        DriverEvent::TooNew(version) => {
-            warn!(driver, %version, "the stored leases can only be read by a newer release");
-        }
         DriverEvent::WriteConflict => {
             warn!(driver, "batch not stored: another process wrote first");
         }

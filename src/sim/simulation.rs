@@ -17,7 +17,6 @@ use crate::metastorage::store::{
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::topology::ReaderVersion;
 use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::records::watch::WatchDecoder;
 use crate::records::{
@@ -72,12 +71,12 @@ impl Simulation {
         let failed =
             |reason| StoreError::Unavailable(format!("can't store the initial leases: {reason}"));
         let scenario = self.cluster.scenario();
-        let (timings, reader) = (&scenario.timings, scenario.cluster.reader_version);
+        let timings = &scenario.timings;
         let time = HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI);
         let last_renewal =
             time.plus_millis(first_renewal_ms(scenario) - timings.renewal_interval_ms());
         let batch = state.leases_at(time, last_renewal.plus_millis(timings.lease_interval_ms));
-        let storage = scenario.store.storage_format().for_reader(reader);
+        let storage = scenario.store.storage_format();
         let request = StoreRequest::Write(Box::new(BatchWrite {
             epoch: Epoch::default(),
             previous_revision: 0,
@@ -89,11 +88,11 @@ impl Simulation {
             done_until: BTreeMap::new(),
             record_kind: RecordKind::Full,
             format: storage.format,
-            substitute: storage.substitute(reader),
+            substitute: storage.substitute(),
             time,
             cause: Cause::default(),
         }));
-        let reply = records::execute_request(&*self.store, reader, request, None);
+        let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Unencodable(reason)
         | StoreReply::Unavailable(reason)
         | StoreReply::Unknown(reason) = reply
@@ -201,8 +200,8 @@ impl Simulation {
         };
         let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
         let reply = match (corruption_seed, &call.request) {
-            (Some(seed), StoreRequest::Read) => self.read_corrupted(seed, call.reader_version),
-            _ => records::execute_request(&*self.store, call.reader_version, call.request, None),
+            (Some(seed), StoreRequest::Read) => self.read_corrupted(seed),
+            _ => records::execute_request(&*self.store, call.request, None),
         };
         for observer in observers.iter_mut() {
             observer.on_reply(&self.cluster, &*self.store, &reply);
@@ -212,13 +211,13 @@ impl Simulation {
     }
 
     /// Executes a read whose records are corrupted on the way to the driver.
-    fn read_corrupted(&self, seed: u64, reader_version: ReaderVersion) -> StoreReply {
+    fn read_corrupted(&self, seed: u64) -> StoreReply {
         let faults = StoreFaults {
             corrupt_read_percent: 100,
             ..StoreFaults::default()
         };
         let faulty = FaultyStore::new(self.store.clone(), faults, seed, has_checksum, |_| {});
-        records::execute_request(&faulty, reader_version, StoreRequest::Read, None)
+        records::execute_request(&faulty, StoreRequest::Read, None)
     }
 
     /// Passes new events of the store's watch to the cluster, which receives them from time `at`
@@ -327,12 +326,8 @@ impl Simulation {
             return Ok(());
         };
         let scenario = self.cluster.scenario();
-        let storage = scenario
-            .store
-            .storage_format()
-            .for_reader(state.required_version);
+        let storage = scenario.store.storage_format();
         let (batch, changed) = deny_one_lease(state.delta_log.batch(), random / 4 * (random & 1));
-        // Existing deltas show that all readers can read deltas.
         let record_kind = match state.delta_log.delta_index() {
             1.. if random & 2 == 0 => RecordKind::Delta,
             _ if storage.snapshot_every == 1 => RecordKind::Full,
@@ -352,7 +347,7 @@ impl Simulation {
             done_until: BTreeMap::new(),
             record_kind,
             format: storage.format,
-            substitute: storage.substitute(state.required_version),
+            substitute: storage.substitute(),
             time: self
                 .last_batch_time
                 .map_or(time, |last| time.max(last.tick())),
@@ -360,7 +355,7 @@ impl Simulation {
         };
         let latency = scenario.network.store_us;
         let request = StoreRequest::Write(Box::new(write));
-        let reply = records::execute_request(&*self.store, ReaderVersion::default(), request, None);
+        let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Written { revision, .. } = reply {
             for observer in observers.iter_mut() {
                 observer.on_concurrent_write(&self.cluster, &*self.store);

@@ -221,10 +221,10 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         }
         Event::Upgraded {
             process,
-            reader_version,
+            exchange_version,
         } => Entry::at(
             *process,
-            format!("stopped for an upgrade to a release that reads {reader_version}"),
+            format!("stopped for an upgrade to exchange version {exchange_version}"),
         ),
         Event::Operation(index) => {
             let operation = cluster.scenario().operations.get(*index)?;
@@ -243,7 +243,6 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         | Event::NodeReports
         | Event::LeadersElected
         | Event::Request(_)
-        | Event::DriverLeft { .. }
         | Event::Replied { .. }
         | Event::NodeUp(_)
         | Event::NodeDown(_)
@@ -436,9 +435,6 @@ fn describe_reply(reply: &StoreReply) -> String {
         StoreReply::Unknown(reason) => format!("outcome unknown: {reason}"),
         StoreReply::Unavailable(reason) => format!("not executed: {reason}"),
         StoreReply::Unreadable(reason) => format!("stored leases not readable: {reason}"),
-        StoreReply::TooNew {
-            required_version, ..
-        } => format!("stored leases require a release that reads {required_version}"),
         StoreReply::Expired(None) => "no history has expired".to_owned(),
         StoreReply::Expired(Some(revision)) => {
             format!("history up to revision {revision} has expired")
@@ -502,10 +498,6 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::MessageLost(from, to) => {
             Entry::routine(*from, format!("message to {} lost", cluster.name_of(*to)))
         }
-        ClusterEvent::UnreadableBatch(index, revision) => {
-            let text = format!("revision {revision} not readable by this release");
-            Entry::at(Process::Node(*index), text)
-        }
         ClusterEvent::OfferAnswered(index, answer) => {
             let text = format!("answer: {}", describe_answer(answer));
             Entry::at(Process::Node(*index), text).with_groups(&[answer.group])
@@ -537,10 +529,6 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::Ready(_)
         | ClusterEvent::StopRequested(_)
         | ClusterEvent::LongRequests(..) => return None,
-        ClusterEvent::StopAnswered(is_granted) => {
-            let answer = if *is_granted { "granted" } else { "declined" };
-            Entry::cluster(format!("request not to prolong a lease {answer}")).with_groups(&[])
-        }
         ClusterEvent::Topology(index, topology) if cluster.scenario().exchange.nodes > 0 => {
             let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
             Entry::at(
@@ -614,9 +602,6 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),
         DriverEvent::ReachesMoreNodes { own, active } => {
             format!("takes over: it reaches {own} nodes, the active driver {active}")
-        }
-        DriverEvent::TooNew(version) => {
-            format!("waiting for an upgrade: stored leases require a release that reads {version}")
         }
         DriverEvent::Rebalancing(leases) => {
             format!("{leases} leases begin to move, for balance or a drain")

@@ -65,7 +65,7 @@ fn report_says_what_was_not_checked() {
     assert!(!stdout_of(folder.path(), 0, "check s.toml").contains("NOT CHECKED"));
     for (flags, omission) in [
         ("--network-delay 2s", "slow-settings"),
-        ("--do upgrade+reader_version+compact-v1", "no-driver"),
+        ("--do restart-driver+down+1h", "no-driver"),
         ("--do crash-node+on+denial", "no-trigger"),
     ] {
         let report = stdout_of(folder.path(), 0, &format!("check s.toml {flags}"));

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold::internals::model::topology::ReaderVersion;
 use leasehold::internals::records::verify::verify;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 use leasehold::internals::sim::scenario::Scenario;
@@ -164,8 +163,8 @@ fn upgrade_scenario_runs_all_releases() {
     assert_eq!(run.result.measures.unserved_at_end, 0);
     let scenario = Scenario::parse(include_str!("../../sims/upgrade.toml")).unwrap();
     let operations = scenario.operations.iter();
-    let versions: Vec<_> = operations.filter_map(|it| it.reader_version).collect();
-    assert!(ReaderVersion::ALL.iter().all(|it| versions.contains(it)));
+    let versions: Vec<_> = operations.filter_map(|it| it.version).collect();
+    assert!([0, 1, 2].iter().all(|it| versions.contains(it)));
 }
 
 /// A compaction keeps the deltas since the snapshot, but only the last Done.

@@ -129,7 +129,6 @@ fn a_late_request_does_not_deny_the_next_lease_of_the_same_holder() {
     resign(&mut harness, &earlier);
     advance(&mut harness, 500);
     assert!(harness.lease(0).prolongable);
-    assert_eq!(harness.stop_answers, [(earlier.holder_id, None)]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use leasehold::internals::model::lease::{
     GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
 };
 use leasehold::internals::model::timings::Timings;
-use leasehold::internals::model::topology::{Assignment, Assignments, ReaderVersion, Topology};
+use leasehold::internals::model::topology::{Assignment, Assignments, Topology};
 use leasehold::internals::records::encode;
 use leasehold::internals::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
@@ -71,7 +71,6 @@ pub struct Harness {
     pub time: u64,
     pub offers: Vec<(NodeId, LeaseGranted)>,
     pub prepares: Vec<(NodeId, Prepare)>,
-    pub stop_answers: Vec<(NodeId, Option<HybridTimestamp>)>,
     pub events: Vec<DriverEvent>,
     /// If set, requests to the store are collected here and not executed.
     pub held_requests: Option<Vec<(RequestId, StoreRequest)>>,
@@ -85,7 +84,7 @@ impl Harness {
             snapshot_every: SNAPSHOT_EVERY,
         };
         let (timings, retain) = (Timings::default(), RetentionConfig::default());
-        let mut driver = PlacementDriver::new(timings, retain, format, ReaderVersion::default());
+        let mut driver = PlacementDriver::new(timings, retain, format);
         let assignments: Assignments = (0..partitions)
             .map(|partition| (group(partition), on_all_nodes()))
             .collect();
@@ -101,7 +100,6 @@ impl Harness {
             time: 0,
             offers: Vec::new(),
             prepares: Vec::new(),
-            stop_answers: Vec::new(),
             events: Vec::new(),
             held_requests: None,
         };
@@ -154,7 +152,6 @@ impl Harness {
                     self.offers.extend(offers.into_iter().map(|it| (to, it)))
                 }
                 Output::Prepare(to, prepare) => self.prepares.push((to, prepare)),
-                Output::StopAnswer(to, answer) => self.stop_answers.push((to, answer.expiration)),
                 Output::Event(event) => self.events.push(event),
                 Output::Store(id, request) => match &mut self.held_requests {
                     Some(held) => held.push((id, request)),
@@ -308,9 +305,7 @@ impl FakeStore {
             StoreRequest::Write(write) => {
                 let revision = self.revision;
                 let encoded = encode(&write).unwrap();
-                let required_version = encoded.required_version();
                 let delta_log = encoded.delta_log(revision);
-                self.stored.required_version = Some(required_version);
                 self.stored.snapshot_format = Some(write.format);
                 self.stored.revision = revision;
                 self.stored.heartbeat = revision;
@@ -319,7 +314,6 @@ impl FakeStore {
                 return StoreReply::Written {
                     revision,
                     delta_log,
-                    required_version,
                 };
             }
             _ => {}

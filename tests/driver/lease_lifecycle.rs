@@ -108,10 +108,6 @@ fn denied_lease_expires_unprolonged_and_moves_to_the_proposed_candidate() {
         candidate: Some(candidate.name.clone()),
     }));
     harness.advance(500);
-    assert_eq!(
-        harness.stop_answers,
-        [(before.holder_id, Some(before.expiration))]
-    );
     let denied = harness.lease(0);
     assert!(denied.accepted && !denied.prolongable);
     assert_eq!(denied.expiration, before.expiration);
@@ -142,7 +138,6 @@ fn stop_request_from_another_node_is_rejected() {
         candidate: None,
     }));
     harness.advance(500);
-    assert_eq!(harness.stop_answers, [(holder, None)]);
     assert_eq!(harness.lease(0), before);
 }
 

@@ -6,7 +6,6 @@ use leasehold::internals::codec::Format;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::topology::ReaderVersion;
 use leasehold::internals::records::request::{Cause, RecordKind, StoreReply, StoreRequest};
 use leasehold::internals::records::sizes::{
     self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
@@ -58,7 +57,7 @@ fn renewals(count: u64, interval_ms: u64) -> MemoryStore {
 
 fn merge(store: &MemoryStore, before: u64) {
     let request = StoreRequest::MergeSizes { epoch: 0, before };
-    let reply = execute_request(store, ReaderVersion::default(), request, None);
+    let reply = execute_request(store, request, None);
     assert!(matches!(reply, StoreReply::Committed(_)), "{reply:?}");
 }
 
@@ -179,25 +178,6 @@ fn stored_row_has_known_bytes() {
     );
     // Three keys, the row and the heartbeat.
     assert_eq!(read[0].bookkeeping_bytes, 11 + 22 + 10 + 12 + 8);
-}
-
-#[test]
-fn rows_in_json_are_read_and_merged() {
-    let store = MemoryStore::new();
-    let values = [
-        r#"{"time":1773964800000,"cause":"grant","leases":50,"changed":50,"format":"columnar","stored_bytes":400,"naive_bytes":8850}"#,
-        r#"{"time":1773964802500,"cause":"renewal","leases":50,"changed":0,"format":"delta","stored_bytes":23,"naive_bytes":8850}"#,
-    ];
-    for (time, value) in [START, START + 2_500].into_iter().zip(values) {
-        put(&store, &size_key(ts(time)), value.into());
-    }
-    let summary = report(&store, HOUR).summary;
-    let parts = summary.bytes_by_purpose;
-    assert_eq!((parts.snapshots, parts.renewals), (400, 23));
-    assert_eq!(parts.bookkeeping, values.concat().len() as u64 + 51 + 60);
-    merge(&store, START + HOUR);
-    assert_eq!(single_rows(&store), []);
-    assert_eq!(report(&store, HOUR).summary, summary);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The fields at the end of `welcome` and `beat` packets, which older releases do not send.
+//! The fields at the end of `welcome` and `beat` packets.
 
 use leasehold::internals::exchange::compression::{Compression, CompressionLevel};
 use leasehold::internals::exchange::config::ConnectionConfig;
@@ -98,8 +98,8 @@ fn is_accepted(kind: PacketKind, body: &[u8]) -> bool {
 fn body_may_end_only_before_an_appended_field() {
     let packets = handshake().packets;
     for (kind, index, lengths) in [
-        (PacketKind::Welcome, 1, &[26, 34, 35][..]),
-        (PacketKind::Heartbeat, 3, &[17, 25, 97]),
+        (PacketKind::Welcome, 1, &[35][..]),
+        (PacketKind::Heartbeat, 3, &[25, 97]),
     ] {
         let body = &packets[index].1[HEADER..];
         let accepted = (0..=body.len()).filter(|length| is_accepted(kind, &body[..*length]));

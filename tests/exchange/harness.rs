@@ -135,7 +135,7 @@ impl Harness {
                 ..BatchingConfig::default()
             },
             max_skew_ms: 500,
-            lease_interval_ms: 0,
+            lease_interval_ms: 5_000,
             catch_up_ms: 20,
             heartbeat_ms: 250,
         });

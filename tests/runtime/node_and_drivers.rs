@@ -18,7 +18,7 @@ use leasehold::internals::model::hlc::HybridTimestamp;
 use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold::internals::model::lease::{Request, WINDOW_MS, window_at};
 use leasehold::internals::model::timings::Timings;
-use leasehold::internals::model::topology::{Assignment, ReaderVersion};
+use leasehold::internals::model::topology::Assignment;
 use leasehold::internals::node::{Node, NodeConfig, NodeOutput};
 use leasehold::internals::records::execute_request;
 use leasehold::internals::sim::scenario::Scenario;
@@ -90,12 +90,7 @@ impl Harness {
 
     fn start_driver(&mut self, index: usize, start: u64) {
         let (timings, format) = (self.timings, Scenario::default().store.storage_format());
-        let mut placement = PlacementDriver::new(
-            timings,
-            RetentionConfig::default(),
-            format,
-            ReaderVersion::default(),
-        );
+        let mut placement = PlacementDriver::new(timings, RetentionConfig::default(), format);
         let assignments = (0..GROUPS).map(|it| (group(it), Assignment::stable(["a".into()])));
         placement.set_assignments(Arc::new(assignments.collect()));
         let config = DriverConfig {
@@ -152,7 +147,7 @@ impl Harness {
         }
         for output in outputs {
             if let DriverOutput::Placement(Output::Store(id, request)) = output {
-                let reply = execute_request(&self.store, ReaderVersion::default(), request, None);
+                let reply = execute_request(&self.store, request, None);
                 self.step(index, DriverInput::Placement(Input::Reply(id, reply)));
             }
         }

@@ -37,7 +37,7 @@ use crate::runtime::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
 use crate::runtime::metadata::ClusterMetadata;
-use crate::runtime::recovery::{Instance, check_readable, store_path};
+use crate::runtime::recovery::{Instance, store_path};
 use crate::runtime::tls::Tls;
 
 /// The default of `leasehold run --data`.
@@ -264,10 +264,7 @@ pub(crate) fn open_directory(
         ensure_restored(data)?;
     }
     let why = match (opened, instance) {
-        (Ok(store), _) => {
-            check_readable(&store, data).map_err(CommandError::from)?;
-            return Ok(Arc::new(store));
-        }
+        (Ok(store), _) => return Ok(Arc::new(store)),
         (Err(StoreError::Damaged(why)), _) => return Err(OpenStoreError::Damaged(why)),
         (Err(StoreError::Locked(_)), Some(instance)) => {
             return Err(OpenStoreError::InUse(data.to_owned(), Box::new(instance)));

@@ -28,10 +28,7 @@ pub(crate) fn write(out: &mut [u8], start: usize) -> Option<()> {
 
 /// Verifies magic, version, length and checksum.
 pub(crate) fn verify(bytes: &[u8]) -> Result<(), RecordFormatError> {
-    match verify_header::<5>(bytes, MAGIC, VERSION, 0) {
-        Err(RecordFormatError::UnknownVersion(1)) => Err(RecordFormatError::ColumnarVersion1),
-        verified => verified.map(|_| ()),
-    }
+    verify_header::<5>(bytes, MAGIC, VERSION, 0).map(|_| ())
 }
 
 impl From<RecordFormatError> for DecodeError {
@@ -54,7 +51,7 @@ impl From<RecordFormatError> for DecodeError {
                 invalid(9, "checksum", what)
             }
             RecordFormatError::UnknownVersion(version) => {
-                let what = format!("{version} is not supported: a newer release wrote it");
+                let what = format!("{version} is not supported: another release wrote it");
                 invalid(4, "version", what)
             }
             other => invalid(4, "version", other.to_string()),

@@ -33,7 +33,7 @@ pub struct Hello {
     pub host: String,
     /// Protocol versions that it supports.
     pub versions: VersionRange,
-    /// `HOST:PORT` of its HTTP server. Older releases do not send it.
+    /// `HOST:PORT` of its HTTP server, if it has one.
     pub address: Option<String>,
 }
 
@@ -79,10 +79,10 @@ pub struct Welcome {
     pub catch_up_ms: u64,
     /// Interval between heartbeats of each side, milliseconds.
     pub heartbeat_ms: u64,
-    /// Duration of a lease, milliseconds. 0 from an older release.
+    /// Duration of a lease, milliseconds.
     pub lease_interval_ms: u64,
-    /// Compression that the node is to use. `None` if it is missing or unknown.
-    pub compression: Option<CompressionLevel>,
+    /// Compression that the node is to use.
+    pub compression: CompressionLevel,
 }
 
 impl Welcome {
@@ -91,10 +91,8 @@ impl Welcome {
         for number in [self.max_skew_ms, self.catch_up_ms, self.heartbeat_ms] {
             put_u64(out, number);
         }
-        if self.lease_interval_ms > 0 {
-            put_u64(out, self.lease_interval_ms);
-            out.extend(self.compression.map(|level| level as u8));
-        }
+        put_u64(out, self.lease_interval_ms);
+        out.push(self.compression as u8);
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -105,9 +103,11 @@ impl Welcome {
             max_skew_ms: reader.u64("maximum skew")?,
             catch_up_ms: reader.u64("catch-up time")?,
             heartbeat_ms: reader.u64("heartbeat interval")?,
-            lease_interval_ms: read_appended(reader, "lease interval")?,
-            compression: (CompressionLevel::ALL.into_iter())
-                .find(|level| reader.rest().first() == Some(&(*level as u8))),
+            lease_interval_ms: reader.u64("lease interval")?,
+            // A newer release may name a level that this one does not have.
+            compression: (CompressionLevel::ALL.get(usize::from(reader.u8("compression")?)))
+                .copied()
+                .unwrap_or_default(),
         })
     }
 }
@@ -123,9 +123,9 @@ pub struct Heartbeat {
     /// Cluster time, microseconds since the Unix epoch. A node returns the latest time that it has
     /// received, which shows the driver that the node reads its packets.
     pub time: u64,
-    /// Number of the cluster's nodes. A node returns the highest that it has received. 0 from an older release.
+    /// Number of the cluster's nodes. A node returns the highest that it has received.
     pub node_count: u64,
-    /// The state of the node. `None` from a driver, and from an older release.
+    /// The state of the node. `None` from a driver.
     pub status: Option<NodeStatus>,
 }
 
@@ -146,7 +146,7 @@ pub struct NodeStatus {
     pub ahead_of_machine_ms: i64,
     /// The same for the clock on which the node's leases expire. `None` if it has no valid batch.
     pub ahead_of_cluster_ms: Option<i64>,
-    /// As in [`NodeReport`]. An older release sends none.
+    /// As in [`NodeReport`].
     pub pause: Option<Pause>,
     /// As in [`NodeReport`]. It is sent from protocol version 2 on.
     pub done_until: Option<HybridTimestamp>,
@@ -237,9 +237,7 @@ impl Heartbeat {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         put_u64(out, self.requested_at);
         put_u64(out, self.time);
-        if self.node_count > 0 || self.status.is_some() {
-            put_u64(out, self.node_count);
-        }
+        put_u64(out, self.node_count);
         if let Some(status) = &self.status {
             status.write(out);
         }
@@ -250,20 +248,12 @@ impl Heartbeat {
         Ok(Self {
             requested_at: reader.u64("request time")?,
             time: reader.u64("time")?,
-            node_count: read_appended(reader, "number of nodes")?,
+            node_count: reader.u64("number of nodes")?,
             status: match reader.rest() {
                 [] => None,
                 _ => Some(NodeStatus::read(reader)?),
             },
         })
-    }
-}
-
-/// Reads a number that older releases do not send. It is 0 then.
-fn read_appended(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, DecodeError> {
-    match reader.rest() {
-        [] => Ok(0),
-        _ => reader.u64(field),
     }
 }
 
@@ -289,7 +279,7 @@ mod tests {
     use crate::model::ids::NodeId;
 
     #[test]
-    fn hello_of_older_release_has_no_address() {
+    fn address_of_hello_is_optional() {
         let mut hello = Hello {
             node: Incarnation {
                 id: NodeId::from_halves(1, 2),
@@ -299,15 +289,15 @@ mod tests {
             versions: VersionRange { min: 0, max: 0 },
             address: None,
         };
-        let mut older = Vec::new();
-        hello.write(&mut older);
-        assert_eq!(Hello::read(&older).as_ref(), Ok(&hello));
+        let mut without = Vec::new();
+        hello.write(&mut without);
+        assert_eq!(Hello::read(&without).as_ref(), Ok(&hello));
         hello.address = Some("10.0.0.1:7118".to_owned());
-        let mut newer = Vec::new();
-        hello.write(&mut newer);
-        assert!(newer.starts_with(&older), "older releases ignore the rest");
-        assert_eq!(Hello::read(&newer).as_ref(), Ok(&hello));
-        newer.truncate(newer.len() - 1);
-        assert!(Hello::read(&newer).is_err());
+        let mut with = Vec::new();
+        hello.write(&mut with);
+        assert!(with.starts_with(&without));
+        assert_eq!(Hello::read(&with).as_ref(), Ok(&hello));
+        with.truncate(with.len() - 1);
+        assert!(Hello::read(&with).is_err());
     }
 }

@@ -17,7 +17,7 @@ use crate::records::request::{BatchWrite, Cause, RecordKind};
 /// The `format` of a delta's size row.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
-/// First byte of a stored row. That of a row in JSON is `{`.
+/// First byte of a stored row.
 const TAG: u8 = 1;
 
 /// Stands for a delta in place of the code of a format.
@@ -35,7 +35,7 @@ pub struct SizeRow {
     pub revision: Revision,
     /// The driver's clock at the write, milliseconds since the Unix epoch.
     pub time: u64,
-    /// Reasons for the write: `renewal`, `grant`, `publish`, `deny`, `remove`, `fallback`,
+    /// Reasons for the write: `renewal`, `grant`, `publish`, `deny`, `remove`,
     /// `snapshot`, `confirmation`, joined by `+`.
     pub cause: String,
     /// Number of leases.
@@ -43,19 +43,16 @@ pub struct SizeRow {
     /// Number of leases that changed other than by being prolonged.
     pub changed: u64,
     /// Number of these that belong to new or dropped tables.
-    #[serde(default)]
     pub changed_for_tables: u64,
     /// Format of a whole batch, or `delta`.
     pub format: String,
     /// Whether the batch was stored whole in the layout `delta`.
-    #[serde(default)]
     pub is_snapshot: bool,
     /// Size of the stored record, bytes.
     pub stored_bytes: u64,
     /// Size of the whole batch in the naive format, bytes.
     pub naive_bytes: u64,
     /// Size of what was stored besides the record, bytes: this row, the heartbeat, and all three keys.
-    #[serde(default)]
     pub bookkeeping_bytes: u64,
 }
 
@@ -155,7 +152,7 @@ impl SizeRow {
         value
     }
 
-    /// Decodes a stored row, also one in JSON as earlier builds wrote it.
+    /// Decodes a stored row.
     ///
     /// # Errors
     /// If the key or the value is not valid.
@@ -163,24 +160,13 @@ impl SizeRow {
         let invalid = |reason: String| RecordError::invalid("size row", entry.mod_revision, reason);
         let time = time_in_key(SIZE_PREFIX, &entry.key);
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
-        let row = match entry.value.first() {
-            Some(b'{') => Self::decode_json(&entry.value).map_err(|error| error.to_string()),
-            _ => Self::decode(&entry.value).map_err(|error| error.to_string()),
-        };
-        let mut row = row.map_err(invalid)?;
+        let mut row = Self::decode(&entry.value).map_err(|error| invalid(error.to_string()))?;
         if row.changed_for_tables > row.changed {
             let reason = "it has more changes for tables than changes";
             return Err(invalid(reason.to_owned()));
         }
         (row.revision, row.time) = (entry.mod_revision, time);
         row.set_bookkeeping_bytes(&entry.value);
-        Ok(row)
-    }
-
-    /// These rows do not have the layout, so each whole batch counts as a snapshot.
-    fn decode_json(value: &[u8]) -> serde_json::Result<Self> {
-        let mut row: Self = serde_json::from_slice(value)?;
-        row.is_snapshot = !row.is_delta();
         Ok(row)
     }
 

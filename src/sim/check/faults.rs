@@ -1,7 +1,6 @@
 //! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
 
 use crate::exchange::packet::HANDOVER_VERSION;
-use crate::model::topology::ReaderVersion;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::network::FaultKind;
@@ -121,11 +120,6 @@ impl Faults {
                 .effects_on(Process::Store, to, now)
                 .any(|it| matches!(it, FaultKind::CutWatch | FaultKind::LagWatch(_)))
         };
-        let can_read = |version| {
-            store
-                .latest()
-                .is_none_or(|it| it.required_version <= version)
-        };
         let is_beyond_skew =
             |ahead: i64| ahead.unsigned_abs() > scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         let errors = cluster.nodes().iter().map(|it| it.clock.error(now));
@@ -151,11 +145,11 @@ impl Faults {
                 {
                     Down
                 }
-                () if now < driver.blocked_until || !can_read(driver.reader_version) => Blocked,
+                () if now < driver.blocked_until => Blocked,
                 () if is_beyond_skew(driver.clock.ahead(now)) => Unreliable,
                 () => Working,
             };
-            faults.has_old_release |= driver.reader_version < ReaderVersion::default();
+            faults.has_old_release |= driver.exchange_version < HANDOVER_VERSION;
             faults.drivers.push(DriverFaults {
                 health: health.max(link(Process::Driver(index), Process::Store, false)),
                 is_watch_late: is_watch_late(Process::Driver(index)),
@@ -174,13 +168,13 @@ impl Faults {
                     Down
                 }
                 () if node.uses_push() => Working,
-                () if now < node.silent_until || !can_read(node.reader_version) => Blocked,
+                () if now < node.silent_until => Blocked,
                 () if is_ahead || is_watch_late(process) => Unreliable,
                 () => link(process, Process::Store, true).min(Blocked),
             };
             let links = (0..drivers.len())
                 .map(|it| (it, link(process, Process::Driver(it), node.uses_push())));
-            faults.has_old_release |= node.reader_version < ReaderVersion::default();
+            faults.has_old_release |= node.exchange_version < HANDOVER_VERSION;
             faults.nodes.push(NodeFaults {
                 health,
                 links: links.filter(|(_, health)| *health != Working).collect(),

@@ -6,7 +6,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
-use crate::model::topology::{ReaderVersion, Topology};
+use crate::model::topology::Topology;
 use crate::node::replica;
 use crate::sim::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, describe_lease,
@@ -122,12 +122,6 @@ impl MessageLog {
     pub fn topology_contained(&self, driver: usize, at: Micros, name: &str, id: NodeId) -> bool {
         let mut topologies = self.topologies_at(driver, at);
         topologies.any(|topology| topology.id_of(name) == Some(id))
-    }
-
-    /// Whether all nodes of a driver's topology at true time `at` could read this version.
-    pub fn all_could_read(&self, driver: usize, at: Micros, version: ReaderVersion) -> bool {
-        let mut topologies = self.topologies_at(driver, at);
-        topologies.any(|topology| topology.min_reader_version() >= version)
     }
 
     /// The topologies that a driver may have used at true time `at`: the last one that arrived

@@ -68,7 +68,7 @@ impl Omission {
                 "availability, because store-latency, network-delay and clock-skew leave too little time for renewals"
             }
             Self::NoDriver => {
-                "availability at the end, because each driver is down, is cut off, has a wrong clock, or can't read the stored format"
+                "availability at the end, because each driver is down, is cut off, or has a wrong clock"
             }
             Self::NoTrigger => "an operation with `on`, because its event did not occur",
         }
@@ -205,7 +205,7 @@ impl Observer for Checker {
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
-        let result = (self.store_model).on_reply(store, reply, &self.message_log, &self.counts);
+        let result = (self.store_model).on_reply(store, reply, &self.counts);
         self.record(cluster, result);
         if let (
             Some((driver, request)),

@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use crate::catalog::storage_policy::required_version_for;
 use crate::codec::delta::DeltaLog;
-use crate::codec::record::decode_record;
 use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
@@ -14,9 +12,8 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
-use crate::model::topology::ReaderVersion;
 use crate::records::request::{RecordKind, StoreReply, StoreRequest};
-use crate::records::{self, BATCH_KEY, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
+use crate::records::{self, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::transitions::{
     DriverWrite, GroupHistory, Transition, check_common_expiration, groups_to_check,
@@ -57,8 +54,6 @@ pub(crate) struct StoreModel {
     /// The stored log after a write that was not a driver's, until the watch delivers it.
     concurrent_write: Option<DeltaLog>,
     writes: u64,
-    /// Version needed to read the latest batch.
-    required_version: ReaderVersion,
     /// Batches with a time up to this one may be lost, milliseconds.
     lost_until: u64,
     /// Whether a crash may undo a deletion of keys, or keys are missing.
@@ -104,7 +99,6 @@ impl StoreModel {
                 batch: watched.update.batch.clone(),
                 ..StoredBatch::default()
             },
-            required_version: watched.required_version,
             ..Self::default()
         }
     }
@@ -134,10 +128,8 @@ impl StoreModel {
             let StoredState {
                 revision,
                 delta_log,
-                required_version,
                 ..
             } = state.unwrap_or_default();
-            self.required_version = required_version;
             self.is_latest_unknown = false;
             self.latest = StoredBatch::of(revision, &delta_log);
         }
@@ -184,7 +176,6 @@ impl StoreModel {
         &mut self,
         store: &dyn Metastorage,
         reply: &StoreReply,
-        message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
         let StoreReply::Written { revision, .. } = reply else {
@@ -193,9 +184,9 @@ impl StoreModel {
         };
         let Some(DriverWrite {
             driver,
-            sent_at,
             write,
             stored_done,
+            ..
         }) = &mut self.pending_write
         else {
             return Ok(());
@@ -207,7 +198,7 @@ impl StoreModel {
                 .and_then(|it| decode_done(&it).ok())
                 .unwrap_or_default();
         }
-        let (driver, sent_at, write) = (&*driver, &*sent_at, &*write);
+        let (driver, write) = (&*driver, &*write);
         let name = Process::Driver(*driver);
         self.writes += 1;
         counts.count(Invariant::NoLostUpdate);
@@ -274,17 +265,6 @@ impl StoreModel {
                 previous_history: Vec::new(),
             });
             return Ok(());
-        }
-        self.required_version = read_required_version(store, *revision)?;
-        counts.count(Invariant::Readable);
-        if !message_log.all_could_read(*driver, *sent_at, self.required_version) {
-            let version = self.required_version;
-            return check_failed(
-                Invariant::Readable,
-                None,
-                format!("the topology of {name} contained a node that can't read {version}"),
-                format!("the driver stored revision {revision}, which requires {version}"),
-            );
         }
         if is_exhaustive(self.writes, write.batch.len()) {
             counts.count(Invariant::EncodingRoundTrip);
@@ -416,9 +396,6 @@ impl StoreModel {
             if old.as_ref().map(|old| old.start) == new.as_ref().map(|new| new.start) {
                 continue;
             }
-            if let Some(new) = &new {
-                self.check_holder_version(cluster, new)?;
-            }
             if let Some(old) = old {
                 previous_history.push((group, history.cloned()));
                 let history = self.history.get_or_insert_with(group, Default::default);
@@ -429,29 +406,6 @@ impl StoreModel {
             }
         }
         Ok(previous_history)
-    }
-
-    /// Checks that the holder of a new lease can read the stored batch.
-    fn check_holder_version(&self, cluster: &Cluster, new: &Lease) -> CheckResult {
-        let holder = (cluster.node(&new.holder_name)).filter(|it| it.id() == Some(new.holder_id));
-        let Some(holder) = holder.filter(|node| node.reader_version() < self.required_version)
-        else {
-            return Ok(());
-        };
-        check_failed(
-            Invariant::Readable,
-            Some(new.group),
-            format!(
-                "{} can read {} at most",
-                holder.name,
-                holder.reader_version()
-            ),
-            format!(
-                "a batch that requires {} contains {}",
-                self.required_version,
-                describe_lease(Some(new))
-            ),
-        )
     }
 
     /// The store can't lose revisions up to `durable` any more.
@@ -582,26 +536,6 @@ fn read_back(store: &dyn Metastorage, revision: Revision) -> Result<StoredState,
     match records::read(store, None) {
         Ok(Some(state)) => Ok(state),
         Ok(None) => Err(unreadable(revision, "there is no record")),
-        Err(error) => Err(unreadable(revision, &error.to_string())),
-    }
-}
-
-/// Derives from the stored records which version is needed to read them, after the write of
-/// `revision`.
-fn read_required_version(
-    store: &dyn Metastorage,
-    revision: Revision,
-) -> Result<ReaderVersion, CheckFailure> {
-    let get = |key: &[u8]| {
-        let entry = store.get(key, None);
-        entry.map_err(|error| unreadable(revision, &error.to_string()))
-    };
-    if get(&delta_key(1))?.is_some() {
-        return Ok(ReaderVersion::Deltas);
-    }
-    let snapshot = get(BATCH_KEY)?.ok_or_else(|| unreadable(revision, "there is no record"))?;
-    match decode_record(&snapshot.value) {
-        Ok(record) => Ok(required_version_for(record.format)),
         Err(error) => Err(unreadable(revision, &error.to_string())),
     }
 }

@@ -91,9 +91,6 @@ invariants! {
         "each stored batch derives from the previous one and is written by the active driver",
     EncodingRoundTrip "encoding-round-trip"
         "the stored records decode to the leases that the driver encoded",
-    Readable "readable"
-        "each stored batch has a format that all processes known to its writer can read, and new \
-         leases go only to nodes that can read it",
     NodeViewMatchesStore "node-view-matches-store"
         "the leases that a driver sends to their holder are those stored at the same revision",
     ElectionsInOrder "elections-in-order"

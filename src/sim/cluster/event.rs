@@ -8,13 +8,14 @@ use crate::driver::clock::ClockState;
 use crate::driver::messages::{self, DriverEvent, RequestId};
 use crate::exchange::connection::CloseReason;
 use crate::exchange::endpoint::ConnectionId;
+use crate::exchange::packet::Version;
 use crate::metastorage::store::Revision;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
 use crate::model::row::Row;
-use crate::model::topology::{ReaderVersion, Topology};
+use crate::model::topology::Topology;
 use crate::node::replica;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
@@ -103,7 +104,7 @@ pub enum Event {
     NodeLeaves {
         index: usize,
         downtime: Micros,
-        reader_version: Option<ReaderVersion>,
+        exchange_version: Option<Version>,
     },
     /// The membership service detects that a node has started.
     Joined { index: usize, id: NodeId },
@@ -113,12 +114,10 @@ pub enum Event {
     LeadersElected,
     /// A driver starts.
     DriverUp(usize),
-    /// The membership service detects that a driver is down.
-    DriverLeft { index: usize, generation: u64 },
     /// A process stops. Its next start is with another release.
     Upgraded {
         process: Process,
-        reader_version: ReaderVersion,
+        exchange_version: Version,
     },
     /// The pause of a process may have ended.
     Resumed(Process),
@@ -198,7 +197,6 @@ impl Event {
                 id.halves().0,
                 batch.update.revision,
                 batch.update.time.packed(),
-                batch.required_version as u64,
             ]),
             Self::Progress { index, id, time } => {
                 hash.add_words(&[6, *index as u64, id.halves().0, time.packed()]);
@@ -235,13 +233,10 @@ impl Event {
                 (groups.iter()).for_each(|group| hash.add_word(group.packed()));
             }
             Self::Heal => hash.add_word(21),
-            Self::DriverLeft { index, generation } => {
-                hash.add_words(&[22, *index as u64, *generation]);
-            }
             Self::Upgraded {
                 process,
-                reader_version,
-            } => hash.add_words(&[23, number(*process), *reader_version as u64]),
+                exchange_version,
+            } => hash.add_words(&[23, number(*process), *exchange_version as u64]),
             Self::Connection(event) => event.digest(hash),
             Self::ClientRequests => hash.add_word(24),
             Self::NodeReports => hash.add_word(25),
@@ -268,7 +263,6 @@ fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
         StoreReply::Unreadable(_) => [6, 0],
         StoreReply::Unencodable(_) => [7, 0],
         StoreReply::Written { revision, .. } => [8, *revision],
-        StoreReply::TooNew { epoch, .. } => [9, *epoch],
         StoreReply::Expired(revision) => [10, revision.unwrap_or(0)],
     });
 }
@@ -279,8 +273,7 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
         Input::Start => hash.add_word(1),
         Input::Tick => hash.add_word(2),
         Input::Topology(topology) => {
-            let version = topology.min_reader_version() as u64;
-            hash.add_words(&[3, topology.len() as u64, version]);
+            hash.add_words(&[3, topology.len() as u64]);
             for node in topology.nodes() {
                 hash.add_text(&node.name);
                 hash.add_word(node.id.halves().0);
@@ -406,8 +399,6 @@ impl ConnectionEvent {
 pub struct WatchedBatch {
     /// The leases, and the changes since the previous batch.
     pub update: Arc<LeaseUpdate>,
-    /// The release that is needed to read the batch.
-    pub required_version: ReaderVersion,
 }
 
 impl WatchedBatch {
@@ -434,8 +425,6 @@ pub struct StoreCall {
     pub(crate) id: RequestId,
     /// Time of the first attempt.
     pub sent_at: Micros,
-    /// What the driver's release can read.
-    pub reader_version: ReaderVersion,
     /// The request.
     pub request: StoreRequest,
     /// If set, a read returns corrupted data, drawn with this seed. For a write, the event that watchers
@@ -454,7 +443,6 @@ impl StoreCall {
             generation: 0,
             id,
             sent_at,
-            reader_version: ReaderVersion::default(),
             request,
             corruption_seed: None,
             is_ack_dropped: false,
@@ -526,8 +514,6 @@ pub enum ClusterEvent {
     TablesCreated(usize),
     /// Tables with this number of groups were dropped.
     TablesDropped(usize),
-    /// A holder's request to stop prolongation was answered: whether it was accepted.
-    StopAnswered(bool),
     /// A driver stopped.
     DriverDown(usize),
     /// A driver started.
@@ -564,8 +550,6 @@ pub enum ClusterEvent {
     ServingStarted(Vec<ServingStart>),
     /// All groups are served again that had been served before.
     AllServed(UnservedPeriod),
-    /// The node with this index received a revision that its release can't read.
-    UnreadableBatch(usize, Revision),
     /// A connection of this node was closed.
     Disconnected(NodeName, CloseReason),
     /// A message was lost.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use crate::driver::lost_leases::Members;
 use crate::driver::messages::Input;
 use crate::driver::{Driver, DriverInput};
+use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
 use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::topology::{Assignments, ReaderVersion};
+use crate::model::topology::Assignments;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::sim::cluster::event::{ClusterEvent, Event};
@@ -62,11 +63,10 @@ impl Cluster {
         if !node.on_joined(self.ctx.now, &self.network) {
             return;
         }
-        let (name, reader_version) = (node.name.clone(), node.reader_version());
+        let name = node.name.clone();
         let previous = self.topology.id_of(&name);
         let has_restarted = previous.is_some_and(|previous| previous != id);
-        self.topology
-            .add_node(Incarnation { name, id }, reader_version);
+        self.topology.add_node(Incarnation { name, id });
         self.publish_topology();
         if has_restarted {
             self.report_leaders();
@@ -109,16 +109,16 @@ impl Cluster {
         &mut self,
         index: usize,
         downtime: Micros,
-        reader_version: Option<ReaderVersion>,
+        exchange_version: Option<Version>,
     ) {
         let (now, node) = (self.ctx.now, &mut self.nodes[index]);
-        let reader_version = reader_version.unwrap_or(node.reader_version);
+        let exchange_version = exchange_version.unwrap_or(node.exchange_version);
         let Some(id) = node.id() else {
-            node.reader_version = reader_version;
+            node.exchange_version = exchange_version;
             return self.ctx.schedule(now + downtime, Event::NodeUp(index));
         };
         node.leaving_since = node.leaving_since.or(Some(now));
-        node.restart = Some((downtime, reader_version));
+        node.restart = Some((downtime, exchange_version));
         self.on_node_left(index, id);
         self.step_connected_node(index, |node, now| node.leave(now));
         if !self.ctx.scenario.rules().hands_over_leases {
@@ -135,7 +135,7 @@ impl Cluster {
         index: usize,
         at: Micros,
         downtime: Micros,
-        reader_version: Option<ReaderVersion>,
+        exchange_version: Option<Version>,
     ) -> Micros {
         let timings = &self.ctx.scenario.timings;
         let mut next_at = at + downtime + self.settling_time();
@@ -146,16 +146,16 @@ impl Cluster {
                 Event::NodeLeaves {
                     index,
                     downtime,
-                    reader_version,
+                    exchange_version,
                 },
             );
-        } else if let Some(reader_version) = reader_version {
+        } else if let Some(exchange_version) = exchange_version {
             let process = Process::Node(index);
             self.ctx.schedule(
                 at,
                 Event::Upgraded {
                     process,
-                    reader_version,
+                    exchange_version,
                 },
             );
             self.ctx.schedule(at + downtime, Event::NodeUp(index));
@@ -307,18 +307,7 @@ impl Cluster {
         let members = self.members();
         let driver = &mut self.drivers[index];
         driver.start(&self.ctx, assignments, members);
-        // The topology has the driver's release before the driver starts its work, so that other drivers write
-        // a format that it can read.
-        let previous = self.topology.min_reader_version();
-        (self.topology).add_driver(driver.name(), driver.reader_version);
-        if self.topology.min_reader_version() != previous {
-            self.publish_topology();
-        }
-        self.drivers[index].schedule_first_inputs(
-            &mut self.ctx,
-            &self.topology,
-            self.member_states.draining(),
-        );
+        driver.schedule_first_inputs(&mut self.ctx, &self.topology, self.member_states.draining());
     }
 
     pub(super) fn stop_driver(&mut self, index: usize) {
@@ -338,32 +327,18 @@ impl Cluster {
         self.ctx.schedule(up_at, Event::DriverUp(index));
     }
 
-    /// Removes a driver from the topology, unless it has started again.
-    pub(super) fn on_driver_left(&mut self, index: usize, generation: u64) {
-        let driver = &self.drivers[index];
-        if driver.running.is_some() || driver.generation != generation + 1 {
-            return;
-        }
-        let previous = self.topology.min_reader_version();
-        self.topology.remove_driver(&driver.name());
-        if self.topology.min_reader_version() != previous {
-            self.publish_topology();
-        }
-    }
-
     /// Schedules a restart of the nodes and then of the drivers, one after the other, with another release.
     ///
     /// Each waits until the previous process works again, and each driver also until another one could take
-    /// over. If all drivers were down at once, none could store the leases in a format that the older release
-    /// reads.
+    /// over.
     pub(super) fn rolling_upgrade(&mut self, operation: &Operation, target: ProcessSelector) {
-        let reader_version = operation.reader_version.unwrap_or_default();
+        let exchange_version = operation.version.unwrap_or(SUPPORTED_VERSIONS.max);
         let downtime = micros(operation.down());
         let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;
         let mut at = self.ctx.now;
         for index in self.member_indexes() {
             if target.covers(Process::Node(index)) {
-                at = self.schedule_restart(index, at, downtime, Some(reader_version));
+                at = self.schedule_restart(index, at, downtime, Some(exchange_version));
             }
         }
         for index in 0..self.drivers.len() {
@@ -373,7 +348,7 @@ impl Cluster {
                     at,
                     Event::Upgraded {
                         process,
-                        reader_version,
+                        exchange_version,
                     },
                 );
                 self.ctx.schedule(at + downtime, Event::DriverUp(index));
@@ -383,18 +358,18 @@ impl Cluster {
     }
 
     /// Stops a process whose next start is with another release.
-    pub(super) fn upgrade(&mut self, process: Process, reader_version: ReaderVersion) {
+    pub(super) fn upgrade(&mut self, process: Process, exchange_version: Version) {
         if self.healed_at.is_some() {
             return;
         }
         match process {
             Process::Node(index) => {
                 self.crash_node(index);
-                self.nodes[index].reader_version = reader_version;
+                self.nodes[index].exchange_version = exchange_version;
             }
             Process::Driver(index) => {
                 self.stop_driver(index);
-                self.drivers[index].reader_version = reader_version;
+                self.drivers[index].exchange_version = exchange_version;
             }
             Process::Store => {}
         }

@@ -162,7 +162,7 @@ impl Cluster {
             .map(|(index, name)| NodeProcess::new(index, name.clone(), clock(), scenario))
             .collect();
         let drivers: Vec<_> = (0..shape.drivers as usize)
-            .map(|index| SimulatedDriver::new(index, clock(), shape.reader_version))
+            .map(|index| SimulatedDriver::new(index, clock(), shape.exchange_version))
             .collect();
         let mut catalog = Catalog::new(
             scenario.seed,
@@ -208,7 +208,7 @@ impl Cluster {
             let id = state.node_ids.get(index).copied().unwrap_or(drawn);
             let incarnation = node.start(&self.ctx, id);
             if !node.uses_push() {
-                self.topology.add_node(incarnation, node.reader_version());
+                self.topology.add_node(incarnation);
             }
         }
         let now = self.ctx.now;
@@ -416,10 +416,10 @@ impl Cluster {
             Event::NodeLeaves {
                 index,
                 downtime,
-                reader_version,
+                exchange_version,
             } => {
                 if self.healed_at.is_none() {
-                    self.shut_down_node(index, downtime, reader_version);
+                    self.shut_down_node(index, downtime, exchange_version);
                 }
             }
             Event::Joined { index, id } => self.on_node_joined(index, id),
@@ -431,11 +431,10 @@ impl Cluster {
                     self.start_driver(index, assignments);
                 }
             }
-            Event::DriverLeft { index, generation } => self.on_driver_left(index, generation),
             Event::Upgraded {
                 process,
-                reader_version,
-            } => self.upgrade(process, reader_version),
+                exchange_version,
+            } => self.upgrade(process, exchange_version),
             // `next_event` has replaced it by an event that the process has held back.
             Event::Resumed(_) => {}
             Event::FaultExpired => {

@@ -501,23 +501,17 @@ impl Cluster {
         }
     }
 
-    /// Starts the drivers with the newest release that any of them has had, so that they can read the store.
+    /// Ends the faults of the drivers, and starts those that are down. One may stay down.
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
         let lost = self.draw_lost(count, 4);
-        let stored = self.store.latest().map(|latest| latest.required_version);
-        let versions = self.drivers.iter().map(|driver| driver.reader_version);
-        let newest = versions.chain(stored).max().unwrap_or_default();
         let assignments = Arc::new(self.catalog.assignments());
         for index in 0..count {
             let driver = &mut self.drivers[index];
             driver.crash_trigger = None;
             driver.blocked_until = 0;
             driver.clock.set_wrong(0, 0);
-            let is_older = driver.reader_version < newest;
-
-            driver.reader_version = newest;
-            if is_older || lost == Some(index) {
+            if lost == Some(index) {
                 self.stop_driver(index);
             }
             if lost != Some(index) && self.drivers[index].running.is_none() {

@@ -66,10 +66,6 @@ impl Cluster {
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
             Output::Prepare(id, prepare) => self.prepare_node(index, id, prepare),
-            Output::StopAnswer(_, answer) => {
-                let is_accepted = answer.expiration.is_some();
-                self.ctx.emit(ClusterEvent::StopAnswered(is_accepted));
-            }
             Output::Event(event) => {
                 if matches!(event, DriverEvent::Active { .. }) {
                     self.report_leaders();

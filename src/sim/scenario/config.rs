@@ -5,9 +5,8 @@ use crate::driver::DriverConfig;
 use crate::driver::lost_leases::Members;
 use crate::driver::placement::PlacementDriver;
 use crate::exchange::config::ConnectionConfig;
-use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use crate::model::timings::Timings;
-use crate::model::topology::ReaderVersion;
 use crate::node::NodeConfig;
 use crate::sim::scenario::Scenario;
 
@@ -15,8 +14,8 @@ use crate::sim::scenario::Scenario;
 const MAX_HEARTBEAT_MS: u64 = 1_000;
 
 impl Scenario {
-    /// A placement driver of a release, without assignments.
-    pub(crate) fn placement_driver(&self, reader_version: ReaderVersion) -> PlacementDriver {
+    /// A placement driver without assignments.
+    pub(crate) fn placement_driver(&self) -> PlacementDriver {
         let retention = RetentionConfig {
             batches_ms: self.store.retain.as_millis() as u64,
             sizes_ms: self.store.retain_sizes.as_millis() as u64,
@@ -25,12 +24,7 @@ impl Scenario {
             takeover_ms: self.takeover_ms(),
             ..self.timings
         };
-        let mut driver = PlacementDriver::new(
-            timings,
-            retention,
-            self.store.storage_format(),
-            reader_version,
-        );
+        let mut driver = PlacementDriver::new(timings, retention, self.store.storage_format());
         driver.set_rules(self.rules());
         driver.set_balance_config(self.balance);
         driver
@@ -40,10 +34,10 @@ impl Scenario {
     pub(crate) fn driver_config(
         &self,
         index: usize,
-        reader_version: ReaderVersion,
+        exchange_version: Version,
         members: Members,
     ) -> DriverConfig {
-        let versions = protocol_versions(reader_version);
+        let versions = protocol_versions(exchange_version);
         DriverConfig {
             timings: self.timings,
             connections: ConnectionConfig {
@@ -70,10 +64,10 @@ impl Scenario {
     }
 
     /// The settings of the node with this index and release, if it has connections to the drivers.
-    pub(crate) fn node_config(&self, index: usize, reader_version: ReaderVersion) -> NodeConfig {
+    pub(crate) fn node_config(&self, index: usize, exchange_version: Version) -> NodeConfig {
         NodeConfig {
             host: host(index),
-            versions: protocol_versions(reader_version),
+            versions: protocol_versions(exchange_version),
             batching: self.exchange.batching_config(),
             sample_every: self.load.sample_every,
             drivers: self.cluster.drivers as usize,
@@ -86,13 +80,8 @@ fn host(index: usize) -> String {
     format!("host{}", index + 1)
 }
 
-/// Packet versions of a release. Version 1 came with the columnar format.
-fn protocol_versions(reader_version: ReaderVersion) -> VersionRange {
-    let max = match reader_version {
-        ReaderVersion::CompactV1 | ReaderVersion::CompactV2 => 0,
-        ReaderVersion::Columnar => 1,
-        ReaderVersion::Deltas => SUPPORTED_VERSIONS.max,
-    };
+/// The exchange versions of a release whose newest one is `max`.
+fn protocol_versions(max: Version) -> VersionRange {
     VersionRange {
         max,
         ..SUPPORTED_VERSIONS

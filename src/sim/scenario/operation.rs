@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::message::{NAME_RULES, is_name};
+use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
 use crate::model::duration::millis_text;
-use crate::model::topology::ReaderVersion;
 use crate::sim::cluster::members::NodeCommand;
 use crate::sim::scenario::process::{Process, ProcessNames, ProcessSelector};
 use crate::sim::scenario::settings::{
@@ -111,9 +111,9 @@ pub struct Operation {
     /// Point at which a driver crashes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<CrashPoint>,
-    /// What the new release can read.
-    #[serde(skip_serializing_if = "Option::is_none", alias = "reader-version")]
-    pub reader_version: Option<ReaderVersion>,
+    /// Newest exchange version of the new release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<Version>,
     /// Age of a backup.
     #[serde(
         default,
@@ -163,7 +163,7 @@ impl Operation {
             step_ms: None,
             ppm: None,
             point: None,
-            reader_version: None,
+            version: None,
             age: None,
             prefix: None,
         }
@@ -227,7 +227,7 @@ impl Operation {
             return invalid(format!("`{action}` has no `{name}`: it takes {accepted}"));
         }
         for (name, value) in self.given_settings() {
-            let may_be_zero = ["node", "target", "from", "to", "down"].contains(&name);
+            let may_be_zero = ["node", "target", "from", "to", "down", "version"].contains(&name);
             if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s" | "0ms")) {
                 return invalid(format!("`{self}` has no effect: `{name}` must not be 0"));
             }
@@ -250,6 +250,11 @@ impl Operation {
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
         check_range("operation.percent", self.percent(), 1..=100)?;
+        check_range(
+            "operation.version",
+            self.version.unwrap_or(0),
+            0..=SUPPORTED_VERSIONS.max,
+        )?;
         let step_ms = self.step_ms.unwrap_or(0).unsigned_abs();
         check_time("operation.step", step_ms, 0..=MAX_STEP_MS, millis_text)?;
         check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
@@ -317,7 +322,7 @@ impl Operation {
             ("step", self.step_ms.map(|step| format!("{step}ms"))),
             ("ppm", text(&self.ppm)),
             ("point", self.point.map(|point| point.name().to_owned())),
-            ("reader_version", text(&self.reader_version)),
+            ("version", text(&self.version)),
             ("age", time(self.age)),
             ("prefix", self.prefix.clone()),
         ]
@@ -373,7 +378,7 @@ impl FromStr for Operation {
                 )));
             }
             let number = value.parse::<i64>().ok();
-            let number = number.filter(|_| ["count", "percent", "ppm"].contains(&name));
+            let number = number.filter(|_| ["count", "percent", "ppm", "version"].contains(&name));
             let value = number.map_or(value.into(), Into::into);
             if table.insert(name.to_owned(), value).is_some() {
                 return Err(ScenarioError(match name {
@@ -558,8 +563,8 @@ actions! {
     CrashDriver "crash-driver" ["target", "point", "down"],
     /// The active driver crashes, and comes back without its state.
     RestartDriver "restart-driver" ["down"],
-    /// Nodes and drivers restart, one after the other, with a release that reads other formats.
-    Upgrade "upgrade" ["target", "reader_version", "down"],
+    /// Nodes and drivers restart, one after the other, with a release that has another exchange version.
+    Upgrade "upgrade" ["target", "version", "down"],
     /// A driver is paused.
     PauseDriver "pause-driver" ["target", "for"],
     /// Tables are created.

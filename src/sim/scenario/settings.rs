@@ -19,7 +19,6 @@ use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
 use crate::model::duration::{micros_text, millis_text, parse_duration, parse_millis};
 use crate::model::ids::GroupKind;
-use crate::model::topology::ReaderVersion;
 use crate::sim::cluster::catalog::Objects;
 
 /// Maximum number of groups: the limit of the readers of batches.
@@ -149,8 +148,8 @@ pub struct ClusterShape {
     pub replicas: u32,
     /// Number of placement drivers. One is active, the others are standbys.
     pub drivers: u32,
-    /// What the releases of all nodes and drivers can read at the start.
-    pub reader_version: ReaderVersion,
+    /// Newest exchange version of all nodes and drivers at the start.
+    pub exchange_version: Version,
 }
 
 impl Default for ClusterShape {
@@ -163,7 +162,7 @@ impl Default for ClusterShape {
             nodes: 3,
             replicas: 3,
             drivers: 1,
-            reader_version: ReaderVersion::default(),
+            exchange_version: SUPPORTED_VERSIONS.max,
         }
     }
 }
@@ -181,6 +180,11 @@ impl ClusterShape {
         check_range("nodes", self.nodes, 1..=1_000)?;
         check_range("replicas", self.replicas, 1..=1_000)?;
         check_range("drivers", self.drivers, 1..=100)?;
+        check_range(
+            "exchange-version",
+            self.exchange_version,
+            0..=SUPPORTED_VERSIONS.max,
+        )?;
         check_range("tables", self.tables, 0..=10_000_000)?;
         check_range("partitions", self.partitions, 1..=1_000_000)?;
         check_range("zones", self.zones, 0..=10_000_000)?;

@@ -16,8 +16,8 @@ use crate::codec::Format;
 use crate::driver::balance::BalancePolicy;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
+use crate::exchange::packet::SUPPORTED_VERSIONS;
 use crate::model::timings::{MAX_DRIFT_PPM, Timings};
-use crate::model::topology::ReaderVersion;
 use crate::sim::scenario::generator::Generator;
 use crate::sim::scenario::incident::Incident;
 use crate::sim::scenario::settings::has_tables_only;
@@ -81,7 +81,7 @@ macro_rules! drawn_settings {
 drawn_settings! {
     "replicas": cluster.replicas;
     "drivers": cluster.drivers;
-    "reader-version": cluster.reader_version;
+    "exchange-version": cluster.exchange_version;
     "acceptance-limit": timings.acceptance_limit_ms;
     "detection": failures.detection_ms;
     "join": failures.join_ms;
@@ -313,9 +313,9 @@ impl Generator {
         scenario.store.retain = self.millis(5_000..=600_000);
         let nodes = scenario.cluster.nodes;
         scenario.cluster.replicas = self.rng.random_range(nodes.min(2)..=nodes);
-        scenario.cluster.reader_version = match self.rng.random_range(0..4) {
-            0 => self.one_of(&ReaderVersion::ALL).unwrap_or_default(),
-            _ => scenario.cluster.reader_version,
+        scenario.cluster.exchange_version = match self.rng.random_range(0..4) {
+            0 => self.rng.random_range(0..=SUPPORTED_VERSIONS.max),
+            _ => scenario.cluster.exchange_version,
         };
         let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
         scenario.failures.detection_ms = match self.is_one_in(30) {
@@ -441,7 +441,9 @@ impl Generator {
                     );
                 }
                 "ppm" => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
-                "reader_version" => operation.reader_version = self.one_of(&ReaderVersion::ALL),
+                "version" => {
+                    operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max))
+                }
                 "point" => operation.point = self.one_of(&CrashPoint::ALL),
                 _ => {}
             }

@@ -110,9 +110,7 @@ impl<'a> Parser<'a> {
                     ));
                 }
                 _ => {
-                    let reason = self.describe_replaced(section, written.get_ref(), table);
-                    let reason =
-                        reason.unwrap_or_else(|| self.describe_unknown(section, written.get_ref()));
+                    let reason = self.describe_unknown(section, written.get_ref());
                     return Err(self.error(written.span(), reason));
                 }
             }
@@ -165,22 +163,6 @@ impl<'a> Parser<'a> {
             let value = key.and_then(|key| item.get_ref().get(key.as_str()));
             self.error(value.unwrap_or(item).span(), reason)
         })
-    }
-
-    /// The new key and value for a key of an earlier build.
-    fn describe_replaced(&self, section: &str, name: &str, table: &DeTable<'_>) -> Option<String> {
-        let key = KEYS.iter().find(|key| key.fields.contains(&name))?;
-        let new_name = key.name_in(section)?;
-        let mut scenario = json!(Scenario::default());
-        for field in key.fields {
-            if let Some(item) = table.get(*field) {
-                scenario[key.section][field] = self.deserialize(item).ok()?;
-            }
-        }
-        Some(format!(
-            "`{name}` was replaced: write {new_name} = {}",
-            key.read(&scenario)?
-        ))
     }
 
     fn describe_unknown(&self, section: &str, name: &str) -> String {
@@ -334,20 +316,6 @@ mod tests {
     #[test]
     fn errors_have_their_line_and_a_remedy() {
         for (text, remedy) in [
-            (
-                "[timings]\nlease_interval_ms = 10000",
-                "write lease-interval = \"10s\"",
-            ),
-            ("\nmax_offset_ms = 1500", "write clock-skew = \"1500ms\""),
-            (
-                "[network]\nmax_us = 9000",
-                "write network-delay = \"200us..9ms\"",
-            ),
-            (
-                "[network]\nstore_us = 8000\nstore_p99_us = 9000",
-                "write store-latency = \"p50=8ms,p99=9ms,max=9ms\"",
-            ),
-            ("[balance]\ncooldown_ms = 0", "write cooldown = \"0s\""),
             ("[[operation]]\nstep_ms = -5", "write step = \"-5ms\""),
             ("[[operation]]\nat = 'x'", "not a duration"),
             (

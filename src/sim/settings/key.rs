@@ -26,7 +26,7 @@ pub const KEYS: &[Key] = &[
     key("nodes",                 Number,      Never,          "cluster",  &["nodes"]),
     key("replicas",              Number,      Never,          "cluster",  &["replicas"]),
     key("drivers",               Number,      Always,         "cluster",  &["drivers"]),
-    key("reader-version",        Plain,       Never,          "cluster",  &["reader_version"]),
+    key("exchange-version",      Number,      Never,          "cluster",  &["exchange_version"]),
     key("lease-interval",        Millis,      Always,         "timings",  &["lease_interval_ms"]),
     key("tick",                  Millis,      Always,         "timings",  &["tick_ms"]),
     key("acceptance-limit",      Millis,      Always,         "timings",  &["acceptance_limit_ms"]),
@@ -89,7 +89,7 @@ pub struct Key {
     pub persistence: Persistence,
     /// Section of a file and of a serialized scenario. Empty for the top level.
     pub(super) section: &'static str,
-    /// Fields in that section of a serialized scenario. Earlier builds had them as keys of files.
+    /// Fields in that section of a serialized scenario.
     pub(super) fields: &'static [&'static str],
 }
 

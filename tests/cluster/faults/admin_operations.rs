@@ -1,10 +1,8 @@
 //! Operations of administrators: create and drop tables, move replicas, resign leases, upgrade releases.
 
-use leasehold::internals::driver::messages::DriverEvent;
-use leasehold::internals::model::topology::ReaderVersion;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 
-use crate::recorded_run::{CLUSTER, run_scenario, run_with_operation, run_with_operations};
+use crate::recorded_run::{CLUSTER, run_scenario, run_with_operation};
 
 #[test]
 fn created_tables_get_leases_and_dropped_tables_lose_them() {
@@ -34,8 +32,6 @@ fn leaseholder_without_a_replica_is_replaced() {
 #[test]
 fn resigned_leases_expire_and_are_granted_again() {
     let run = run_with_operation("do = 'resign'\nnode = 'node1'\ncount = 3");
-    let accepted = run.count(|event| matches!(event, ClusterEvent::StopAnswered(true)));
-    assert_eq!(accepted, 3);
     let (elected, expired) = run.elections_after(30.0);
     assert_eq!((elected.len(), expired.len()), (3, 3));
     run.assert_recovered(3.0);
@@ -67,28 +63,10 @@ fn hotspot_raises_the_load_of_a_node_and_moves_no_lease_without_balancing() {
 }
 
 #[test]
-fn batches_are_stored_in_a_format_that_all_releases_read() {
-    let run = run_with_operations(&[
-        "at = '10s'\ndo = 'upgrade'\ntarget = 'all'\nreader_version = 'compact-v1'\ndown = '200ms'",
-        "at = '35s'\ndo = 'upgrade'\ntarget = 'all'\nreader_version = 'deltas'\ndown = '200ms'",
-    ]);
-    let is_too_new = |event: &DriverEvent| matches!(event, DriverEvent::TooNew(_));
-    let is_fallback = |event: &DriverEvent| matches!(event, DriverEvent::BatchStored { cause, .. } if cause.fallback);
-    let times = |matches: fn(&DriverEvent) -> bool| {
-        [1, 2]
-            .map(|driver| run.driver_event_times(driver, matches))
-            .concat()
-    };
-    assert!(times(is_too_new).is_empty());
-    assert!(!times(is_fallback).is_empty());
-    run.assert_recovered(8.0);
-}
-
-#[test]
 fn cluster_recovers_when_one_node_runs_any_other_release() {
-    for version in ReaderVersion::ALL {
+    for version in 0..=2 {
         let run = run_with_operation(&format!(
-            "do = 'upgrade'\ntarget = 'node1'\nreader_version = '{version}'\ndown = '200ms'"
+            "do = 'upgrade'\ntarget = 'node1'\nversion = {version}\ndown = '200ms'"
         ));
         run.assert_recovered(8.0);
     }

@@ -62,10 +62,10 @@ fn short_connection_loss_costs_no_lease_and_long_loss_times_out_on_both_sides() 
 
 #[test]
 fn upgraded_drivers_offer_the_packet_versions_of_their_release_at_once() {
-    let text = CLUSTER.replace("drivers = 2", "drivers = 2\nreader_version = 'compact-v2'");
+    let text = CLUSTER.replace("drivers = 2", "drivers = 2\nexchange-version = 0");
     let scenario = Scenario::parse(&format!(
         "{text}[exchange]\nnodes = 3\n\
-         [[operation]]\nat = '10s'\ndo = 'upgrade'\nreader_version = 'deltas'\ndown = '300ms'\n"
+         [[operation]]\nat = '10s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n"
     ));
     let store = MemoryStore::new_crashable().unwrap();
     let mut simulation = Simulation::new(scenario.unwrap(), store).unwrap();
@@ -80,12 +80,12 @@ fn upgraded_drivers_offer_the_packet_versions_of_their_release_at_once() {
 
 #[test]
 fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
-    let text = CLUSTER.replace("drivers = 2", "drivers = 2\nreader_version = 'compact-v2'");
+    let text = CLUSTER.replace("drivers = 2", "drivers = 2\nexchange-version = 0");
     let text = text.replace("1m", "3m");
     let run = run_scenario(&format!(
         "{text}[exchange]\nnodes = 3\n\
-         [[operation]]\nat = '30s'\ndo = 'upgrade'\nreader_version = 'deltas'\ndown = '300ms'\n\
-         [[operation]]\nat = '90s'\ndo = 'upgrade'\nreader_version = 'compact-v2'\ndown = '300ms'\n"
+         [[operation]]\nat = '30s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n\
+         [[operation]]\nat = '90s'\ndo = 'upgrade'\nversion = 0\ndown = '300ms'\n"
     ));
     // A driver that restarts at the same time as a node waits for the leases of its earlier incarnation.
     run.assert_recovered(6.5);

@@ -8,7 +8,6 @@ use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::{Metastorage, Op};
 use leasehold::internals::model::batch::LeaseBatch;
 use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::topology::ReaderVersion;
 use leasehold::internals::model::workload::Workload;
 use leasehold::internals::records::request::{
     BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest,
@@ -27,7 +26,7 @@ fn ts(physical: u64) -> HybridTimestamp {
 }
 
 fn execute(store: &MemoryStore, request: StoreRequest) -> StoreReply {
-    execute_request(store, ReaderVersion::default(), request, None)
+    execute_request(store, request, None)
 }
 
 fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {

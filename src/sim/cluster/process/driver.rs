@@ -7,8 +7,9 @@ use crate::driver::leadership::Role;
 use crate::driver::lost_leases::Members;
 use crate::driver::messages::{Input, Output, RequestId};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
+use crate::exchange::packet::Version;
 use crate::model::ids::NodeName;
-use crate::model::topology::{Assignments, ReaderVersion, Topology};
+use crate::model::topology::{Assignments, Topology};
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
@@ -32,8 +33,8 @@ pub(crate) struct SimulatedDriver {
     pub crash_trigger: Option<CrashTrigger>,
     /// Batch writes don't reach the store until this time. Other requests do.
     pub blocked_until: Micros,
-    /// What the driver's release can read.
-    pub reader_version: ReaderVersion,
+    /// Newest exchange version of the driver's release.
+    pub exchange_version: Version,
     /// Time of the next tick. A tick that was queued for an earlier time is dropped.
     pub next_tick_at: Micros,
     /// The last batch write, and the time of its first attempt.
@@ -57,7 +58,7 @@ pub(crate) struct DriverStep {
 
 impl SimulatedDriver {
     /// A driver that is down.
-    pub fn new(index: usize, clock: ProcessClock, reader_version: ReaderVersion) -> Self {
+    pub fn new(index: usize, clock: ProcessClock, exchange_version: Version) -> Self {
         Self {
             index,
             running: None,
@@ -68,15 +69,10 @@ impl SimulatedDriver {
             mailbox: Mailbox::default(),
             crash_trigger: None,
             blocked_until: 0,
-            reader_version,
+            exchange_version,
             next_tick_at: 0,
             last_write: None,
         }
-    }
-
-    /// Name of the driver in the topology.
-    pub fn name(&self) -> NodeName {
-        Process::Driver(self.index).to_string().into()
     }
 
     /// Role of the driver, if it is up.
@@ -111,13 +107,13 @@ impl SimulatedDriver {
     /// Starts a new generation.
     pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>, members: Members) {
         (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
-        let mut placement = ctx.scenario.placement_driver(self.reader_version);
+        let mut placement = ctx.scenario.placement_driver();
         placement.set_assignments(assignments);
         placement.set_nonce(100 * self.index as u16);
         self.running = Some(Driver::new(
             placement,
             ctx.scenario
-                .driver_config(self.index, self.reader_version, members),
+                .driver_config(self.index, self.exchange_version, members),
         ));
         self.generation += 1;
     }
@@ -157,12 +153,6 @@ impl SimulatedDriver {
 
     /// Stops the driver. It loses all state, and events that it has not handled.
     pub fn stop(&mut self, ctx: &mut Context) {
-        let left = Event::DriverLeft {
-            index: self.index,
-            generation: self.generation,
-        };
-        let detection = ctx.scenario.failures.detection_ms * MICROS_PER_MILLI;
-        ctx.schedule(ctx.now + detection, left);
         ctx.emit(ClusterEvent::DriverDown(self.index));
         self.running = None;
         self.generation += 1;
@@ -241,7 +231,6 @@ impl SimulatedDriver {
             generation: self.generation,
             id,
             sent_at,
-            reader_version: self.reader_version,
             request,
             corruption_seed: None,
             is_ack_dropped: false,

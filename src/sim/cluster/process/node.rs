@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use crate::exchange::packet::Version;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
-use crate::model::topology::ReaderVersion;
 use crate::node::Node;
 use crate::node::load_meter::LoadMeter;
 use crate::node::pause::PauseDetector;
@@ -48,9 +48,9 @@ pub struct NodeProcess {
     early_stop_ms: u64,
     report_interval: Micros,
     /// After an announced stop: the downtime, and the release of the next start.
-    pub(crate) restart: Option<(Micros, ReaderVersion)>,
-    /// What the node's release can read.
-    pub(crate) reader_version: ReaderVersion,
+    pub(crate) restart: Option<(Micros, Version)>,
+    /// Newest exchange version of the node's release.
+    pub(crate) exchange_version: Version,
     down_since: Option<Micros>,
     /// Time at which the node announced that it is about to stop.
     pub(crate) leaving_since: Option<Micros>,
@@ -112,7 +112,7 @@ impl NodeProcess {
             report_interval: report_interval(scenario),
             restart: None,
             early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
-            reader_version: scenario.cluster.reader_version,
+            exchange_version: scenario.cluster.exchange_version,
             down_since: Some(0),
             leaving_since: None,
             last_seen_at: 0,
@@ -194,14 +194,6 @@ impl NodeProcess {
         self.clock.physical(now)
     }
 
-    /// What the node can read in the store. A node that does not read there never limits the format.
-    pub fn reader_version(&self) -> ReaderVersion {
-        match self.uses_push {
-            true => ReaderVersion::default(),
-            false => self.reader_version,
-        }
-    }
-
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     pub fn uses_push(&self) -> bool {
         self.uses_push
@@ -244,7 +236,7 @@ impl NodeProcess {
             id,
         };
         self.running = Some(if self.uses_push {
-            let config = scenario.node_config(self.index, self.reader_version);
+            let config = scenario.node_config(self.index, self.exchange_version);
             RunningNode::Connected(Box::new(Node::new(
                 self.monotonic.read(now),
                 incarnation.clone(),
@@ -284,8 +276,8 @@ impl NodeProcess {
             id,
         };
         ctx.schedule(ctx.now + detection, left);
-        if let Some((downtime, reader_version)) = self.restart.take() {
-            self.reader_version = reader_version;
+        if let Some((downtime, exchange_version)) = self.restart.take() {
+            self.exchange_version = exchange_version;
             ctx.schedule(ctx.now + downtime, Event::NodeUp(self.index));
         }
     }
@@ -364,16 +356,8 @@ impl NodeProcess {
         Some((&mut self.watcher()?.replica, physical))
     }
 
-    /// Gives a node a batch from the watch. The node ignores it if its release can't read it. Returns whether the batch
-    /// has new offers.
+    /// Gives a node a batch from the watch. Returns whether it has new offers.
     pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) -> bool {
-        if batch.required_version > self.reader_version {
-            ctx.emit(ClusterEvent::UnreadableBatch(
-                self.index,
-                batch.update.revision,
-            ));
-            return false;
-        }
         let Some(watcher) = self.watcher() else {
             return false;
         };

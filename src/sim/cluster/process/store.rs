@@ -234,7 +234,6 @@ impl StoreProcess {
         }
         let batch = WatchedBatch {
             update: event.update.clone()?,
-            required_version: event.required_version,
         };
         self.latest = Some(batch.clone());
         Some(batch)
