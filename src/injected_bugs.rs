@@ -53,7 +53,6 @@ bugs! {
     OfferSentOnce "an offer without an answer is not repeated",
     DamagedPacketAccepted "damaged packets are accepted",
     WrongClockIgnored "leases are offered to a node with a wrong clock, whose answers are dropped",
-    UnreachableIgnored "an offered lease waits for a node that is unreachable",
     FlappingNodeIgnored "a node that fails repeatedly gets its leases back each time",
     NoWaitAfterRestore "a driver does not wait for leases that a restored store has lost",
     NoWaitAfterDeletion "a driver takes a store without leases for a new one, and does not wait",

@@ -111,9 +111,6 @@ impl Basis {
         settings.add_layer(&layer)?;
         let mut scenario = settings.to_scenario()?;
         settings.check_size_flags(&scenario)?;
-        if state.is_some() {
-            scenario.exchange.nodes = scenario.exchange.nodes.min(scenario.cluster.nodes);
-        }
         scenario.initial_state = state;
 
         Ok(Self { scenario, settings })

@@ -470,6 +470,6 @@ impl NodeHealth {
     /// Whether offers do not reach a node, or its answers do not reach the driver.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
         let offers = self.pending_offers.get(&node);
-        offers.is_some_and(|offers| offers.is_unreachable) && !bug_enabled(Bug::UnreachableIgnored)
+        offers.is_some_and(|offers| offers.is_unreachable)
     }
 }

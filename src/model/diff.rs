@@ -60,7 +60,6 @@ struct SharedChanges {
     first_batch: Option<LeaseBatch>,
     list: OnceLock<Vec<LeaseChange>>,
     by_holder: OnceLock<BTreeMap<NodeId, HolderChanges>>,
-    has_offers: OnceLock<bool>,
 }
 
 /// The accepted leases of one node among the changes, ascending by group.
@@ -143,15 +142,6 @@ impl LeaseChanges {
             }
         }
         by_holder
-    }
-
-    /// Whether a new or changed lease is not accepted.
-    pub(crate) fn has_offers(&self) -> bool {
-        let is_offer = |it: &LeaseChange| it.new.as_ref().is_some_and(|lease| !lease.accepted);
-        *self.0.has_offers.get_or_init(|| match &self.0.first_batch {
-            Some(batch) => !batch.rows().iter().all(Row::is_accepted),
-            None => self.iter().any(is_offer),
-        })
     }
 
     /// Whether one is a clone of the other.
@@ -324,10 +314,7 @@ mod tests {
             let batch = workload.with_tables(4);
             let listed = LeaseChanges::from(diff(&LeaseBatch::default(), &batch));
             let first = LeaseChanges::all_of(batch.clone());
-            assert_eq!(
-                (first.count(), first.has_offers()),
-                (listed.len(), listed.has_offers())
-            );
+            assert_eq!(first.count(), listed.len());
             for node in batch.dictionary().nodes() {
                 assert_eq!(first.of_holder(node.id), listed.of_holder(node.id));
             }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::catalog::rules::Model;
 use crate::plan::trial::{HOUR, Trial, operation, step_clocks};
 use crate::sim::SimulationError;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
@@ -27,7 +26,7 @@ pub enum Cause {
     StoreLatency,
     /// One pause of the active driver, at the worst moment.
     DriverPause,
-    /// Delay of each message. The cliff holds for nodes that watch the store and for node processes.
+    /// Delay of each message.
     NetworkDelay,
     /// How far one node's clock is ahead.
     ClockSkew,
@@ -89,12 +88,7 @@ impl Cause {
         let mut faults = Vec::new();
         match self {
             Self::StoreLatency => network.set_store_us(time),
-            Self::NetworkDelay => {
-                (network.min_us, network.max_us) = (time, time);
-                if lapses_on_node_processes(&trial)? {
-                    return Ok(true);
-                }
-            }
+            Self::NetworkDelay => (network.min_us, network.max_us) = (time, time),
             Self::ClockSkew => {
                 trial = trial.without_clock_skew();
                 faults.push(step_clocks("node1", trial.steady_from(), value));
@@ -115,14 +109,6 @@ pub fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
         .reduced()
         .with_constant_delays()
         .lapses(Vec::new(), RENEWALS * trial.renewal_interval())
-}
-
-/// Node processes get a renewal one message later than nodes that watch the store, and know the time less precisely.
-fn lapses_on_node_processes(trial: &Trial) -> Result<bool, SimulationError> {
-    let mut trial = trial.clone();
-    trial.scenario.exchange.nodes = trial.scenario.cluster.nodes;
-    Ok(trial.scenario.model == Model::Leasehold
-        && trial.lapses(Vec::new(), RENEWALS * trial.renewal_interval())?)
 }
 
 fn lapses_with_pause(trial: &Trial, duration: Micros) -> Result<bool, SimulationError> {

@@ -167,8 +167,11 @@ impl Failure {
             return OutageTerms::default();
         };
         let scenario = &trial.scenario;
+        // A driver allows a heartbeat to be late by its interval.
+        let late_ms =
+            u64::from(!scenario.rules().nodes_watch_store) * scenario.connection_heartbeat_ms();
         let detected = match self {
-            Self::Nodes(_) => at + scenario.failures.detection_ms * MICROS_PER_MILLI,
+            Self::Nodes(_) => at + (scenario.failures.detection_ms + late_ms) * MICROS_PER_MILLI,
             Self::PlannedStop(_) => at,
             Self::DriverWithStandby | Self::OnlyDriver => outages.driver_active_at,
         };

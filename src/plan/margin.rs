@@ -58,11 +58,8 @@ impl Margin {
         let stored = trial.renewal_interval() + network.max_us + network.store_max_us();
         let until_expiration = interval as i64 - stored as i64;
         let left_us = scenario.margin_us(until_expiration);
-        // Some nodes get their leases in a packet from the driver.
-        let forwarding = match scenario.exchange.nodes {
-            0 => 0,
-            _ => network.max_us + scenario.exchange.flush_ms * MICROS_PER_MILLI,
-        };
+        // The driver sends the leases when it has the store's reply.
+        let forwarding = u64::from(!scenario.rules().nodes_watch_store) * network.max_us;
         let terms_us = [
             (Term::RenewalPoint, due),
             (Term::Tick, trial.renewal_interval() - due),

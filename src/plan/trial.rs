@@ -102,7 +102,6 @@ impl Trial {
         let mut scenario = self.scenario.clone();
         scenario.seed = Scenario::default().seed;
         scenario.node_names.clear();
-        scenario.exchange.nodes = scenario.exchange.nodes.min(REDUCED_PROCESSES);
         scenario.cluster = ClusterShape {
             tables: 1,
             partitions: REDUCED_PARTITIONS,

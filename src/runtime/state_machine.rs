@@ -184,7 +184,7 @@ impl StateMachine for Cluster {
     }
 
     fn write_exchange(&self, view: &View) {
-        if self.scenario().exchange.nodes > 0 {
+        if !self.scenario().rules().nodes_watch_store {
             view.set_exchange(self.exchange_peers(), self.exchange_counts());
         }
     }

@@ -51,7 +51,6 @@ pub struct Explanation {
     drift_ppm: u64,
     has_fast_restore: bool,
     has_hidden_freeze: bool,
-    has_restore_with_watchers: bool,
 }
 
 impl Explanation {
@@ -80,10 +79,6 @@ impl Explanation {
         let all = [
             (skew_ms > self.max_skew_ms, skew),
             (self.drift_ppm > MAX_DRIFT_PPM, drift),
-            (
-                self.has_restore_with_watchers,
-                "nodes watch a store that is restored".to_owned(),
-            ),
             (
                 self.has_hidden_freeze,
                 "the wall clock of a frozen machine is changed".to_owned(),
@@ -134,8 +129,6 @@ impl Observer for Explanation {
             ClusterEvent::OperationExecuted(operation) => {
                 let scenario = cluster.scenario();
                 let names = scenario.all_process_names();
-                self.has_restore_with_watchers |= operation.action == Action::RestoreStore
-                    && scenario.exchange.nodes < scenario.cluster.nodes;
                 self.has_hidden_freeze |= scenario
                     .operations
                     .iter()

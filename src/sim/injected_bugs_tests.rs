@@ -35,25 +35,19 @@ operation = [
 ]
 ";
 
-/// A node with a wrong clock, while tables are created.
+/// A node gets the driver's time so late that its clock drifts ahead by more than the skew. Tables are created.
 const FAST_CLOCK: &str = "
-duration = '3m'
-[cluster]
-tables = 4
-partitions = 5
-nodes = 4
-drivers = 2
-[clocks]
-clock-bound = '5s'
-[[operation]]
-at = '20s'
-do = 'step-clock'
-target = 'node1'
-step = '700ms'
-[[operation]]
-at = '30s'
-every = '10s'
-do = 'create-tables'
+    duration = '3m'
+    cluster = { tables = 2, partitions = 6 }
+    lease-interval = '20s'
+    max-skew = '1ms'
+    network-delay = '200us'
+    clock-drift = 500
+    detection = '10s'
+    operation = [
+        { at = '10s', do = 'slow-link', to = 'node1', delay = '8s', for = '3m' },
+        { at = '40s', do = 'create-tables', count = 5 },
+    ]
 ";
 
 /// Offers are lost, and no other replica can get them.
@@ -66,17 +60,12 @@ operation = [
 ]
 ";
 
-/// A node that is unreachable for drivers, while tables are created.
-const UNREACHABLE: &str = include_str!("../../sims/unreachable-node.toml");
-
 /// The scenario that finds a bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
         Bug::TooManyIdsPacked => RESTARTS,
         Bug::OfferSentOnce => LOST_OFFERS,
-        // These need nodes that watch the store.
         Bug::WrongClockIgnored => FAST_CLOCK,
-        Bug::UnreachableIgnored => UNREACHABLE,
         _ => DEFAULT_SWARM,
     }
 }
@@ -99,9 +88,6 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
     let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
     large.cluster.nodes = MANY_NODES;
     large.cluster.tables *= MANY_NODES / nodes;
-    if scenario.exchange.nodes >= nodes {
-        large.exchange.nodes = MANY_NODES;
-    }
     large
 }
 
@@ -232,7 +218,7 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
 
 #[test]
 fn no_violation_without_an_injected_bug() {
-    for text in [RESTARTS, LOST_OFFERS, FAST_CLOCK, UNREACHABLE] {
+    for text in [RESTARTS, LOST_OFFERS, FAST_CLOCK] {
         let swarm = parse(text);
         for seed in 0..50 {
             let (_, result) = run_seed(&swarm, seed);

@@ -372,7 +372,7 @@ impl Simulation {
 pub(crate) fn first_renewal_ms(scenario: &Scenario) -> u64 {
     let timings = &scenario.timings;
     // A node with connections is up after the handshake, a request for the time, its reply and a heartbeat.
-    let messages = if scenario.exchange.nodes > 0 { 5 } else { 0 };
+    let messages = 5 * u64::from(!scenario.rules().nodes_watch_store);
     let active_after = (3 * scenario.network.max_request_us() + messages * scenario.network.max_us)
         / MICROS_PER_MILLI
         + 1;

@@ -241,13 +241,11 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         Event::Connection(_)
         | Event::ClientRequests
         | Event::NodeReports
-        | Event::LeadersElected
         | Event::Request(_)
         | Event::Replied { .. }
         | Event::NodeUp(_)
         | Event::NodeDown(_)
         | Event::NodeLeaves { .. }
-        | Event::Expiration { .. }
         | Event::DriverUp(_)
         | Event::Resumed(_)
         | Event::FaultExpired
@@ -529,7 +527,9 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::Ready(_)
         | ClusterEvent::StopRequested(_)
         | ClusterEvent::LongRequests(..) => return None,
-        ClusterEvent::Topology(index, topology) if cluster.scenario().exchange.nodes > 0 => {
+        ClusterEvent::Topology(index, topology)
+            if !cluster.scenario().rules().nodes_watch_store =>
+        {
             let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
             Entry::at(
                 Process::Driver(*index),

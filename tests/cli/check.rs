@@ -60,7 +60,7 @@ fn usage_error(folder: &Path, arguments: &str) -> String {
 #[test]
 fn report_says_what_was_not_checked() {
     let folder = folder();
-    let scenario = "duration = '1m'\ncluster = { tables = 2 }\nexchange = { nodes = 3 }";
+    let scenario = "duration = '1m'\ncluster = { tables = 2 }";
     std::fs::write(folder.path().join("s.toml"), scenario).unwrap();
     assert!(!stdout_of(folder.path(), 0, "check s.toml").contains("NOT CHECKED"));
     for (flags, omission) in [
@@ -370,7 +370,6 @@ fn invalid_arguments_are_refused() {
 #[test]
 fn input_without_an_effect_is_refused() {
     let folder = folder();
-    std::fs::write(folder.path().join("push.toml"), "exchange.nodes = 1").unwrap();
     for (arguments, reason) in [
         ("--do pause-driver+node1", "needs one driver"),
         ("--do crash-driver+drivers", "needs one driver"),
@@ -392,18 +391,15 @@ fn input_without_an_effect_is_refused() {
         ("--do start-node+node1", "all nodes are up"),
         ("--do drift-clock+node1+ppm+-9", "never behind"),
         ("--do hotspot", "needs clients"),
-        ("--do corrupt-packets", "gets packets"),
-        ("push.toml --do corrupt-packets+node2", "gets packets"),
-        ("push.toml --do cut-watch+node1", "watches the store"),
+        ("--model ignite-3 --do corrupt-packets", "not simulated"),
+        ("--do corrupt-packets+store", "a driver and a node"),
+        ("--do leave-node", "use `partition`"),
+        ("--do cut-watch+node1", "watches the store"),
         ("steady --replay 1 --trace --group zone/1/0", "no zone/1/0"),
     ] {
         let error = usage_error(folder.path(), &format!("check {arguments}"));
         assert!(error.contains(reason), "{arguments}: {error}");
     }
-    let valid = "--do corrupt-packets+node1 --do cut-watch+nodes --do restart-node+down+0s";
-    stdout_of(
-        folder.path(),
-        0,
-        &format!("check push.toml --tables 1 {valid}"),
-    );
+    let valid = "--do corrupt-packets+node1 --do cut-watch+drivers --do restart-node+down+0s";
+    stdout_of(folder.path(), 0, &format!("check --tables 1 {valid}"));
 }

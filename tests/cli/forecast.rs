@@ -183,7 +183,7 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
             failure(1, "crash-node", "0/worst", 1)
         }),
         ("driver with standby, ms", outage("1/worst"), &|| {
-            failure(2, "crash-driver", "1/worst", -1)
+            failure(2, "crash-driver", "1/worst", 1)
         }),
         ("only driver, ms", outage("2/worst"), &|| {
             failure(1, "crash-driver", "2/worst", -1)

@@ -46,12 +46,11 @@ fn cliffs_hold_in_the_whole_cluster() {
     let cluster = "--tables 30 --nodes 7 --lease-interval 7300ms";
     let cliffs = &plan(&format!("{cluster} --clock-skew 0s"))["cliffs"];
     let fault =
-        |text| format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20499ms'\n{text}");
+        |text| format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20999ms'\n{text}");
     let faults = [
         fault("do = 'slow-store'\nfor = '1m'\ndelay = 'VALUEms'"),
         fault("do = 'pause-driver'\nevery = '20013ms'\nfor = 'VALUEms'"),
-        // Node processes lapse first.
-        "duration = '2m'\nnetwork-delay = 'VALUEms'\n[exchange]\nnodes = 7".to_owned(),
+        "duration = '2m'\nnetwork-delay = 'VALUEms'".to_owned(),
         fault("do = 'step-clock'\ntarget = 'node5'\nstep = 'VALUEms'"),
     ];
     for (index, fault) in faults.iter().enumerate() {
@@ -107,7 +106,7 @@ fn both_models_have_the_same_failures_and_terms_that_add_up() {
         tenths(0),
         [[230, 50, 5, 10], [0; 4], [80, 0, 0, 5], [0, 50, 5, 10]]
     );
-    assert_eq!(tenths(1), [[10, 50, 5, 0], [0; 4], [95, 0, 0, 0], [0; 4]]);
+    assert_eq!(tenths(1), [[13, 50, 5, 0], [0; 4], [95, 0, 0, 13], [0; 4]]);
 }
 
 #[test]

@@ -214,12 +214,12 @@ fn expectations_decide_the_exit_code() {
     // Late renewals and partitions that are never served must not pass for lack of values.
     let late = "operation = [{ at = '10s', do = 'slow-store', delay = '3s', for = '2s' }]";
     let no_driver = "operation = [{ at = '10s', do = 'crash-driver', down = '1h' }]";
-    let lag = "operation = [{ at = '10s', do = 'cut-watch', target = 'nodes', for = '9s' }]";
+    let lag = "operation = [{ at = '10s', do = 'cut', to = 'nodes', for = '9s' }]";
     let never = "network.store-latency = '9s'";
     let folder = folder();
     for (scenario, expectation, error) in [
         (crash, "'unserved', at_most = '6s'", ""),
-        (crash, "'unserved', at_most = '4s'", "unserved (max) is 5.0"),
+        (crash, "'unserved', at_most = '4s'", "unserved (max) is 5.5"),
         (crash, "'moves', at_least = 1, at_most = 20", ""),
         (crash, "'moves', at_most = 0", "but must be at most 0"),
         (crash, "'expiries', at_most = 0", ""),

@@ -92,10 +92,9 @@ fn different_seeds_have_different_traces() {
 }
 
 #[test]
-fn seeds_differ_in_timings_and_drivers_and_all_have_the_nodes_of_real_processes() {
+fn seeds_differ_in_timings_and_drivers() {
     let swarm = swarm();
     let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
-    assert!(drawn.iter().all(|it| it.exchange.nodes == it.cluster.nodes));
     let distinct =
         |value: fn(&Scenario) -> u64| drawn.iter().map(value).collect::<BTreeSet<_>>().len();
     assert_eq!(distinct(|it| it.timings.lease_interval_ms), 5);

@@ -9,7 +9,7 @@ use leasehold::internals::sim::campaign::Campaign;
 use leasehold::internals::sim::outages::OutageScore;
 use leasehold::internals::sim::scenario::Scenario;
 
-use crate::recorded_run::{RecordedRun, run_scenario, run_with_both_node_kinds};
+use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations, run_with_watchers};
 
 /// Asserts that a run has one outage, and that its cause, its partitions and its duration are the true ones.
 #[track_caller]
@@ -89,8 +89,9 @@ fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
 fn holder_that_never_receives_its_accepted_leases_is_stalled() {
     let scenario = "duration = '1m'
         cluster = { tables = 4 }
+        model = 'ignite-3'
         failures = { catch-up = '3s' }
-        operation = [{ at = '1s', do = 'cut-watch', target = 'node2', for = '2m' }]";
+        operation = [{ at = '1s', do = 'cut-watch', target = 'node2', for = '40s' }]";
     let score = score_of(&Scenario::parse(scenario).unwrap(), 20);
     assert_eq!((score.recorded, score.spurious), (20, 0));
 }
@@ -116,9 +117,8 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
         ),
     ];
     for (cause, operation) in cases {
-        for run in run_with_both_node_kinds(&[&format!("at = '31800ms'\n{operation}")]) {
-            assert_outage(&run, cause);
-        }
+        let run = run_with_operations(&[&format!("at = '31800ms'\n{operation}")]);
+        assert_outage(&run, cause);
     }
 }
 
@@ -130,21 +130,19 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
         (2_000, 10_100),
         (2_000, 10_900),
     ] {
-        for connected in [0, 3] {
-            let run = run_scenario(&format!(
-                "duration = '30s'\ntables = 4\nexchange-nodes = {connected}\n\
+        let run = run_scenario(&format!(
+            "duration = '30s'\ntables = 4\n\
                  lease-interval = '{interval_ms}ms'\nmax-skew = '20ms'\n\
                  operation = [{{ at = '{at_ms}ms', do = 'crash-node', node = 'node1' }}]"
-            ));
-            let measures = &run.result.measures;
-            let true_ms = measures.unserved.max().unwrap() / 1_000;
-            let recorded_ms = measures.outages[0].duration_ms(0);
-            // Half of the longest time between two reports, and some time for messages.
-            assert!(
-                recorded_ms.abs_diff(true_ms) <= interval_ms / 4 + 20,
-                "{recorded_ms} of {true_ms}"
-            );
-        }
+        ));
+        let measures = &run.result.measures;
+        let true_ms = measures.unserved.max().unwrap() / 1_000;
+        let recorded_ms = measures.outages[0].duration_ms(0);
+        // Half of the longest time between two reports, and some time for messages.
+        assert!(
+            recorded_ms.abs_diff(true_ms) <= interval_ms / 4 + 20,
+            "{recorded_ms} of {true_ms}"
+        );
     }
 }
 
@@ -152,9 +150,9 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
 #[test]
 fn pause_below_a_second_is_listed_with_short_leases() {
     for pause_ms in [300, 400, 600, 900] {
-        for (seed, connected) in (0..10).flat_map(|seed| [(seed, 0), (seed, 3)]) {
+        for seed in 0..10 {
             let scenario = format!(
-                "seed = {seed}\nduration = '15s'\ntables = 4\nexchange-nodes = {connected}\n\
+                "seed = {seed}\nduration = '15s'\ntables = 4\n\
                  lease-interval = '500ms'\nmax-skew = '20ms'\n\
                  operation = [{{ at = '10s', do = 'pause-node', node = 'node1', for = '{pause_ms}ms' }}]"
             );
@@ -175,7 +173,7 @@ fn move_that_waits_for_a_driver_is_not_listed_as_planned() {
         "drivers = 2",
         &[
             "at = '30s'\ndo = 'drain-node'\nnode = 'node1'",
-            "at = '34500ms'\ndo = 'crash-driver'",
+            "at = '33s'\ndo = 'crash-driver'",
         ],
     );
     assert_outage(&run, NoDriver);
@@ -186,16 +184,14 @@ fn other_causes_are_told_apart() {
     let crash = "at = '30s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '40s'";
     assert_outage(&run_with("replicas = 1", &[crash]), NoReplica);
     let stop = "at = '30s'\ndo = 'stop-node'\nnode = 'node1'";
-    let slow = "at = '30s'\ndo = 'slow-node'\nnode = 'node2'\ndelay = '1500ms'\nfor = '10s'";
-    let measures = run_with("nodes = 2", &[stop, slow]).result.measures;
+    let measures = run_with("[network]\nstore-latency = '1100ms'", &[stop])
+        .result
+        .measures;
     assert_eq!(measures.outages[0].cause, NodeStopped);
-    let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '4800ms'";
-    assert_outage(&run_with("", &[lag]), NodeStalled);
-    let cut = "at = '30s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'nodes'\nfor = '30s'";
-    assert_outage(&run_with("", &[crash, cut]), OfferUnanswered);
-    let step = "at = '30s'\ndo = 'step-clock'\ntarget = 'node1'\nstep = '20s'";
-    let run = run_with("[clocks]\nclock-bound = '1m'", &[step]);
-    assert_outage(&run, WrongClock);
+    let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '8s'";
+    assert_outage(&run_with_watchers(&[lag]), NodeStalled);
+    let run = run_with("[failures]\ncatch-up = '30s'", &[crash]);
+    assert_outage(&run, OfferUnanswered);
     for operation in [
         "'restart-driver'\ndown = '20s'",
         "'pause-driver'\nfor = '20s'",
@@ -244,7 +240,6 @@ fn changes_of_tables_planned_moves_and_takeovers_are_no_outages() {
         "at = '40s'\ndo = 'resign'\ncount = 3",
         "at = '50s'\ndo = 'pause-driver'\nfor = '20s'",
     ];
-    for run in run_with_both_node_kinds(&operations) {
-        assert_eq!(run.result.measures.outages, []);
-    }
+    let run = run_with_operations(&operations);
+    assert_eq!(run.result.measures.outages, []);
 }

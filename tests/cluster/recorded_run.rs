@@ -112,17 +112,12 @@ pub fn run_with_operations(operations: &[&str]) -> RecordedRun {
     run_cluster("", operations)
 }
 
-/// The same with nodes that get their leases in packets, as node processes do.
-pub fn run_with_packets(operations: &[&str]) -> RecordedRun {
-    run_cluster("[exchange]\nnodes = 3\n", operations)
-}
-
-/// The runs with nodes that watch the store, and with nodes that get packets.
-pub fn run_with_both_node_kinds(operations: &[&str]) -> [RecordedRun; 2] {
-    [
-        run_with_operations(operations),
-        run_with_packets(operations),
-    ]
+/// The same in the model of Ignite, whose nodes watch the store. Failures are detected as fast as in ours.
+pub fn run_with_watchers(operations: &[&str]) -> RecordedRun {
+    run_cluster(
+        "model = 'ignite-3'\ndetection = '1s'\nelection = '500ms'\n",
+        operations,
+    )
 }
 
 fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
@@ -130,7 +125,7 @@ fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
         .iter()
         .map(|text| format!("[[operation]]\n{text}\n"));
     run_scenario(&format!(
-        "{CLUSTER}{settings}{}",
+        "{settings}{CLUSTER}{}",
         operations.collect::<String>()
     ))
 }

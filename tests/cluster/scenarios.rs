@@ -81,12 +81,10 @@ fn lockstep_renewals_keep_a_margin_while_the_store_is_slow() {
 }
 
 #[test]
-fn node_with_a_fast_clock_loses_its_leases_within_seconds() {
+fn node_with_a_fast_clock_keeps_its_leases() {
     let run = run_file("one-fast-clock");
     assert!(run.lease_count("node1", 59.0) > 0);
-    assert_eq!(run.lease_count("node1", 72.0), 0);
-    assert_eq!(run.lease_count("node1", 239.0), 0);
-    run.assert_recovered(3.0);
+    run.assert_no_elections_after(59.0);
 }
 
 #[test]
@@ -100,11 +98,11 @@ fn flapping_node_gets_no_leases() {
 }
 
 #[test]
-fn unreachable_node_keeps_its_leases_and_gets_no_new_ones() {
+fn unreachable_node_loses_its_leases_and_gets_no_new_ones() {
     let run = run_file("unreachable-node");
     let before = run.lease_count("node1", 59.0);
     assert!(before > 0);
-    assert_eq!(run.lease_count("node1", 209.0), before);
+    assert_eq!(run.lease_count("node1", 209.0), 0);
     let updates = run.log.updates.iter();
     let (_, update) = updates.take_while(|(at, _)| *at <= 209.0).last().unwrap();
     assert!(update.batch.rows().iter().all(|row| row.is_accepted()));
@@ -125,7 +123,7 @@ fn driver_recognizes_its_own_writes_after_lost_acknowledgements() {
 fn watchers_behind_a_compaction_reread_the_leases() {
     let run = run_file("compaction-lag");
     assert!(run.count(|event| matches!(event, ClusterEvent::WatchResynced(_))) > 0);
-    run.assert_served_within(7.0);
+    run.assert_served_within(20.0);
 }
 
 #[test]

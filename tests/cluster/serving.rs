@@ -73,10 +73,17 @@ fn reported_groups_are_those_that_no_replica_serves() {
 
 #[test]
 fn late_renewal_of_one_node_ends_its_outage() {
-    for model in Model::ALL {
+    for (model, fault) in [
+        (Model::Leasehold, "cut from node1"),
+        (Model::Ignite3, "leave-node"),
+    ] {
         let mut scenario = Scenario::parse("tables = 1\nstore-latency = '900ms'").unwrap();
         scenario.model = model;
-        scenario.operations = vec!["leave-node for 3s at 20s every 20130ms".parse().unwrap()];
+        scenario.operations = vec![
+            format!("{fault} for 3s at 20s every 20130ms")
+                .parse()
+                .unwrap(),
+        ];
         assert_eq!(
             run_with(&scenario, &mut Comparison::default()).violation,
             None

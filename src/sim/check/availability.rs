@@ -329,7 +329,7 @@ impl AvailabilityCheck {
         let (health, scenario) = (self.faults.driver(self.active).health, cluster.scenario());
         if self.may_need_other_driver(cluster, |_, node| node.link(self.active) != Working)
             || health == Unreliable
-            || (health == Blocked && scenario.exchange.nodes < scenario.cluster.nodes)
+            || (health == Blocked && scenario.rules().nodes_watch_store)
         {
             self.cluster.interrupts_until =
                 self.cluster.interrupts_until.max(now + budgets.last_expiry);

@@ -92,16 +92,12 @@ impl Budgets {
         // One round of offers: from the grant until the holder serves.
         let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
         let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
-        let mut preparation = 2 * tick + catch_up + write;
+        let preparation = 2 * tick + catch_up + write;
         let mut membership = 0;
-        if scenario.exchange.nodes < scenario.cluster.nodes {
-            // Nodes that watch the store elect leaders, redirect offers, and have a membership service.
-            let election = failures.election_ms * MICROS_PER_MILLI;
-            (round, rounds, preparation) = (
-                round + election,
-                rounds + 1,
-                preparation + election.saturating_sub(detection),
-            );
+        if rules.nodes_watch_store {
+            // They elect leaders, redirect offers, and have a membership service.
+            round += failures.election_ms * MICROS_PER_MILLI;
+            rounds += 1;
             membership = failures.join_ms * MICROS_PER_MILLI;
         }
         let grant = rounds * round;
@@ -146,7 +142,7 @@ impl Budgets {
             recovery,
             slow_recovery: recovery + timeouts + lost_offer,
             can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
-                && (message <= detection || scenario.exchange.nodes == 0),
+                && (message <= detection || rules.nodes_watch_store),
             can_renew_in_takeover: !rules.store_elects_driver && replacement <= left_at_renewal,
             is_latency_steady: scenario.cluster.drivers == 1
                 || jitter + tick + timings.heartbeat_ms * MICROS_PER_MILLI < takeover,
@@ -160,7 +156,7 @@ mod tests {
 
     #[test]
     fn default_budgets_are_those_of_the_documentation() {
-        let budgets = Budgets::of(&Scenario::parse("exchange = { nodes = 3 }").unwrap());
+        let budgets = Budgets::of(&Scenario::default());
         let times = [
             budgets.handover,
             budgets.clock_step,

@@ -92,7 +92,7 @@ impl MessageLog {
             }
             ClusterEvent::StopRequested(stop) => {
                 // Packets of older versions have no start.
-                let is_old = cluster.scenario().exchange.nodes > 0 && has_old_release;
+                let is_old = !cluster.scenario().rules().nodes_watch_store && has_old_release;
                 self.stops
                     .insert((stop.group, stop.holder, stop.start.filter(|_| !is_old)));
             }

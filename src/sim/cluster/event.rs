@@ -66,8 +66,6 @@ pub enum Event {
         id: NodeId,
         inputs: Vec<replica::Input>,
     },
-    /// Leases may have expired on the clock of a node that watches the store.
-    Expiration { index: usize, id: NodeId },
     /// A node's requests to these groups end.
     RequestsEnd {
         index: usize,
@@ -110,8 +108,6 @@ pub enum Event {
     Joined { index: usize, id: NodeId },
     /// The membership service detects that a node is down.
     Left { index: usize, id: NodeId },
-    /// The groups of a lost leader have elected new ones.
-    LeadersElected,
     /// A driver starts.
     DriverUp(usize),
     /// A process stops. Its next start is with another release.
@@ -135,7 +131,6 @@ impl Event {
         match self {
             Self::Driver { index, .. } | Self::Tick { index, .. } => Some(Process::Driver(*index)),
             Self::Node { index, .. }
-            | Self::Expiration { index, .. }
             | Self::RequestsEnd { index, .. }
             | Self::Watch { index, .. }
             | Self::Progress { index, .. } => Some(Process::Node(*index)),
@@ -188,7 +183,6 @@ impl Event {
                 hash.add_words(&[4, *index as u64, id.halves().0]);
                 (inputs.iter()).for_each(|input| digest_node_input(input, hash));
             }
-            Self::Expiration { index, .. } => hash.add_words(&[27, *index as u64]),
             Self::RequestsEnd { index, .. } => hash.add_words(&[28, *index as u64]),
             Self::NodeLeaves { index, .. } => hash.add_words(&[29, *index as u64]),
             Self::Watch { index, id, batch } => hash.add_words(&[
@@ -240,7 +234,6 @@ impl Event {
             Self::Connection(event) => event.digest(hash),
             Self::ClientRequests => hash.add_word(24),
             Self::NodeReports => hash.add_word(25),
-            Self::LeadersElected => hash.add_word(26),
         }
     }
 }

@@ -64,43 +64,17 @@ impl Cluster {
             return;
         }
         let name = node.name.clone();
-        let previous = self.topology.id_of(&name);
-        let has_restarted = previous.is_some_and(|previous| previous != id);
         self.topology.add_node(Incarnation { name, id });
         self.publish_topology();
-        if has_restarted {
-            self.report_leaders();
-        }
     }
 
-    /// Removes a node from the topology. The groups that it led elect new leaders.
+    /// Removes a node from the topology.
     pub(super) fn on_node_left(&mut self, index: usize, id: NodeId) {
         let node = &self.nodes[index];
         if self.topology.id_of(&node.name) == Some(id) {
-            let name = node.name.clone();
-            match node.leaving_since.is_some() && self.ctx.scenario.rules().hands_over_leases {
-                true => self.topology.set_leaving(Incarnation {
-                    name: name.clone(),
-                    id,
-                }),
-                false => self.topology.remove_node(&name),
-            }
+            self.topology.remove_node(&node.name);
             self.publish_topology();
-            self.report_leaders_after_election(&name);
         }
-    }
-
-    /// The groups that a node has led elect new leaders, which then report to the drivers.
-    pub(super) fn report_leaders_after_election(&mut self, name: &str) {
-        let node = node_index(&self.nodes, name).and_then(|index| self.nodes.get(index));
-        let away_since = node
-            .and_then(|node| node.away_since())
-            .unwrap_or(self.ctx.now);
-        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
-        self.ctx.schedule(
-            self.ctx.now.max(away_since + election),
-            Event::LeadersElected,
-        );
     }
 
     /// A graceful restart, with another release if one is given. The node leaves the topology, and stops when it is done with
@@ -123,9 +97,6 @@ impl Cluster {
         self.step_connected_node(index, |node, now| node.leave(now));
         if !self.ctx.scenario.rules().hands_over_leases {
             self.crash_node(index);
-        } else if let Some((replica, physical)) = self.nodes[index].watching(now) {
-            replica.leave(physical, self.ctx.scenario.timings.lease_interval_ms);
-            self.finish_expired(index);
         }
     }
 
@@ -275,28 +246,10 @@ impl Cluster {
             self.ctx.now + report_interval(&self.ctx.scenario),
             Event::NodeReports,
         );
-        for index in 0..self.nodes.len() {
-            self.send_node_report(index);
-        }
-    }
-
-    /// Sends a node's report to all drivers. A standby needs it to know whether it reaches the node.
-    pub(super) fn send_node_report(&mut self, index: usize) {
-        let Some(report) = self.nodes[index].report(self.ctx.now) else {
-            return;
-        };
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
-        for (number, driver) in self.drivers.iter().enumerate() {
-            if driver.is_active()
-                || (driver.running.is_some() && self.ctx.scenario.rules().tracks_node_health)
-            {
-                let event = driver.event(Input::NodeReport(report));
-                self.network.send(
-                    &mut self.ctx,
-                    Process::Node(index),
-                    Process::Driver(number),
-                    event,
-                );
+        for index in 0..self.nodes.len() {
+            if let Some(report) = self.nodes[index].report(self.ctx.now) {
+                self.send_to_active_drivers(index, Input::NodeReport(report));
             }
         }
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);

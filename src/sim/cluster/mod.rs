@@ -221,7 +221,9 @@ impl Cluster {
             self.step_connected_node(index, |_, _| {});
         }
         self.ctx.schedule(now, Event::SafeTime);
-        self.ctx.schedule(now, Event::NodeReports);
+        if self.ctx.scenario.rules().nodes_watch_store {
+            self.ctx.schedule(now, Event::NodeReports);
+        }
         self.clients.schedule_requests(&mut self.ctx);
         // Nodes serve their initial leases before the first operation.
         let earliest = Micros::from(self.ctx.scenario.initial_state.is_some());
@@ -388,17 +390,10 @@ impl Cluster {
                 }
                 _ => self.step_node(index, id, inputs),
             },
-            Event::Expiration { index, .. } => self.finish_expired(index),
             Event::RequestsEnd { index, groups, .. } => self.end_requests(index, &groups),
             Event::Watch { index, batch, .. } => {
                 self.changed_nodes.push(index);
-                // A driver may wait for the confirmation of this batch before it publishes the new leases.
-                if self.nodes[index].on_batch(&mut self.ctx, &batch)
-                    && self.ctx.scenario.rules().waits_for_lost_leases
-                {
-                    self.send_node_report(index);
-                }
-                self.finish_expired(index);
+                self.nodes[index].on_batch(&mut self.ctx, &batch);
             }
             // Only clients that look up the primary of a later time wait for its content.
             Event::Progress { index, .. } => self.nodes[index].detect_pause(self.ctx.now),
@@ -424,7 +419,6 @@ impl Cluster {
             }
             Event::Joined { index, id } => self.on_node_joined(index, id),
             Event::Left { index, id } => self.on_node_left(index, id),
-            Event::LeadersElected => self.report_leaders(),
             Event::DriverUp(index) => {
                 if self.drivers[index].running.is_none() {
                     let assignments = Arc::new(self.catalog.assignments());
@@ -497,7 +491,6 @@ impl Cluster {
                 driver.is_some_and(|it| it.running.is_some() && it.generation == *generation)
             }
             Event::Node { index, id, .. }
-            | Event::Expiration { index, id }
             | Event::RequestsEnd { index, id, .. }
             | Event::Watch { index, id, .. }
             | Event::Progress { index, id, .. }
@@ -642,7 +635,7 @@ impl Cluster {
     pub fn topology(&self) -> &Topology {
         let driver = self
             .main_driver()
-            .filter(|_| self.ctx.scenario.exchange.nodes > 0);
+            .filter(|_| !self.ctx.scenario.rules().nodes_watch_store);
         driver.map_or(&self.topology, Driver::topology)
     }
 

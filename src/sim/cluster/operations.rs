@@ -293,12 +293,6 @@ impl Cluster {
     }
 
     pub(super) fn end_requests(&mut self, index: usize, groups: &[GroupId]) {
-        if let Some((replica, _)) = self.nodes[index].watching(self.ctx.now) {
-            for group in groups {
-                replica.end_request(*group);
-            }
-        }
-        self.finish_expired(index);
         self.step_connected_node(index, |node, now| {
             groups
                 .iter()
@@ -394,7 +388,6 @@ impl Cluster {
         self.serving.add(groups.iter().copied(), self.ctx.now);
         self.ctx.emit(ClusterEvent::TablesCreated(groups.len()));
         self.publish_assignments(&groups);
-        self.report_leaders_of(groups);
     }
 
     fn on_tables_dropped(&mut self, groups: &[GroupId]) {

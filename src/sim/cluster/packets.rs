@@ -9,7 +9,6 @@ use crate::sim::cluster::event::{ClusterEvent, ConnectionEvent, Event};
 
 use crate::driver::DriverInput;
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
-use crate::model::lease::GrantDecision;
 use crate::node::{Node, NodeOutput};
 use crate::sim::scenario::Process;
 
@@ -195,10 +194,6 @@ impl Cluster {
             }
             NodeOutput::Offered(offer) => self.ctx.emit(ClusterEvent::OfferReceived(index, offer)),
             NodeOutput::Answered(answer) => {
-                if answer.decision == GrantDecision::Accepted {
-                    self.catalog
-                        .set_leader(answer.group, self.nodes[index].name.clone());
-                }
                 self.ctx.emit(ClusterEvent::OfferAnswered(index, answer));
             }
             NodeOutput::Stop(stop) => self.ctx.emit(ClusterEvent::StopRequested(stop)),

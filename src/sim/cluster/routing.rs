@@ -10,8 +10,7 @@ use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
-use crate::model::lease::{LeaderReport, LeaseGranted, Prepare};
-use crate::model::row::Row;
+use crate::model::lease::LeaseGranted;
 use crate::model::tracker::route;
 use crate::node::replica::{self, DelayedInputs};
 use crate::records::watch::LeaseEvent;
@@ -36,8 +35,7 @@ impl Cluster {
                 DriverOutput::Topology(topology) => {
                     self.ctx.emit(ClusterEvent::Topology(index, topology))
                 }
-                DriverOutput::NodeDown(node) => self.report_leaders_after_election(&node.name),
-                DriverOutput::NodeUp(_) => {}
+                DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
                 DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
                 DriverOutput::Disconnected(node, reason) => {
                     self.ctx.emit(ClusterEvent::Disconnected(node, reason))
@@ -65,10 +63,10 @@ impl Cluster {
                 driver.send_request(&mut self.ctx, &mut self.network, id, request);
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
-            Output::Prepare(id, prepare) => self.prepare_node(index, id, prepare),
+            // The node has no connection.
+            Output::Prepare(..) => {}
             Output::Event(event) => {
                 if matches!(event, DriverEvent::Active { .. }) {
-                    self.report_leaders();
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
                         self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
@@ -79,47 +77,18 @@ impl Cluster {
         }
     }
 
-    /// Offers leases to a node that watches the store.
+    /// Offers leases to a node, each in a message of its own, if the node is up and watches the store.
     fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
-        let with_leader = |offer: LeaseGranted| replica::Input::Offered {
-            leader: self.leader(offer.group),
-            offer,
-        };
-        let inputs: Vec<_> = offers.into_iter().map(with_leader).collect();
-        match self.ctx.scenario.rules().hands_over_leases {
-            true => self.send_to_node(driver, id, inputs),
-            false => {
-                (inputs.into_iter()).for_each(|input| self.send_to_node(driver, id, vec![input]))
-            }
-        }
-    }
-
-    /// Prepares a node that watches the store. It can't catch up with a group that elects a leader after a failure.
-    fn prepare_node(&mut self, driver: usize, id: NodeId, prepare: Prepare) {
-        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
-        let is_electing = |node: &NodeProcess| {
-            node.leaving_since.is_none()
-                && node
-                    .away_since()
-                    .is_some_and(|since| self.ctx.now < since + election)
-        };
-        let has_elections = self.nodes.iter().any(is_electing);
-        let leases = (prepare.leases.iter())
-            .filter(|lease| !has_elections || self.leader(lease.group).is_some());
-        let leases: Arc<[_]> = leases.copied().collect();
-        if !leases.is_empty() {
-            let input = replica::Input::Prepare(Prepare { leases, ..prepare });
-            self.send_to_node(driver, id, vec![input]);
-        }
-    }
-
-    /// Sends one message from a driver to a node, if that is up and watches the store.
-    fn send_to_node(&mut self, driver: usize, id: NodeId, inputs: Vec<replica::Input>) {
         let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
-        if let Some(index) = self.nodes.iter().position(is_receiver) {
-            let (from, to) = (Process::Driver(driver), Process::Node(index));
-            let event = Event::Node { index, id, inputs };
-            self.network.send(&mut self.ctx, from, to, event);
+        let Some(index) = self.nodes.iter().position(is_receiver) else {
+            return;
+        };
+        let (from, to) = (Process::Driver(driver), Process::Node(index));
+        for offer in offers {
+            let leader = self.leader(offer.group);
+            let inputs = vec![replica::Input::Offered { offer, leader }];
+            self.network
+                .send(&mut self.ctx, from, to, Event::Node { index, id, inputs });
         }
     }
 
@@ -163,10 +132,6 @@ impl Cluster {
                         .emit(ClusterEvent::OfferAnswered(index, answer.clone()));
                     answers.push(answer);
                 }
-                replica::Output::Ready(ready) => {
-                    self.ctx.emit(ClusterEvent::Ready(ready.clone()));
-                    self.send_to_active_drivers(index, Input::Ready(ready));
-                }
                 replica::Output::Stop(stop) => {
                     self.ctx.emit(ClusterEvent::StopRequested(stop.clone()));
                     self.send_to_active_drivers(index, Input::StopProlongation(stop));
@@ -188,36 +153,6 @@ impl Cluster {
         for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
             self.ctx
                 .schedule(now + delay, Event::Node { index, id, inputs });
-        }
-    }
-
-    /// Lets a node that watches the store report Done, and stop if it has left. Sets its timer if a lease expires before the
-    /// next safe time.
-    pub(super) fn finish_expired(&mut self, index: usize) {
-        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
-        let is_running = self.ctx.scenario.rules().hands_over_leases && !node.is_paused();
-        let (id, clock) = (node.id(), node.clock.micros(now));
-        let (Some(id), Some((replica, physical))) = (id.filter(|_| is_running), node.watching(now))
-        else {
-            return;
-        };
-        let done_until = replica.finish_expired(physical);
-        let (has_left, next) = (replica.has_left(physical), replica.next_expiration());
-        let delay = next.map(|it| (it.ceiling_ms() * MICROS_PER_MILLI).saturating_sub(clock));
-        let max_delay = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
-        if let Some(at) = delay
-            .filter(|delay| *delay < max_delay)
-            .map(|delay| now + delay)
-            && std::mem::replace(&mut node.timer_at, at) != at
-        {
-            self.ctx.schedule(at, Event::Expiration { index, id });
-        }
-        if let Some(until) = done_until {
-            self.ctx.emit(ClusterEvent::Done(index, id, until));
-            self.send_node_report(index);
-        }
-        if has_left {
-            self.stop_node(index);
         }
     }
 
@@ -298,20 +233,6 @@ impl Cluster {
         for index in 0..self.nodes.len() {
             self.stream_to_node(index, batch.clone());
         }
-
-        // A prepared successor takes the leadership with the lease.
-        for change in batch.update.changes.iter() {
-            if let (Some(old), Some(new)) = (&change.old, &change.new)
-                && new.accepted
-                && new.start != old.start
-                && self.catalog.contains(new.group)
-            {
-                self.catalog.set_leader(new.group, new.holder_name.clone());
-            }
-        }
-        let leases = (batch.update.changes.iter()).filter_map(|change| change.new.as_ref());
-        let denied = leases.filter(|lease| !lease.prolongable);
-        self.report_leaders_of(denied.map(|lease| lease.group).collect());
     }
 
     /// Checks the membership of all nodes, and sends progress to those that watch the store.
@@ -319,7 +240,6 @@ impl Cluster {
         let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
         self.check_membership();
-        (0..self.nodes.len()).for_each(|index| self.finish_expired(index));
         self.finish_removals();
         let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
         let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
@@ -372,53 +292,5 @@ impl Cluster {
         };
         let elects_any = self.ctx.scenario.rules().elects_any_replica;
         (self.catalog).leader(group, self.ctx.now, election, elects_any, away_since)
-    }
-
-    /// Leaders report all groups that need a new lease: those without a lease, and those whose lease is not
-    /// prolonged.
-    pub(super) fn report_leaders(&mut self) {
-        let latest = self.store.latest();
-        let batch = latest.map(|latest| &latest.update.batch);
-        let is_prolonged = |row: &&Row| {
-            let node = batch.map(|batch| batch.dictionary().node(row.holder()));
-            row.is_prolongable()
-                && node.is_some_and(|(id, name)| self.topology().id_of(name) == Some(id))
-        };
-        let rows = batch.into_iter().flat_map(|batch| batch.rows());
-        let mut prolonged = rows.filter(is_prolonged).map(Row::group).peekable();
-        let needs_lease = |group: &GroupId| {
-            while prolonged.next_if(|next| next < group).is_some() {}
-            prolonged.peek() != Some(group)
-        };
-        let groups = self.catalog.groups().filter(needs_lease).collect();
-        self.report_leaders_of(groups);
-    }
-
-    /// The nodes that watch the store report to the active drivers which of these groups they lead.
-    pub(super) fn report_leaders_of(&mut self, groups: Vec<GroupId>) {
-        if groups.is_empty() || !self.ctx.scenario.rules().knows_leaders {
-            return;
-        }
-        let mut led = vec![Vec::new(); self.nodes.len()];
-        for group in groups {
-            let leader = self.leader(group);
-            if let Some(index) = leader.and_then(|name| node_index(&self.nodes, &name)) {
-                led[index].push(group);
-            }
-        }
-        for (index, groups) in led.into_iter().enumerate() {
-            let node = &self.nodes[index];
-            let member = self.topology.id_of(&node.name);
-            if let Some(id) = member.filter(|id| node.id() == Some(*id))
-                && !groups.is_empty()
-                && !node.is_paused()
-            {
-                let report = LeaderReport {
-                    node: id,
-                    groups: groups.into(),
-                };
-                self.send_to_active_drivers(index, Input::Leaders(report));
-            }
-        }
     }
 }

@@ -273,7 +273,7 @@ impl Scenario {
             self.clocks.drift_ppm,
             0..=MAX_PPM.unsigned_abs(),
         )?;
-        self.exchange.validate(&self.cluster)?;
+        self.exchange.validate()?;
         self.load.validate()?;
         let balance = self.balance.validate();
         balance.map_err(|reason| ScenarioError(format!("balance: {reason}")))?;

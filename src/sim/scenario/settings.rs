@@ -390,8 +390,6 @@ impl NetworkSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Exchange {
-    /// The first nodes, up to this number, run the code of `leasehold node`. The others watch the store.
-    pub nodes: u32,
     /// Compression of packets to other hosts.
     pub compression: CompressionLevel,
     /// A packet is sent when this number of rows is pending; −1 leaves it to the writer.
@@ -412,7 +410,6 @@ impl Default for Exchange {
     fn default() -> Self {
         let batching = BatchingConfig::default();
         Self {
-            nodes: 0,
             compression: batching.compression,
             min_rows: batching.min_rows,
             min_bytes: batching.min_bytes,
@@ -436,10 +433,9 @@ impl Exchange {
         }
     }
 
-    pub(super) fn validate(&self, shape: &ClusterShape) -> Result<(), ScenarioError> {
+    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
         let batching = self.batching_config().validate();
         batching.map_err(|reason| ScenarioError(format!("exchange.{reason}")))?;
-        check_range("exchange.nodes", self.nodes, 0..=shape.nodes)?;
         let max_version = SUPPORTED_VERSIONS.max;
         check_range("exchange.max_version", self.max_version, 0..=max_version)?;
         check_range(

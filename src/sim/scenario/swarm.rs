@@ -108,7 +108,7 @@ impl Swarm {
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
         match (self.draws("detection"), self.draws("network-delay")) {
-            (true, true) if scenario.exchange.nodes > 0 => {
+            (true, true) if !scenario.model.rules().nodes_watch_store => {
                 *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms)
             }
             (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
@@ -540,7 +540,7 @@ mod tests {
     fn each_action_is_drawn_by_a_part_of_the_seeds_with_all_its_settings() {
         let swarm = swarm();
         let mut with_watchers = swarm.clone();
-        with_watchers.exchange.nodes = 0;
+        with_watchers.model = crate::catalog::rules::Model::Ignite3;
         let drawn: Vec<_> = (0..500)
             .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
             .collect();

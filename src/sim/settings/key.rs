@@ -49,7 +49,6 @@ pub const KEYS: &[Key] = &[
     key("clock-skew",            Millis,      Never,          "clocks",   &["max_offset_ms"]),
     key("clock-bound",           Millis,      WithOperations, "clocks",   &["bound_ms"]),
     key("clock-drift",           Number,      Never,          "clocks",   &["drift_ppm"]),
-    key("exchange-nodes",        Number,      WithOperations, "exchange", &["nodes"]),
     key("exchange-compression",  Plain,       Never,          "exchange", &["compression"]),
     key("exchange-min-rows",     Number,      Never,          "exchange", &["min_rows"]),
     key("exchange-min-bytes",    Size,        Never,          "exchange", &["min_bytes"]),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::catalog::rules::Model;
 use crate::model::timings::SHORT_LEASE_MS;
 use crate::sim::scenario::{Scenario, ScenarioError};
 use crate::sim::settings::key::{KEYS, Key};
@@ -127,9 +126,6 @@ impl Settings {
         if let Some(swarm) = &mut scenario.swarm {
             let names = KEYS.iter().map(|key| key.name);
             swarm.fixed = names.filter(|name| !self.is_assumed(name)).collect();
-            if self.is_assumed("exchange-nodes") && model == Model::Leasehold {
-                scenario.exchange.nodes = scenario.cluster.nodes;
-            }
         }
         Ok(scenario)
     }
@@ -149,19 +145,13 @@ impl Settings {
         let rules = scenario.rules();
         let Scenario {
             cluster,
-            exchange,
             timings,
             failures,
             network,
             ..
         } = scenario;
-        for (name, value) in [
-            ("replicas", &mut cluster.replicas),
-            ("exchange-nodes", &mut exchange.nodes),
-        ] {
-            if self.origin(name) < self.origin("nodes") {
-                *value = cluster.nodes.min(*value);
-            }
+        if self.origin("replicas") < self.origin("nodes") {
+            cluster.replicas = cluster.replicas.min(cluster.nodes);
         }
         if rules.shares_zone_leases
             && cluster.zones > 0

@@ -3,7 +3,7 @@
 use leasehold::internals::sim::check::Invariant;
 
 use crate::recorded_run::{
-    CLUSTER, run_scenario, run_unchecked, run_with_operation, run_with_packets,
+    CLUSTER, run_scenario, run_unchecked, run_with_operation, run_with_operations,
 };
 
 #[test]
@@ -51,7 +51,7 @@ fn checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew() {
 /// The checker would find two servers.
 #[test]
 fn frozen_node_that_is_cut_off_does_not_serve_expired_leases() {
-    let run = run_with_packets(&[
+    let run = run_with_operations(&[
         "at = '30s'\ndo = 'freeze-node'\nnode = 'node1'\nfor = '10s'",
         "at = '30s'\ndo = 'partition'\nfrom = 'node1'\nfor = '20s'",
     ]);
@@ -61,7 +61,7 @@ fn frozen_node_that_is_cut_off_does_not_serve_expired_leases() {
 #[test]
 fn step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval() {
     for step in ["1h", "-1h", "3s"] {
-        let run = run_with_packets(&[&format!(
+        let run = run_with_operations(&[&format!(
             "at = '30s 10ms'\ndo = 'wrong-clock'\ntarget = 'node1'\nstep = '{step}'\nfor = '10s'"
         )]);
         run.assert_no_elections_after(30.0);
@@ -71,7 +71,7 @@ fn step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval() {
 
 #[test]
 fn drift_is_safe_up_to_its_bound_only() {
-    let text = |ppm| format!("{CLUSTER}[exchange]\nnodes = 3\n[clocks]\nclock-drift = {ppm}");
+    let text = |ppm| format!("{CLUSTER}[clocks]\nclock-drift = {ppm}");
     run_scenario(&text(500));
     assert_eq!(
         run_unchecked(&text(2_000))

@@ -3,7 +3,7 @@
 use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations, run_with_packets};
+use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
 
 fn crash_count(run: &RecordedRun) -> usize {
     run.count(|event| matches!(event, ClusterEvent::DriverDown(_)))
@@ -69,7 +69,7 @@ fn paused_driver_steps_down_after_it_was_replaced() {
 /// Meanwhile no driver can renew, so the expired leases are no violation.
 #[test]
 fn standby_that_reaches_no_node_takes_over_when_it_does_again() {
-    let run = run_with_packets(&[
+    let run = run_with_operations(&[
         "at = '5s'\ndo = 'partition'\nfrom = 'driver2'\nto = 'nodes'\nfor = '45s'",
         "at = '10s'\ndo = 'block-batches'\ntarget = 'driver1'\nfor = '50s'",
     ]);

@@ -1,4 +1,4 @@
-//! Planned moves, even shares, and nodes that come and go, in simulated clusters with both kinds of nodes.
+//! Planned moves, even shares, and nodes that come and go.
 
 use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::outages::OutageCause;
@@ -8,16 +8,14 @@ use leasehold::internals::sim::scenario::{Action, Scenario};
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with};
 
-/// Runs 300 groups for three minutes: with nodes that watch the store, and with nodes that get packets.
-fn run(nodes: u32, settings: &str, operations: &[&str]) -> [RecordedRun; 2] {
+/// Runs 300 groups for three minutes.
+fn simulate(nodes: u32, settings: &str, operations: &[&str]) -> RecordedRun {
     let operations: Vec<_> = operations.iter().map(|it| format!("{{ {it} }}")).collect();
-    [0, nodes].map(|connected| {
-        run_scenario(&format!(
-            "duration = '3m'\nnodes = {nodes}\ntables = 12\ndrivers = 2\nexchange-nodes = {connected}\n{settings}\n\
+    run_scenario(&format!(
+        "duration = '3m'\nnodes = {nodes}\ntables = 12\ndrivers = 2\n{settings}\n\
              operation = [{}]",
-            operations.join(", ")
-        ))
-    })
+        operations.join(", ")
+    ))
 }
 
 fn shares<const N: usize>(run: &RecordedRun, at: f64) -> [usize; N] {
@@ -43,18 +41,17 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
         "do = 'remove-node', node = 'node2'",
         "do = 'add-node', node = 'node4'",
     ] {
-        for run in run(
+        let run = simulate(
             3,
             "clock-skew = '400ms'",
             &[&format!("at = '20300ms', {operation}")],
-        ) {
-            assert!(
-                (1..=30).contains(&longest_gap_ms(&run)),
-                "{operation}: {}",
-                longest_gap_ms(&run)
-            );
-            assert_eq!(outages(&run), 0, "{operation}");
-        }
+        );
+        assert!(
+            (1..=30).contains(&longest_gap_ms(&run)),
+            "{operation}: {}",
+            longest_gap_ms(&run)
+        );
+        assert_eq!(outages(&run), 0, "{operation}");
     }
 }
 
@@ -88,40 +85,36 @@ fn a_running_request_delays_the_handover_until_the_skew_has_passed() {
         "at = '20s', do = 'long-requests', node = 'node2', for = '20s'",
         "at = '21s', do = 'drain-node', node = 'node2'",
     ];
-    for run in run(3, "", &operations) {
-        assert!((500..600).contains(&longest_gap_ms(&run)));
-    }
+    let run = simulate(3, "", &operations);
+    assert!((500..600).contains(&longest_gap_ms(&run)));
 }
 
 #[test]
 fn shares_are_even_at_the_start_after_a_crash_and_after_the_return() {
-    for run in run(
+    let run = simulate(
         3,
         "",
         &["at = '20s', do = 'restart-node', node = 'node2', down = '20s'"],
-    ) {
-        assert_eq!(shares(&run, 19.0), [100, 100, 100]);
-        assert_eq!(shares(&run, 95.0), [150, 0, 150]);
-        assert_eq!(shares(&run, 110.0), [100, 100, 100]);
-        assert_eq!(run.result.measures.moved_leases, 100);
-        for table in run.leases().chunks(25) {
-            let returned = table.iter().filter(|it| &*it.holder_name == "node2");
-            assert!((5..=12).contains(&returned.count()));
-        }
+    );
+    assert_eq!(shares(&run, 19.0), [100, 100, 100]);
+    assert_eq!(shares(&run, 95.0), [150, 0, 150]);
+    assert_eq!(shares(&run, 110.0), [100, 100, 100]);
+    assert_eq!(run.result.measures.moved_leases, 100);
+    for table in run.leases().chunks(25) {
+        let returned = table.iter().filter(|it| &*it.holder_name == "node2");
+        assert!((5..=12).contains(&returned.count()));
     }
 }
 
 #[test]
 fn a_quiet_cluster_moves_nothing_and_a_flapping_node_gets_few_leases() {
-    for run in run(3, "", &[]) {
-        assert_eq!(run.result.measures.moved_leases, 0);
-    }
+    let run = simulate(3, "", &[]);
+    assert_eq!(run.result.measures.moved_leases, 0);
     for (action, max_moved) in [("restart-node", 0), ("stop-node", 100)] {
         let operation =
             format!("at = '10s', every = '20s', do = '{action}', node = 'node2', down = '1s'");
-        for run in run(3, "", &[&operation]) {
-            assert!(run.result.measures.moved_leases <= max_moved, "{action}");
-        }
+        let run = simulate(3, "", &[&operation]);
+        assert!(run.result.measures.moved_leases <= max_moved, "{action}");
     }
 }
 
@@ -134,10 +127,9 @@ fn a_drain_survives_a_takeover_and_a_restart_until_it_is_resumed() {
         "at = '50s', do = 'restart-driver'",
         "at = '100s', do = 'resume-node', node = 'node1'",
     ];
-    for run in run(3, "", &operations) {
-        assert_eq!(shares(&run, 99.0), [0, 150, 150]);
-        assert_eq!(shares(&run, 110.0), [100, 100, 100]);
-    }
+    let run = simulate(3, "", &operations);
+    assert_eq!(shares(&run, 99.0), [0, 150, 150]);
+    assert_eq!(shares(&run, 110.0), [100, 100, 100]);
 }
 
 #[test]
@@ -148,37 +140,35 @@ fn replicas_follow_added_and_removed_nodes_even_if_each_group_has_one() {
         "at = '60s', do = 'crash-node', node = 'node2'",
         "at = '70s', do = 'remove-node', node = 'node2'",
     ];
-    for run in run(2, "replicas = 1", &operations) {
-        assert!(
-            shares::<3>(&run, 39.0)
-                .iter()
-                .all(|it| (70..130).contains(it))
-        );
-        let [removed, second, third] = shares(&run, 59.0);
-        assert_eq!((removed, second + third), (0, 300));
-        assert_eq!(
-            run.count(|it| matches!(it, ClusterEvent::MemberState(_, MemberState::Removed))),
-            1
-        );
-        let refusal = run.result.measures.first_refusal.as_deref().unwrap();
-        assert!(
-            refusal.contains(&format!("without node2, {second} partitions")),
-            "{refusal}"
-        );
-    }
+    let run = simulate(2, "replicas = 1", &operations);
+    assert!(
+        shares::<3>(&run, 39.0)
+            .iter()
+            .all(|it| (70..130).contains(it))
+    );
+    let [removed, second, third] = shares(&run, 59.0);
+    assert_eq!((removed, second + third), (0, 300));
+    assert_eq!(
+        run.count(|it| matches!(it, ClusterEvent::MemberState(_, MemberState::Removed))),
+        1
+    );
+    let refusal = run.result.measures.first_refusal.as_deref().unwrap();
+    assert!(
+        refusal.contains(&format!("without node2, {second} partitions")),
+        "{refusal}"
+    );
 }
 
 #[test]
 fn with_leases_of_500_ms_a_crash_costs_less_than_a_second() {
     let settings = "lease-interval = '500ms'\nmax-skew = '20ms'";
     for at in (20_000..20_250).step_by(125) {
-        for run in run(
+        let run = simulate(
             3,
             settings,
             &[&format!("at = '{at}ms', do = 'crash-node', node = 'node2'")],
-        ) {
-            assert!((250..1_000).contains(&longest_gap_ms(&run)));
-            assert_eq!(run.result.measures.expiries, 0);
-        }
+        );
+        assert!((250..1_000).contains(&longest_gap_ms(&run)));
+        assert_eq!(run.result.measures.expiries, 0);
     }
 }

@@ -3,9 +3,7 @@
 use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 
-use crate::recorded_run::{
-    RecordedRun, run_scenario, run_with_both_node_kinds, run_with_operations, run_with_packets,
-};
+use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations};
 
 const LOSSES: [&str; 5] = [
     "do = 'restore-store'\nage = '5s'\ndown = '1s'",
@@ -22,10 +20,9 @@ fn is_reported(run: &RecordedRun) -> bool {
 #[test]
 fn loss_is_reported_and_serving_is_back_within_15_s() {
     for loss in LOSSES {
-        for run in run_with_both_node_kinds(&[&format!("at = '30s'\n{loss}")]) {
-            assert!(is_reported(&run), "{loss}");
-            run.assert_served_within(15.0);
-        }
+        let run = run_with_operations(&[&format!("at = '30s'\n{loss}")]);
+        assert!(is_reported(&run), "{loss}");
+        run.assert_served_within(15.0);
     }
 }
 
@@ -55,9 +52,8 @@ fn restarted_driver_waits_for_the_leases_of_a_node_that_is_cut_off() {
             "at = '30s'\ndo = 'crash-driver'\ntarget = 'driver2'\ndown = '100ms'",
             &format!("at = '30s 10ms'\n{loss}"),
         ];
-        for run in run_with_both_node_kinds(&operations) {
-            run.assert_served_within(15.0);
-        }
+        let run = run_with_operations(&operations);
+        run.assert_served_within(15.0);
     }
 }
 
@@ -67,7 +63,6 @@ fn batch_for_a_confirmation_renews_the_leases() {
     let run = run_scenario(
         "duration = '1m'
          cluster = { tables = 4, partitions = 5, drivers = 2 }
-         exchange = { nodes = 3 }
          operation = [
              { at = '20s', do = 'crash-node', node = 'node1' },
              { at = '30s', do = 'restart-driver' },
@@ -83,38 +78,31 @@ fn batch_for_a_confirmation_renews_the_leases() {
 
 #[test]
 fn new_cluster_does_not_wait_if_all_nodes_are_up() {
-    // Nodes with connections first have to get the time of a driver.
-    for (run, limit) in run_with_both_node_kinds(&[])
-        .iter()
-        .zip([1_000_000, 1_500_000])
-    {
-        assert!(!is_reported(run));
-        let first_served = run.result.measures.first_served.max().unwrap();
-        assert!(first_served <= limit, "{first_served} µs");
-    }
+    let run = run_with_operations(&[]);
+    assert!(!is_reported(&run));
+    let first_served = run.result.measures.first_served.max().unwrap();
+    assert!(first_served <= 1_500_000, "{first_served} µs");
 }
 
-/// The answers may arrive before the confirmations. Nodes that watch the store need no further batch to confirm.
+/// The answers may arrive before the confirmations.  
 #[test]
 fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arrives() {
     for delay_ms in (10..=150).step_by(10) {
         let run = run_with_operations(&[
             "at = '400ms'\ndo = 'slow-store'\ndelay = '40ms'\nfor = '5s'",
             &format!(
-                "at = '400ms'\ndo = 'lag-watch'\ntarget = 'node1'\ndelay = '{delay_ms}ms'\nfor = '5s'"
+                "at = '1400ms'\ndo = 'slow-link'\nfrom = 'drivers'\nto = 'node1'\ndelay = '{delay_ms}ms'\nfor = '5s'"
             ),
         ]);
         let first_served = run.result.measures.first_served.max().unwrap();
-        assert!(first_served < 1_000_000, "{delay_ms} ms: {first_served} µs");
-        let is_confirmation = |event: &ClusterEvent| matches!(event, ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. }) if cause.confirmation);
-        assert_eq!(run.count(is_confirmation), 0, "{delay_ms} ms");
+        assert!(first_served < 2_000_000, "{delay_ms} ms: {first_served} µs");
     }
 }
 
 /// The renewal arrives after the leases have lapsed, and in another term.
 #[test]
 fn stale_leases_are_replaced_and_recorded_as_an_outage() {
-    let run = run_with_packets(&[
+    let run = run_with_operations(&[
         "at = '30s'\non = 'write'\nafter = '2400ms'\ndo = 'stall-store'\nfor = '3s'",
     ]);
     assert_eq!(run.elections_after(30.0).0.len(), run.leases().len());

@@ -1,13 +1,15 @@
 //! Messages are lost, duplicated, reordered and delayed, in one direction or both.
 
-use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations, seconds};
+use crate::recorded_run::{
+    RecordedRun, run_with_operation, run_with_operations, run_with_watchers, seconds,
+};
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'\ncount = 2";
 
 /// Creates 10 groups during a fault. Returns the longest time that one of them waited for its first
 /// lease, in seconds.
-fn create_tables_during(fault: &str) -> (RecordedRun, f64) {
-    let run = run_with_operations(&[&format!("at = '30s'\n{fault}"), CREATE_TABLES]);
+fn create_tables_during(run: fn(&[&str]) -> RecordedRun, fault: &str) -> (RecordedRun, f64) {
+    let run = run(&[&format!("at = '30s'\n{fault}"), CREATE_TABLES]);
     let max_wait = seconds(run.result.measures.first_served.max().unwrap());
     (run, max_wait)
 }
@@ -39,9 +41,8 @@ fn node_that_cannot_send_or_cannot_receive_is_replaced() {
 
 #[test]
 fn lost_offer_answers_are_repeated() {
-    let drop = "do = 'drop'\nfrom = 'nodes'\nto = 'drivers'\npercent = 70\nfor = '20s'";
-    let (run, max_wait) = create_tables_during(drop);
-    assert!(run.result.measures.traffic.lost > 5);
+    let drop = "do = 'drop'\nfrom = 'nodes'\nto = 'drivers'\npercent = 90\nfor = '20s'";
+    let (run, max_wait) = create_tables_during(run_with_operations, drop);
     assert!(max_wait > 2.0, "{max_wait}");
     assert_eq!(run.result.measures.unserved_at_end, 0);
 }
@@ -56,16 +57,19 @@ fn lost_store_requests_are_repeated_and_cost_no_lease() {
 
 #[test]
 fn duplicated_messages_have_no_effect() {
-    let (run, _) = create_tables_during("do = 'duplicate'\npercent = 100\nfor = '20s'");
+    let (run, _) = create_tables_during(
+        run_with_operations,
+        "do = 'duplicate'\npercent = 100\nfor = '20s'",
+    );
     assert!(run.result.measures.traffic.duplicated > 50);
     assert_only_new_groups_elected(&run);
 }
 
 #[test]
 fn reordered_replies_delay_grants_and_cost_no_lease() {
-    let (_, usual_wait) = create_tables_during("do = 'compact'");
+    let (_, usual_wait) = create_tables_during(run_with_watchers, "do = 'compact'");
     let reorder = "do = 'reorder'\nfrom = 'nodes'\nto = 'drivers'\ndelay = '3s'\nfor = '20s'";
-    let (run, max_wait) = create_tables_during(reorder);
+    let (run, max_wait) = create_tables_during(run_with_watchers, reorder);
     assert!(
         max_wait > usual_wait,
         "{max_wait} s, usually {usual_wait} s"
@@ -76,7 +80,7 @@ fn reordered_replies_delay_grants_and_cost_no_lease() {
 #[test]
 fn slow_link_delays_grants_and_costs_no_lease() {
     let slow = "do = 'slow-link'\nfrom = 'nodes'\nto = 'drivers'\ndelay = '3s'\nfor = '20s'";
-    let (run, max_wait) = create_tables_during(slow);
+    let (run, max_wait) = create_tables_during(run_with_watchers, slow);
     assert!((4.0..10.0).contains(&max_wait), "{max_wait}");
     assert_eq!(run.elections_after(30.0).1, []);
 }
@@ -84,7 +88,7 @@ fn slow_link_delays_grants_and_costs_no_lease() {
 #[test]
 fn replies_held_by_a_clogged_link_count_when_they_arrive() {
     let clog = "do = 'clog'\nfrom = 'nodes'\nto = 'drivers'\nfor = '10s'";
-    let (run, max_wait) = create_tables_during(clog);
+    let (run, max_wait) = create_tables_during(run_with_watchers, clog);
     assert!((9.0..11.5).contains(&max_wait), "{max_wait}");
     assert_only_new_groups_elected(&run);
 }

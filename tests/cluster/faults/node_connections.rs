@@ -10,13 +10,8 @@ use leasehold::internals::sim::cluster::event::ClusterEvent;
 use leasehold::internals::sim::scenario::Scenario;
 
 use crate::recorded_run::{
-    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_packets,
+    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations,
 };
-
-/// Runs [`CLUSTER`] with an operation after 30 s. All nodes get their leases in packets.
-fn run_with_connections(operation: &str) -> RecordedRun {
-    run_with_packets(&[&format!("at = '30s'\n{operation}")])
-}
 
 fn protocol_errors(run: &RecordedRun) -> usize {
     run.count(|event| {
@@ -29,29 +24,28 @@ fn protocol_errors(run: &RecordedRun) -> usize {
 
 #[test]
 fn corrupted_packets_are_detected_and_the_node_reconnects() {
-    let run = run_with_connections("do = 'corrupt-packets'\npercent = 10\nfor = '20s'");
+    let run = run_with_operation("do = 'corrupt-packets'\npercent = 10\nfor = '20s'");
     let errors = protocol_errors(&run);
     assert!(errors > 20, "{errors}");
     run.assert_recovered(3.5);
-    assert_eq!(protocol_errors(&run_with_connections("do = 'compact'")), 0);
+    assert_eq!(protocol_errors(&run_with_operation("do = 'compact'")), 0);
 }
 
 #[test]
 fn leases_of_a_stopped_node_move_as_soon_as_they_expire() {
     let stop = "do = 'stop-node'\nnode = 'node1'\ndown = '1s'";
-    for run in [run_with_connections(stop), run_with_operation(stop)] {
-        let (elected, _) = run.assert_only_node1_expired();
-        assert!(elected.iter().all(|lease| *lease.holder_name != *"node1"));
-        run.assert_recovered(2.5);
-    }
+    let run = run_with_operation(stop);
+    let (elected, _) = run.assert_only_node1_expired();
+    assert!(elected.iter().all(|lease| *lease.holder_name != *"node1"));
+    run.assert_recovered(2.5);
 }
 
 #[test]
 fn short_connection_loss_costs_no_lease_and_long_loss_times_out_on_both_sides() {
     let short = "do = 'cut'\nfrom = 'drivers'\nto = 'node1'\nfor = '1500ms'";
-    run_with_connections(short).assert_no_elections_after(30.0);
+    run_with_operation(short).assert_no_elections_after(30.0);
     let long = "do = 'partition'\nfrom = 'drivers'\nto = 'node1'\nfor = '15s'";
-    let timeouts = run_with_connections(long).count(|event| {
+    let timeouts = run_with_operation(long).count(|event| {
         matches!(
             event,
             ClusterEvent::Disconnected(_, CloseReason::IdleTimeout(_))
@@ -64,7 +58,7 @@ fn short_connection_loss_costs_no_lease_and_long_loss_times_out_on_both_sides() 
 fn upgraded_drivers_offer_the_packet_versions_of_their_release_at_once() {
     let text = CLUSTER.replace("drivers = 2", "drivers = 2\nexchange-version = 0");
     let scenario = Scenario::parse(&format!(
-        "{text}[exchange]\nnodes = 3\n\
+        "{text}\
          [[operation]]\nat = '10s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n"
     ));
     let store = MemoryStore::new_crashable().unwrap();
@@ -83,7 +77,7 @@ fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
     let text = CLUSTER.replace("drivers = 2", "drivers = 2\nexchange-version = 0");
     let text = text.replace("1m", "3m");
     let run = run_scenario(&format!(
-        "{text}[exchange]\nnodes = 3\n\
+        "{text}\
          [[operation]]\nat = '30s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n\
          [[operation]]\nat = '90s'\ndo = 'upgrade'\nversion = 0\ndown = '300ms'\n"
     ));
@@ -96,7 +90,7 @@ fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
 fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
     for seed in 0..20 {
         let run = run_scenario(&format!(
-            "seed = {seed}\n{CLUSTER}[exchange]\nnodes = 3\n\
+            "seed = {seed}\n{CLUSTER}\
              [[operation]]\nat = '0s'\ndo = 'corrupt-packets'\npercent = 30\nfor = '5s'\n"
         ));
         assert_eq!(run.result.measures.unserved_at_end, 0, "seed {seed}");
@@ -112,7 +106,6 @@ fn node_that_only_one_driver_has_lost_is_not_taken_for_reliable() {
          nodes = 2
          replicas = 2
          drivers = 2
-         exchange-nodes = 2
          detection = '155ms'
          operation = [
            { at = '10s', do = 'corrupt-packets', from = 'driver1', to = 'node2', for = '20s', percent = 10 },

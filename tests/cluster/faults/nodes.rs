@@ -2,7 +2,9 @@
 
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
+use crate::recorded_run::{
+    RecordedRun, run_with_operation, run_with_operations, run_with_watchers,
+};
 
 /// Longest time without a lease after the loss of a leaseholder, seconds: the old lease expires, and a
 /// new one is granted and accepted. The first candidate may decline.
@@ -77,23 +79,23 @@ fn leases_of_a_paused_node_move_to_other_nodes() {
 #[test]
 fn slow_node_keeps_its_leases_and_accepts_new_ones_late() {
     let create = "at = '31s'\ndo = 'create-tables'\ncount = 4";
-    let slow = "at = '30s'\ndo = 'slow-node'\nnode = 'node1'\nfor = '20s'\ndelay = '2s'";
+    let slow = "at = '30s'\ndo = 'slow-node'\nnode = 'node1'\nfor = '20s'\ndelay = '700ms'";
     let usual = run_with_operations(&[create]);
     let slowed = run_with_operations(&[slow, create]);
     let (_, expired) = slowed.elections_after(30.0);
     assert_eq!(expired, []);
     let max_wait = |run: &RecordedRun| run.result.measures.first_served.max().unwrap();
     assert!(
-        max_wait(&slowed) > max_wait(&usual) + 3_000_000,
-        "the offer and the reply are each 2 s late"
+        max_wait(&slowed) > max_wait(&usual) + 1_050_000,
+        "the offer and the reply are each 700 ms late"
     );
 }
 
 #[test]
 fn node_that_leaves_the_topology_loses_its_leases_only_when_they_expire() {
-    let short = run_with_operation("do = 'leave-node'\nnode = 'node1'\nfor = '1s'");
+    let short = run_with_watchers(&["at = '30s'\ndo = 'leave-node'\nnode = 'node1'\nfor = '1s'"]);
     short.assert_no_elections_after(30.0);
-    let long = run_with_operation("do = 'leave-node'\nnode = 'node1'\nfor = '10s'");
+    let long = run_with_watchers(&["at = '30s'\ndo = 'leave-node'\nnode = 'node1'\nfor = '10s'"]);
     assert_eq!(start_count(&long, "node1"), 0, "it keeps its id");
     let (elected, expired) = long.assert_only_node1_expired();
     assert_eq!(elected.len(), expired.len());

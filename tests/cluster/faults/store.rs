@@ -5,7 +5,7 @@ use leasehold::internals::model::tracker::tracker_events;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{
-    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations,
+    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations, run_with_watchers,
 };
 
 /// Asserts that all 20 leases expired after 30 s and were granted again.
@@ -101,7 +101,7 @@ fn resync_count(run: &RecordedRun) -> usize {
 #[test]
 fn lagging_watch_delays_tracker_events_and_costs_no_lease() {
     let lag = "at = '30s'\ndo = 'lag-watch'\ntarget = 'node1'\ndelay = '2s'\nfor = '10s'";
-    let run = run_with_operations(&[lag, CREATE_TABLES]);
+    let run = run_with_watchers(&[lag, CREATE_TABLES]);
     assert!(max_tracker_delay(&run, 0) > max_tracker_delay(&run, 1) + 1.9);
     assert_eq!(run.elections_after(30.0).1, []);
 }
@@ -109,7 +109,7 @@ fn lagging_watch_delays_tracker_events_and_costs_no_lease() {
 #[test]
 fn interrupted_watch_resumes_at_its_revision() {
     let cut = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '10s'";
-    let run = run_with_operations(&[cut, CREATE_TABLES]);
+    let run = run_with_watchers(&[cut, CREATE_TABLES]);
     assert!(max_tracker_delay(&run, 0) > 8.9);
     assert!(max_tracker_delay(&run, 1) < 8.9);
     assert_eq!(resync_count(&run), 0);
@@ -117,14 +117,14 @@ fn interrupted_watch_resumes_at_its_revision() {
 
 #[test]
 fn watch_behind_a_compaction_rereads_the_leases() {
-    let run = run_with_operations(&[
+    let run = run_with_watchers(&[
         "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '10s'",
         CREATE_TABLES,
         "at = '39s'\ndo = 'compact'",
     ]);
     assert_eq!(resync_count(&run), 1);
     assert!(max_tracker_delay(&run, 0) > 8.9);
-    run.assert_only_node1_expired();
+    run.assert_served_within(10.0);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::exchange::packet::Version;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
-use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
 use crate::node::Node;
@@ -87,7 +86,6 @@ impl NodeProcess {
         clock: ProcessClock,
         scenario: &Scenario,
     ) -> Self {
-        let exchange = &scenario.exchange;
         let sign = if (scenario.seed ^ index as u64) & 1 == 0 {
             1
         } else {
@@ -106,9 +104,7 @@ impl NodeProcess {
             has_failed: false,
             timer_at: 0,
             mailbox: Mailbox::default(),
-            // An added node is like the last of the first ones.
-            uses_push: (index as u32).min(scenario.cluster.nodes.saturating_sub(1))
-                < exchange.nodes,
+            uses_push: !scenario.rules().nodes_watch_store,
             report_interval: report_interval(scenario),
             restart: None,
             early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
@@ -167,9 +163,7 @@ impl NodeProcess {
                 let lease = watcher
                     .replica
                     .begin_request(group, self.clock.physical(now))?;
-                if !is_long {
-                    watcher.replica.end_request(group);
-                }
+                watcher.replica.end_request(group);
                 let left = (lease.expiration.physical() * MICROS_PER_MILLI)
                     .saturating_sub(self.clock.micros(now));
                 (lease, now + left)
@@ -244,11 +238,7 @@ impl NodeProcess {
                 id.halves().1,
             )))
         } else {
-            let mut replica = Replica::new(incarnation.clone(), scenario.timings.max_skew_ms);
-            // A node that starts with the cluster has no earlier incarnation.
-            if now > ctx.started_at {
-                replica.set_start_time(HybridTimestamp::MIN.plus_millis(self.physical(now)));
-            }
+            let replica = Replica::new(incarnation.clone(), scenario.timings.max_skew_ms);
             let meter = LoadMeter::new(incarnation.clone(), scenario.load.sample_every);
             RunningNode::Watching(Box::new(Watcher {
                 replica,
@@ -322,7 +312,6 @@ impl NodeProcess {
     /// Whether the membership service, which runs with the store, gets heartbeats of the node.
     fn is_reachable(&self, now: Micros, network: &Network) -> bool {
         self.running.is_some()
-            && self.leaving_since.is_none()
             && !self.is_paused()
             && now >= self.silent_until
             && !network.is_cut(Process::Node(self.index), Process::Store)
@@ -334,9 +323,8 @@ impl NodeProcess {
             return None;
         }
         self.detect_pause(now);
-        let (physical, is_leaving) = (self.physical(now), self.leaving_since.is_some());
+        let physical = self.physical(now);
         self.watcher().map(|watcher| NodeReport {
-            is_leaving,
             pause: watcher.pauses.recent(now / MICROS_PER_MILLI),
             ..watcher.replica.report(physical)
         })
@@ -356,17 +344,16 @@ impl NodeProcess {
         Some((&mut self.watcher()?.replica, physical))
     }
 
-    /// Gives a node a batch from the watch. Returns whether it has new offers.
-    pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) -> bool {
+    /// Gives a node a batch from the watch.
+    pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) {
         let Some(watcher) = self.watcher() else {
-            return false;
+            return;
         };
         let is_newer = watcher.replica.is_newer(&batch.update);
         let changes = watcher.replica.apply(&batch.update);
         if is_newer {
             self.report_applied(ctx, batch.update.clone(), &changes);
         }
-        changes.has_offers()
     }
 
     /// Tells observers that the node has applied leases.
