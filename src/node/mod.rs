@@ -140,8 +140,6 @@ struct HeldLeases {
     /// Delayed inputs of the replica, by local time and a sequence number.
     timers: BTreeMap<(u64, u64), Vec<Input>>,
     timer_count: u64,
-    /// Number of served groups, and the cluster time in milliseconds until which that number holds.
-    served: (u64, u64),
 }
 
 impl Node {
@@ -347,7 +345,7 @@ impl Node {
     }
 
     /// What the next heartbeat says about the node; `None` without the driver's time.
-    fn status(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<NodeStatus> {
+    fn status(&self, now: u64, wall_clock: u64, driver: usize) -> Option<NodeStatus> {
         let (_, clock) = self
             .link(driver)?
             .driver
@@ -427,7 +425,7 @@ impl Node {
                 }
                 _ if held.clock.unmeasured() > 0 => {
                     let before = held.time(now).unwrap_or(u64::MAX);
-                    (held.clock, held.served) = (*clock, (0, 0));
+                    held.clock = *clock;
                     let frozen_ms = held.time(now).unwrap_or(0).saturating_sub(before);
                     self.pauses.on_frozen(now / MICROS_PER_MILLI, frozen_ms);
                 }
@@ -470,7 +468,6 @@ impl Node {
                 clock,
                 timers: BTreeMap::new(),
                 timer_count: 0,
-                served: (0, 0),
             }
         });
         // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
@@ -490,14 +487,14 @@ impl Node {
         let (max_skew, new_max_skew) = (held.welcome.max_skew_ms, welcome.max_skew_ms);
         if behind_ms > max_skew {
             // On that clock, the node's leases would last too long.
-            if held.served_count(now) == 0 {
+            if self.served_count(now) == 0 {
                 self.failure = Some(format!("cluster time went back by {behind_ms} ms"));
             }
             return;
         }
         // The driver may have no reason for another batch. Without its heartbeats, the node's clock would drift until it counts as wrong.
         if held.replica.is_latest(&update) && held.term.0 == driver {
-            (held.driver, held.clock, held.served) = (Some(driver), clock, (0, 0));
+            (held.driver, held.clock) = (Some(driver), clock);
             return;
         }
         if !held.replica.is_newer(&update) {
@@ -534,7 +531,7 @@ impl Node {
                 link.connection.stop_prolongation(now, stop);
             }
         }
-        (held.welcome, held.clock, held.served) = (welcome, clock, (0, 0));
+        (held.welcome, held.clock) = (welcome, clock);
         let changes = held.replica.apply(&usable);
         if is_new_driver || is_new_term || !changes.is_empty() {
             link.connection.request_heartbeat(now);
@@ -716,9 +713,9 @@ impl Node {
     }
 
     /// Number of these leases.
-    pub fn served_count(&mut self, now: u64) -> u64 {
-        let held = self.held.as_mut().filter(|_| self.failure.is_none());
-        held.map_or(0, |held| held.served_count(now))
+    pub fn served_count(&self, now: u64) -> u64 {
+        self.replica(now)
+            .map_or(0, |(replica, time)| replica.served_count(time))
     }
 
     /// After a long stop, only the window in which it began and the latest one are closed.
@@ -793,23 +790,6 @@ impl HeldLeases {
                 .saturating_add(self.clock.unmeasured())
                 / MICROS_PER_MILLI,
         )
-    }
-
-    fn served_count(&mut self, now: u64) -> u64 {
-        let Some(time) = self.serving_time(now) else {
-            return 0;
-        };
-        if self.replica.time(time).physical() >= self.served.1 {
-            let common = self.replica.batch().common_expiration();
-            let expirations = self
-                .replica
-                .served_rows(time)
-                .map(|row| row.expiration(common).physical());
-            self.served = expirations.fold((0, u64::MAX), |(count, until), expiration| {
-                (count + 1, until.min(expiration))
-            });
-        }
-        self.served.0
     }
 
     fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {

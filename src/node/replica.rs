@@ -251,6 +251,18 @@ impl Replica {
             .filter(move |row| self.may_serve(row, time))
     }
 
+    /// Number of these leases. It does not read the rows.
+    pub fn served_count(&self, physical: u64) -> u64 {
+        let (time, batch) = (self.clock.peek(physical), &self.batch);
+        let on_common = batch
+            .holders_on_common()
+            .map(|(id, counts)| (id, batch.common_expiration(), counts.on_common));
+        let valid = on_common
+            .chain(batch.own_expirations())
+            .filter(|(id, expiration, _)| *id == self.incarnation.id && time < *expiration);
+        valid.map(|(.., count)| count as u64).sum()
+    }
+
     fn may_serve(&self, row: &Row, time: HybridTimestamp) -> bool {
         let (holder, _) = self.batch.dictionary().node(row.holder());
         let expiration = row.expiration(self.batch.common_expiration());

@@ -122,7 +122,7 @@ fn lapses_with_pause(trial: &Trial, duration: Micros) -> Result<bool, Simulation
             duration: Some(Duration::from_micros(duration)),
             ..operation(at, Action::PauseDriver)
         };
-        if trial.lapses(vec![pause], RENEWALS * interval)? {
+        if trial.lapses(vec![pause], duration + 3 * interval)? {
             return Ok(true);
         }
     }

@@ -180,7 +180,10 @@ impl Trial {
     ) -> Result<bool, SimulationError> {
         let (mut simulation, mut outages) = (self.start(faults)?, EndedOutages::default());
         let end = START_TIME_US + self.steady_from() + duration;
-        while outages.groups.is_empty() && simulation.cluster().now() < end {
+        while outages.groups.is_empty()
+            && simulation.cluster().serving().outage(end).is_none()
+            && simulation.cluster().now() < end
+        {
             simulation.step(&mut [&mut outages])?;
         }
         Ok(!outages.groups.is_empty() || simulation.cluster().unserved_count() > 0)

@@ -9,9 +9,7 @@ use leasehold::internals::sim::Simulation;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 use leasehold::internals::sim::scenario::Scenario;
 
-use crate::recorded_run::{
-    CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations,
-};
+use crate::recorded_run::{CLUSTER, RecordedRun, run_scenario, run_with_operation};
 
 fn protocol_errors(run: &RecordedRun) -> usize {
     run.count(|event| {
