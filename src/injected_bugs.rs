@@ -113,3 +113,11 @@ pub(crate) fn bug_enabled(bug: Bug) -> bool {
 pub(crate) const fn bug_enabled(_: Bug) -> bool {
     false
 }
+
+/// Whether any bug is enabled. Assertions then leave it to the checker.
+pub(crate) fn any_bug_enabled() -> bool {
+    #[cfg(test)]
+    return ENABLED_BUG.get().is_some();
+    #[cfg(not(test))]
+    false
+}

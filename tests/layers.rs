@@ -61,6 +61,36 @@ const IMPURE: &[(&str, &str)] = &[
 /// differs from run to run, and so would the trace.
 const UNORDERED: &[&str] = &["HashMap", "HashSet"];
 
+/// The safety rules. They import only each other and [`TRUSTED`].
+const SAFETY_RULES: &[&str] = &[
+    "driver::ledger",
+    "records::commit",
+    "node::right",
+    "node::stale",
+    "node::clock",
+];
+
+/// Data types, codecs and the store's interface. None of them is a policy.
+const TRUSTED: &[&str] = &[
+    "injected_bugs",
+    "model",
+    "codec",
+    "metastorage::store",
+    "catalog::rules",
+    "records::keys",
+    "records::request",
+];
+
+/// The ways to make a lease or to change a batch. In a driver, only the safety rules have them.
+const LEASE_CHANGES: &[&str] = &[
+    "Lease::new",
+    " Lease {",
+    "(Lease {",
+    "BatchWrite {",
+    ".edit(",
+    ".set_common_expiration(",
+];
+
 /// A source file: its module path, such as `codec::naive`, and its code without comments and tests.
 struct Source {
     module: String,
@@ -139,6 +169,17 @@ fn violations(source: &Source) -> Vec<String> {
             }
             _ => {}
         }
+    }
+    let is_in =
+        |list: &[&str], path: &str| innermost(path, list.iter().map(|it| (*it, ()))).is_some();
+    if is_in(SAFETY_RULES, module) {
+        let others = paths_in(code)
+            .into_iter()
+            .filter(|it| !is_in(SAFETY_RULES, it) && !is_in(TRUSTED, it));
+        found.extend(others.map(|path| format!("{module} is a safety rule, but imports {path}")));
+    } else if first(module) == "driver" {
+        let changes = LEASE_CHANGES.iter().filter(|it| code.contains(**it));
+        found.extend(changes.map(|it| format!("{module} has `{it}`: use the ledger's draft")));
     }
     let impure = IMPURE.iter().filter(|_| layer <= PURE);
     found.extend(
@@ -251,6 +292,8 @@ fn violations_are_found() {
     for (module, text) in [
         ("model::batch", "use crate::codec::Format;"),
         ("codec::naive", "use super::Format;"),
+        ("driver::ledger::lost", "use crate::driver::roster::Roster;"),
+        ("driver::renewal", "batch.edit(changes);"),
         ("driver::placement", "use crate::{codec, sim::cluster};"),
         (
             "exchange::packet",

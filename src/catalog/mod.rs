@@ -1,4 +1,5 @@
 //! What all drivers of a cluster share.
 
+pub mod balance;
 pub mod rules;
 pub mod storage_policy;

@@ -121,7 +121,7 @@ impl Rules {
         }
     }
 
-    /// The time from which a lease can't be prolonged. `renewal.rs` applies it, and the checker verifies it.
+    /// The time from which a lease can't be prolonged. The ledger applies it, and the checker verifies it.
     pub const fn prolongable_until(
         self,
         expiration: HybridTimestamp,

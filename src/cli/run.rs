@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::catalog::balance::BalancePolicy;
 use crate::cli::args::given::Given;
 use crate::cli::output::{CommandError, counted, print_message};
 use crate::cli::scenarios;
 use crate::cli::service::{ServiceArgs, to_scenario};
-use crate::driver::balance::BalancePolicy;
 use crate::runtime::clock::Speed;
 use crate::runtime::metadata::ClusterMetadata;
 use crate::runtime::recovery::{self, Overrides};

@@ -1,35 +1,24 @@
-//! The driver's copy of the stored leases, and the groups that need a decision at the next tick.
+//! [`LeaseTable`]: the groups that need a decision at the next tick.
 //!
 //! A lease is **steady** if the only thing left to do is to prolong it together with the others: it
 //! is accepted, prolongable and on the common expiration, and its holder is up and still a
 //! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
 //! cost of a tick depends on the number of dirty leases only.
 
-use crate::codec::delta::DeltaLog;
-use crate::codec::{Format, naive_size};
-use crate::driver::negotiation::{ClusterView, candidates, is_candidate};
+use crate::driver::ledger::Ledger;
+use crate::driver::roster::{Roster, candidates, is_candidate};
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupSet;
-use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::row::Row;
 use crate::model::topology::Assignment;
+use crate::records::request::BatchWrite;
 
 /// The stored leases, and the groups to decide about.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LeaseTable {
-    /// The stored leases, and the position of the next delta.
-    pub delta_log: DeltaLog,
-    /// Revision of the stored batch; 0 if there is none.
-    pub revision: Revision,
-    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
-    pub snapshot_format: Option<Format>,
-    /// Number of leases changed by the deltas since the last snapshot.
-    pub changed_since_snapshot: usize,
-    /// Size of the leases in the naive format, bytes. Updated with each change.
-    pub naive_bytes: u64,
+    pub ledger: Ledger,
     /// Groups with a lease that is not steady.
     pub dirty: GroupSet,
     /// Those of them whose lease is accepted and [ending](Self::is_ending).
@@ -45,64 +34,54 @@ pub(crate) struct LeaseTable {
 }
 
 impl LeaseTable {
-    pub fn batch(&self) -> &LeaseBatch {
-        self.delta_log.batch()
-    }
-
-    /// Replaces everything by the leases read from the store.
-    pub fn load_stored(&mut self, delta_log: DeltaLog, view: &ClusterView) {
-        self.delta_log = delta_log;
-        self.changed_since_snapshot = 0;
-        self.naive_bytes = naive_size(self.batch()) as u64;
-        self.recheck_all(view);
-    }
-
-    /// Takes over a batch that this driver has stored. `changed` are the groups whose lease it has
-    /// changed, `common` is the common expiration that it was written with. Encoding can choose
-    /// another common expiration; then all leases are checked again.
-    pub fn apply_write(
-        &mut self,
-        delta_log: DeltaLog,
-        naive_bytes: u64,
-        changed: &[GroupId],
-        common: HybridTimestamp,
-        view: &ClusterView,
-    ) {
-        if delta_log.delta_index() == 0 {
-            self.changed_since_snapshot = 0;
-        } else {
-            self.changed_since_snapshot += changed.len();
+    pub fn new(ledger: Ledger) -> Self {
+        let [dirty, ending, ungranted, without_candidate, removed] = Default::default();
+        Self {
+            ledger,
+            dirty,
+            ending,
+            ungranted,
+            without_candidate,
+            removed,
+            rechecks: 0,
         }
-        self.delta_log = delta_log;
-        self.naive_bytes = naive_bytes;
+    }
+
+    pub fn batch(&self) -> &LeaseBatch {
+        self.ledger.stored().batch()
+    }
+
+    /// Checks the groups that a committed write has changed, or all if its encoding has chosen another common expiration.
+    pub fn recheck_written(&mut self, write: &BatchWrite, roster: &Roster) {
+        let (changed, common) = (&write.changed, write.batch.common_expiration());
         for group in changed {
             let is_removed =
-                self.batch().get(*group).is_none() && view.assignments.contains_key(group);
+                self.batch().get(*group).is_none() && roster.assignments.contains_key(group);
             self.removed.set(*group, is_removed);
         }
         if self.batch().common_expiration() == common {
-            self.recheck(changed, view);
+            self.recheck(changed, roster);
         } else {
-            self.recheck_all(view);
+            self.recheck_all(roster);
         }
     }
 
     /// Assigns all groups to their sets, after a change of the topology or of all leases.
-    pub fn recheck_all(&mut self, view: &ClusterView) {
+    pub fn recheck_all(&mut self, roster: &Roster) {
         self.rechecks += 1;
         let batch = self.batch();
         let (mut dirty, mut ending) = <(GroupSet, GroupSet)>::default();
-        let holders = self.holder_states(view);
+        let holders = self.holder_states(roster);
         for row in batch.rows() {
-            let (is_dirty, is_ending) = self.classify(row, &holders, view);
+            let (is_dirty, is_ending) = self.classify(row, &holders, roster);
             dirty.extend(is_dirty.then_some(row.group()));
             ending.extend(is_ending.then_some(row.group()));
         }
-        let assigned = view.assignments.iter();
+        let assigned = roster.assignments.iter();
         let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
         let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
         for (group, assignment) in without_lease {
-            match has_candidate(assignment, view) {
+            match has_candidate(assignment, roster) {
                 true => ungranted.insert(*group),
                 false => without_candidate.insert(*group),
             };
@@ -112,21 +91,21 @@ impl LeaseTable {
     }
 
     /// The same for some groups, after a change of their leases or assignments.
-    pub fn recheck(&mut self, groups: &[GroupId], view: &ClusterView) {
+    pub fn recheck(&mut self, groups: &[GroupId], roster: &Roster) {
         if groups.is_empty() {
             return;
         }
         self.rechecks += 1;
-        let holders = self.holder_states(view);
+        let holders = self.holder_states(roster);
         for group in groups {
             let row = self.batch().get(*group);
             let (is_dirty, is_ending) =
-                row.map_or((false, false), |row| self.classify(row, &holders, view));
-            let assignment = view.assignments.get(group).filter(|_| row.is_none());
+                row.map_or((false, false), |row| self.classify(row, &holders, roster));
+            let assignment = roster.assignments.get(group).filter(|_| row.is_none());
             if assignment.is_none() {
                 self.removed.set(*group, false);
             }
-            let has_candidate = assignment.map(|assignment| has_candidate(assignment, view));
+            let has_candidate = assignment.map(|assignment| has_candidate(assignment, roster));
             self.dirty.set(*group, is_dirty);
             self.ending.set(*group, is_ending);
             self.ungranted.set(*group, has_candidate == Some(true));
@@ -152,17 +131,17 @@ impl LeaseTable {
     }
 
     /// Whether a lease belongs in `dirty`, and whether in `ending`.
-    fn classify(&self, row: &Row, holders: &[HolderState], view: &ClusterView) -> (bool, bool) {
+    fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> (bool, bool) {
         let holder = holders[row.holder() as usize];
         let is_ending = row.is_accepted()
-            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, view));
+            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, roster));
         let is_steady = row.is_accepted() && !is_ending && row.own_expiration().is_none();
         (!is_steady, is_ending)
     }
 
     /// Whether a lease is not prolonged any more, however early the next batch is written.
-    pub fn is_ending(&self, row: &Row, view: &ClusterView) -> bool {
-        !row.is_prolongable() || !self.is_holder_candidate(row, view)
+    pub fn is_ending(&self, row: &Row, roster: &Roster) -> bool {
+        !row.is_prolongable() || !self.is_holder_candidate(row, roster)
     }
 
     /// Id of a lease's holder.
@@ -172,12 +151,12 @@ impl LeaseTable {
 
     /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
     /// other candidate could serve.
-    pub fn is_holder_candidate(&self, row: &Row, view: &ClusterView) -> bool {
-        self.is_candidate_in_state(row, self.holder_state(row.holder(), view), view)
+    pub fn is_holder_candidate(&self, row: &Row, roster: &Roster) -> bool {
+        self.is_candidate_in_state(row, self.holder_state(row.holder(), roster), roster)
     }
 
-    fn is_candidate_in_state(&self, row: &Row, holder: HolderState, view: &ClusterView) -> bool {
-        let (topology, health) = (&view.topology, &view.health);
+    fn is_candidate_in_state(&self, row: &Row, holder: HolderState, roster: &Roster) -> bool {
+        let (topology, health) = (&roster.topology, &roster.health);
         let (_, name) = self.batch().dictionary().node(row.holder());
         let can_serve =
             |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
@@ -185,23 +164,23 @@ impl LeaseTable {
             is_candidate(name, assignment, topology)
                 && (holder == HolderState::Up || !candidates(assignment, topology).any(can_serve))
         };
-        holder != HolderState::Gone && view.assignments.get(&row.group()).is_some_and(is_kept)
+        holder != HolderState::Gone && roster.assignments.get(&row.group()).is_some_and(is_kept)
     }
 
     /// The state of each node of the dictionary.
-    fn holder_states(&self, view: &ClusterView) -> Vec<HolderState> {
+    fn holder_states(&self, roster: &Roster) -> Vec<HolderState> {
         let holders = 0..self.batch().dictionary().nodes().len() as u32;
-        holders.map(|it| self.holder_state(it, view)).collect()
+        holders.map(|it| self.holder_state(it, roster)).collect()
     }
 
-    fn holder_state(&self, holder: u32, view: &ClusterView) -> HolderState {
+    fn holder_state(&self, holder: u32, roster: &Roster) -> HolderState {
         let (id, name) = self.batch().dictionary().node(holder);
-        match view.topology.id_of(name) {
+        match roster.topology.id_of(name) {
             None => HolderState::Gone,
             Some(current) if current != id && !bug_enabled(Bug::ProlongForRestartedNode) => {
                 HolderState::Gone
             }
-            Some(_) if view.health.is_stalled(id) => HolderState::Stalled,
+            Some(_) if roster.health.is_stalled(id) => HolderState::Stalled,
             Some(_) => HolderState::Up,
         }
     }
@@ -215,6 +194,6 @@ enum HolderState {
     Gone,
 }
 
-fn has_candidate(assignment: &Assignment, view: &ClusterView) -> bool {
-    candidates(assignment, &view.topology).next().is_some()
+fn has_candidate(assignment: &Assignment, roster: &Roster) -> bool {
+    candidates(assignment, &roster.topology).next().is_some()
 }

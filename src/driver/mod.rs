@@ -7,32 +7,7 @@
 //! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
 //! [`Endpoint::next_at`] names.
 //!
-//! # Where to look
-//!
-//! | question | place |
-//! |---|---|
-//! | Which line decides to renew a lease? | `renewal.rs`, `RenewalPlanner::is_renewal_due` |
-//! | What happens if the store's acknowledgement is lost? | `placement.rs`, `PlacementDriver::on_write_reply` |
-//! | Which node gets a new lease? | `negotiation.rs`, `choose_holder` |
-//! | How does a lease move in milliseconds? | `handover.rs` |
-//! | Which leases move because of even shares or a drain? | `shares.rs` |
-//! | When may a node serve a group? | `node/replica.rs`, `Replica::serves` |
-//! | When does a standby driver take over? | `leadership.rs`, `Leadership::takeover_due` |
-//! | What if the store has lost leases? | `lost_leases.rs` |
-//! | When does a node that is up lose its leases? | `health.rs` |
-//! | When is an outage recorded, and with which cause? | `outages/detector.rs`; `Evidence::diagnose` in `outages/evidence.rs` |
-//! | How does Ignite's driver differ? | `catalog/rules.rs` |
-//! | What is stored, and under which conditions? | `records/mod.rs` |
-//!
-//! # One renewal
-//!
-//! ```text
-//! Input::Tick ─► PlacementDriver::renew ─► RenewalPlanner::plan    decides about each lease
-//!                 └► Output::Store ─► record::execute_request      writes the batch, if no other did
-//! Input::Reply ─► PlacementDriver::on_write_reply
-//!                 └► Output::Offers ─► Replica                     accepts a new lease
-//! store's watch ─► WatchDecoder ─► Replica                         applies the stored leases
-//! ```
+//! The safety rules are in [`ledger`]. docs/ARCHITECTURE.md lists the other parts, and follows one renewal through them.
 //!
 //! # Clocks
 //!
@@ -44,32 +19,24 @@
 //!
 //! **Cluster time** is what correct clocks show. The `time` of a correct process differs from it by at
 //! most the maximum skew.
-//!
-//! # Life of a lease
-//!
-//! ```text
-//! none ─grant─► granted ──accepted──► published ──prolong──► published (same start, later expiration)
-//!               │ exp = start + 120 s   │ exp = time + 5 s       │
-//!               │                       │                        ├─ stop prolongation ─► denied (keeps its expiration)
-//!               └─ declined/cancelled ──┴────────── expired ◄────┘
-//!                         └► a new lease, new start, maybe another holder
-//! ```
 
-pub mod balance;
 pub mod clock;
-mod grants;
-mod handover;
-mod health;
-pub mod leadership;
+pub mod election;
 mod leases;
-pub mod lost_leases;
+pub mod ledger;
 pub mod membership;
 pub mod messages;
-pub mod negotiation;
+mod moves;
+mod offers;
 pub mod placement;
+mod recorder;
 mod renewal;
-mod requests;
-mod shares;
+mod roster;
+mod step;
+mod store_link;
+mod takeover;
+mod term;
+mod wait_monitor;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::driver::clock::{ClockState, DriverClock};
-use crate::driver::lost_leases::Members;
+use crate::driver::ledger::lost::Members;
 use crate::driver::membership::{Member, Membership};
 use crate::driver::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::driver::placement::PlacementDriver;

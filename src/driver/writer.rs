@@ -1,27 +1,28 @@
 //! [`BatchWriter`]: when a driver may write its next batch, and in which form.
 
 use crate::catalog::storage_policy::StorageFormat;
-use crate::driver::leases::LeaseTable;
+use crate::codec::delta::DeltaLog;
+use crate::codec::{Format, naive_row_size, naive_size};
 use crate::driver::renewal::RenewalPlan;
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::metastorage::store::Revision;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::GroupId;
+use crate::model::ids::NodeName;
 use crate::model::timings::Timings;
-use crate::records::request::{BatchWrite, Epoch, RecordKind};
+use crate::records::request::{BatchWrite, RecordKind, StoreContents};
 
 /// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct BatchWriter {
-    pub preferred_format: StorageFormat,
     /// Whether the next batch must be a snapshot.
     pub snapshot_requested: bool,
     /// Whether another batch is planned as soon as the pending one is stored.
     pub is_next_due: bool,
-    /// Time of the newest batch that this driver has written, or of its takeover.
-    pub batch_time: HybridTimestamp,
-    /// Revision and time of the last batch of this epoch, according to the store's last reply to a write.
-    pub last_stored: Option<(Revision, HybridTimestamp)>,
+    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
+    snapshot_format: Option<Format>,
+    /// Number of leases changed by the deltas since the last snapshot.
+    changed_since_snapshot: usize,
+    /// Size of the stored leases in the naive format, bytes.
+    naive_bytes: u64,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
     /// Number of successive failed writes.
@@ -33,18 +34,10 @@ pub(crate) struct BatchWriter {
 }
 
 impl BatchWriter {
-    pub fn new(preferred_format: StorageFormat) -> Self {
-        Self {
-            preferred_format,
-            snapshot_requested: false,
-            is_next_due: false,
-            batch_time: HybridTimestamp::MIN,
-            last_stored: None,
-            pending: None,
-            failures: 0,
-            retry_at: 0,
-            first_unstored: None,
-        }
+    /// Continues from leases that were read from the store.
+    pub fn load(&mut self, stored: &StoreContents) {
+        (self.snapshot_format, self.changed_since_snapshot) = (stored.snapshot_format, 0);
+        self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
 
     pub fn is_pending(&self) -> bool {
@@ -79,47 +72,39 @@ impl BatchWriter {
             && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
-    /// Returns the write of a plan. It is pending from now on.
+    /// Chooses the encoding of a plan's write, which is pending from now on.
     pub fn begin(
         &mut self,
-        mut plan: RenewalPlan,
-        leases: &LeaseTable,
-        (epoch, time): (Epoch, HybridTimestamp),
+        write: &mut BatchWrite,
+        plan: RenewalPlan,
+        storage: StorageFormat,
         now: u64,
-    ) -> BatchWrite {
-        let (batch, naive_bytes) = plan.apply(leases);
-        let changed: Vec<GroupId> = plan.changes.keys().copied().collect();
-        let storage = self.preferred_format;
+    ) {
         // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
         // there are. Renewals replace each other, so they add to neither.
         let needs_snapshot = std::mem::take(&mut self.snapshot_requested)
-            || leases.snapshot_format != Some(storage.format)
-            || leases.delta_log.next_index(&changed) >= storage.snapshot_every.into()
-            || leases.changed_since_snapshot + changed.len() > batch.len();
-        let write = BatchWrite {
-            epoch,
-            previous_revision: leases.revision,
-            previous_time: self
-                .last_stored
-                .and_then(|(revision, time)| (revision == leases.revision).then_some(time)),
-            delta_log: leases.delta_log.clone(),
-            record_kind: match storage.snapshot_every {
-                ..=1 => RecordKind::Full,
-                _ if needs_snapshot => RecordKind::Snapshot,
-                _ => RecordKind::Delta,
-            },
-            format: storage.format,
-            substitute: storage.substitute(),
-            batch,
-            changed,
-            done_until: std::mem::take(&mut plan.done_until),
-            time,
-            cause: plan.cause,
-            naive_bytes,
+            || self.snapshot_format != Some(storage.format)
+            || write.delta_log.next_index(&write.changed) >= storage.snapshot_every.into()
+            || self.changed_since_snapshot + write.changed.len() > write.batch.len();
+        write.record_kind = match storage.snapshot_every {
+            ..=1 => RecordKind::Full,
+            _ if needs_snapshot => RecordKind::Snapshot,
+            _ => RecordKind::Delta,
         };
+        (write.format, write.substitute) = (storage.format, storage.substitute());
+        (write.cause, write.naive_bytes) = (plan.cause, self.naive_bytes);
+        let old = write.delta_log.batch();
+        for (group, change) in plan.changes.leases().iter() {
+            if let Some(row) = old.get(*group) {
+                let candidate = row.candidate().map(|it| old.dictionary().name(it));
+                write.naive_bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
+            }
+            if let Some(new) = change {
+                write.naive_bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
+            }
+        }
         self.pending = Some(plan);
-        self.first_unstored.get_or_insert((now, time));
-        write
+        self.first_unstored.get_or_insert((now, write.time));
     }
 
     /// Returns the plan of the pending write, because its reply has arrived.
@@ -127,8 +112,15 @@ impl BatchWriter {
         self.pending.take()
     }
 
-    pub fn on_stored(&mut self, time: HybridTimestamp) {
-        (self.failures, self.first_unstored, self.batch_time) = (0, None, time);
+    pub fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog) {
+        (self.failures, self.first_unstored, self.naive_bytes) = (0, None, write.naive_bytes);
+        self.changed_since_snapshot = match stored.delta_index() {
+            0 => 0,
+            _ => self.changed_since_snapshot + write.changed.len(),
+        };
+        if write.record_kind != RecordKind::Delta {
+            self.snapshot_format = Some(write.format);
+        }
     }
 
     /// Delays the next write by half a tick, doubled with each failure, at most an eighth of the lease interval.
@@ -138,10 +130,9 @@ impl BatchWriter {
         let pause = (timings.tick_ms / 2) << (self.failures - 1).min(4);
         self.retry_at = now + pause.min(timings.lease_interval_ms / 8);
     }
+}
 
-    /// Forgets all writes, because the driver is no longer active.
-    pub fn cancel(&mut self) {
-        (self.pending, self.first_unstored) = (None, None);
-        (self.snapshot_requested, self.failures, self.retry_at) = (false, 0, 0);
-    }
+/// Size of a lease in the naive format, bytes.
+fn row_size(holder: &NodeName, candidate: Option<&NodeName>) -> u64 {
+    naive_row_size(holder.len(), candidate.map(|name| name.len())) as u64
 }

@@ -15,6 +15,7 @@ pub mod clock;
 pub mod load_meter;
 pub mod pause;
 pub mod replica;
+pub mod right;
 mod stale;
 
 use std::collections::BTreeMap;
@@ -454,7 +455,9 @@ impl Node {
         };
         let held = self.held.get_or_insert_with(|| {
             let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
-            replica.set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
+            replica
+                .right
+                .set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
             if self.is_leaving {
                 replica.leave(start_time / MICROS_PER_MILLI, 0);
             }
@@ -595,7 +598,7 @@ impl Node {
     fn finish_expired(&mut self, now: u64) {
         let done_until = self.held.as_mut().and_then(|held| {
             let time = held.time(now)?;
-            held.replica.finish_expired(time)
+            held.replica.right.finish_expired(time)
         });
         if let Some(until) = done_until {
             self.connections().for_each(|it| it.request_heartbeat(now));
@@ -694,7 +697,7 @@ impl Node {
         if self
             .held
             .as_mut()
-            .is_some_and(|held| held.replica.end_request(group))
+            .is_some_and(|held| held.replica.right.end_request(group))
         {
             self.finish_expired(now);
         }

@@ -1,27 +1,22 @@
-//! A node's part of the lease protocol: it accepts leases and serves groups.
-//!
-//! A node may serve a group only while the newest revision that it has applied contains an
-//! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
-//! answer "accepted" alone gives it no right to serve.
-//!
-//! When a lease has expired and no request runs under it, the node is **done** with it: see [`Replica::finish_expired`].
+//! A node's part of the lease protocol: it answers offers, and reports to the drivers. Its [`Right`] decides what it serves.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::injected_bugs::{Bug, bug_enabled};
-use crate::model::batch::{HolderExpirations, LeaseBatch};
-use crate::model::diff::{HeldLease, LeaseChanges, LeaseUpdate, diff};
+use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::group_map::GroupMap;
-use crate::model::hlc::{HybridClock, HybridTimestamp};
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
-    AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, NodeReport,
-    Prepare, Ready, StopProlongation,
+    GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, NodeReport, Prepare, Ready,
+    StopProlongation,
 };
 use crate::model::row::Row;
 use crate::model::rows::near_partition_point;
 use crate::model::timings::MICROS_PER_MILLI;
+use crate::node::right::Right;
 
 /// Input of a replica.
 #[derive(Clone, Debug)]
@@ -110,19 +105,12 @@ impl DelayedInputs {
 /// The lease protocol of one node, from its start until its process ends.
 #[derive(Debug)]
 pub struct Replica {
+    /// What the node may serve. The replica dereferences to it.
+    pub right: Right,
     incarnation: Incarnation,
     max_skew: u64,
-    clock: HybridClock,
-    revision: u64,
-    batch: LeaseBatch,
     /// Number of updates that were applied, and the changes of the last one.
     applied: (u64, LeaseChanges),
-    /// Time of that batch.
-    batch_time: Option<HybridTimestamp>,
-    /// Whether an update was ignored since that batch.
-    has_ignored_update: bool,
-    /// See [`AppliedLeases::held_until`].
-    held_until: Option<HybridTimestamp>,
     /// The latest time on a driver's clock that the node has seen.
     last_driver_time: Option<HybridTimestamp>,
     /// When the last offer that has arrived was sent.
@@ -130,14 +118,6 @@ pub struct Replica {
     /// The latest offer of each group, until its lease is published or replaced. Declined offers are
     /// kept too, to recognise earlier ones that arrive late.
     offers: GroupMap<PendingOffer>,
-    /// The expirations of the accepted leases of this node.
-    expirations: HolderExpirations,
-    /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
-    expired_until: Option<HybridTimestamp>,
-    /// See [`NodeReport::done_until`].
-    done_until: Option<HybridTimestamp>,
-    /// Number of running requests of each group.
-    requests: GroupMap<usize>,
     /// Whether the node has ever accepted a lease or been ready for one.
     has_agreed: bool,
     /// Once the node has announced its end: it does not end before this time.
@@ -163,30 +143,16 @@ impl Replica {
     /// Creates the replica of a node that has just started. `max_skew` in milliseconds.
     pub fn new(incarnation: Incarnation, max_skew: u64) -> Self {
         Self {
+            right: Right::new(incarnation.id, max_skew),
             incarnation,
             max_skew,
-            clock: HybridClock::new(max_skew),
-            revision: 0,
-            batch: LeaseBatch::default(),
             applied: Default::default(),
-            batch_time: None,
-            has_ignored_update: false,
-            held_until: None,
             last_driver_time: None,
             last_offer_time: None,
             offers: GroupMap::new(),
-            expirations: HolderExpirations::default(),
-            expired_until: None,
-            done_until: None,
-            requests: GroupMap::new(),
             has_agreed: false,
             leaves_at: None,
         }
-    }
-
-    /// Records that an earlier incarnation may have served until this time.
-    pub fn set_start_time(&mut self, time: HybridTimestamp) {
-        self.held_until = self.held_until.max(Some(time));
     }
 
     /// The node's name and id.
@@ -194,66 +160,34 @@ impl Replica {
         &self.incarnation
     }
 
-    /// The newest revision that the node has applied.
-    pub fn revision(&self) -> u64 {
-        self.revision
-    }
-
-    /// The leases of that revision.
-    pub fn batch(&self) -> &LeaseBatch {
-        &self.batch
-    }
-
     /// Number of updates that the node has applied, and what the last one has changed.
     pub(crate) fn applied(&self) -> (u64, &LeaseChanges) {
         (self.applied.0, &self.applied.1)
     }
 
-    /// Time that the node's hybrid clock shows. `physical` as for [`step`](Self::step).
-    pub fn time(&self, physical: u64) -> HybridTimestamp {
-        self.clock.peek(physical)
-    }
-
     /// Returns the report for the driver. `physical` is the node's physical clock, milliseconds.
     pub fn report(&self, physical: u64) -> NodeReport {
-        let common = self.batch_time.map(|_| self.batch.common_expiration());
         NodeReport {
             node: self.incarnation.id,
-            sent: self.clock.peek(physical),
+            sent: self.time(physical),
             last_driver_time: self.last_driver_time,
             last_offer_time: self.last_offer_time,
-            leases: AppliedLeases {
-                batch_time: self.batch_time,
-                expiration: common.max(self.expirations().max()),
-                held_until: self.held_until,
-                is_from_watch: true,
-            },
+            leases: self.applied_leases(),
             is_leaving: self.leaves_at.is_some(),
             pause: None,
-            done_until: self.done_until,
+            done_until: self.done_until(),
         }
     }
 
     /// Whether the node may serve a request to a group now. `physical` as for [`step`](Self::step).
     pub fn serves(&self, group: GroupId, physical: u64) -> bool {
-        let time = self.clock.peek(physical);
-        let row = self.batch.get(group);
-        row.is_some_and(|row| self.may_serve(row, time))
-            || (bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, time))
+        self.right.served_row(group, physical).is_some()
+            || (bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, self.time(physical)))
     }
 
-    /// The leases under which the node may serve now.
-    pub fn served_rows(&self, physical: u64) -> impl Iterator<Item = &Row> {
-        let time = self.clock.peek(physical);
-        self.batch
-            .rows()
-            .iter()
-            .filter(move |row| self.may_serve(row, time))
-    }
-
-    /// Number of these leases. It does not read the rows.
+    /// Number of the leases under which it may serve. It does not read the rows.
     pub fn served_count(&self, physical: u64) -> u64 {
-        let (time, batch) = (self.clock.peek(physical), &self.batch);
+        let (time, batch) = (self.time(physical), self.batch());
         let on_common = batch
             .holders_on_common()
             .map(|(id, counts)| (id, batch.common_expiration(), counts.on_common));
@@ -263,84 +197,24 @@ impl Replica {
         valid.map(|(.., count)| count as u64).sum()
     }
 
-    fn may_serve(&self, row: &Row, time: HybridTimestamp) -> bool {
-        let (holder, _) = self.batch.dictionary().node(row.holder());
-        let expiration = row.expiration(self.batch.common_expiration());
-        let is_unexpired = time < expiration || bug_enabled(Bug::ServeExpired);
-        let is_released = bug_enabled(Bug::EarlyRelease) && !row.is_prolongable();
-        row.is_accepted() && holder == self.incarnation.id && is_unexpired && !is_released
-    }
-
-    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
-    /// [`end_request`](Self::end_request).
+    /// Begins a request, if the node may serve its group: see [`Right::begin_request`].
     pub fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
-        let row = (self.batch.get(group)).filter(|_| self.serves(group, physical))?;
-        *self.requests.get_or_insert_with(group, || 0) += 1;
-        Some(self.batch.lease(row))
-    }
-
-    /// Ends a request. Returns whether Done has waited for requests.
-    pub fn end_request(&mut self, group: GroupId) -> bool {
-        match self.requests.get_mut(&group) {
-            Some(count @ 2..) => *count -= 1,
-            _ => {
-                self.requests.remove(&group);
-            }
+        if bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, self.time(physical)) {
+            return Some(self.batch().lease(self.batch().get(group)?));
         }
-        self.expired_until > self.done_until
-    }
-
-    /// When [`finish_expired`](Self::finish_expired) must be called next.
-    pub fn next_expiration(&self) -> Option<HybridTimestamp> {
-        (self
-            .expirations()
-            .filter(|it| Some(*it) > self.expired_until))
-        .min()
-    }
-
-    fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
-        self.expirations.in_batch(&self.batch)
-    }
-
-    /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
-    /// [`NodeReport::done_until`], which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
-    /// new leases, and after the end of a request.
-    pub fn finish_expired(&mut self, physical: u64) -> Option<HybridTimestamp> {
-        let time = self.clock.peek(physical);
-        let expired = self.expirations().filter(|it| *it <= time).max();
-        self.expired_until = expired;
-        let expired = expired.filter(|it| Some(*it) > self.done_until)?;
-        let common = self.batch.common_expiration();
-        let mut in_use = self
-            .requests
-            .keys()
-            .filter_map(|group| self.batch.get(*group));
-        if in_use.any(|row| row.expiration(common) <= expired)
-            && !bug_enabled(Bug::DoneWhileServing)
-        {
-            return None;
-        }
-        // These leases must stay expired if the machine's clock steps back.
-        if !bug_enabled(Bug::DoneNotRemembered) {
-            self.clock.restore(expired);
-        }
-        self.done_until = Some(expired);
-        self.done_until
+        self.right.begin_request(group, physical)
     }
 
     /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for a tenth of the lease
     /// interval at least.
     pub fn leave(&mut self, physical: u64, lease_interval_ms: u64) {
         let linger_ms = u64::from(self.has_agreed) * lease_interval_ms / 10;
-        (self.leaves_at).get_or_insert(self.clock.peek(physical).plus_millis(linger_ms));
+        (self.leaves_at).get_or_insert(self.time(physical).plus_millis(linger_ms));
     }
 
     /// Whether the node has announced its end, and is done with all leases.
     pub fn has_left(&self, physical: u64) -> bool {
-        self.leaves_at
-            .is_some_and(|at| at <= self.clock.peek(physical))
-            && self.requests.is_empty()
-            && self.expirations().max() <= self.done_until
+        self.leaves_at.is_some_and(|at| at <= self.time(physical)) && self.is_done_with_all()
     }
 
     /// Only for [`Bug::ServeFromGrant`].
@@ -357,7 +231,7 @@ impl Replica {
             Input::CaughtUp(group, start) => self.on_caught_up(physical, group, start, out),
             Input::Prepare(prepare) => {
                 self.last_driver_time = self.last_driver_time.max(Some(prepare.sent));
-                if !prepare.sent.after(self.clock.peek(physical), self.max_skew) {
+                if !prepare.sent.after(self.time(physical), self.max_skew) {
                     out.push(Output::Prepare(prepare.leases));
                 }
             }
@@ -369,7 +243,7 @@ impl Replica {
             Input::Resign(group, candidate) if self.serves(group, physical) => {
                 out.push(Output::Stop(StopProlongation {
                     group,
-                    start: self.batch.get(group).map(Row::start),
+                    start: self.batch().get(group).map(Row::start),
                     holder: self.incarnation.id,
                     candidate: candidate.filter(|it| *it != self.incarnation.name),
                 }));
@@ -387,7 +261,7 @@ impl Replica {
     ) {
         self.last_driver_time = self.last_driver_time.max(Some(offer.sent));
         self.last_offer_time = self.last_offer_time.max(Some(offer.sent));
-        if !self.clock.observe(physical, offer.sent) {
+        if !self.right.clock.observe(physical, offer.sent) {
             return;
         }
         let (group, start) = (offer.group, offer.start);
@@ -409,7 +283,7 @@ impl Replica {
         // A repeated offer can arrive after its lease was published or replaced.
         let is_outdated =
             |row: &Row| row.start() > start || (row.start() == start && row.is_accepted());
-        if self.batch.get(group).is_some_and(is_outdated) {
+        if self.batch().get(group).is_some_and(is_outdated) {
             return;
         }
         let is_leader = leader.as_ref() == Some(&self.incarnation.name);
@@ -435,7 +309,7 @@ impl Replica {
         start: HybridTimestamp,
         out: &mut Vec<Output>,
     ) {
-        let time = self.clock.now(physical);
+        let time = self.right.clock.now(physical);
         let Some(pending) = self.offers.get_mut(&group) else {
             return;
         };
@@ -476,54 +350,18 @@ impl Replica {
             start,
             node: self.incarnation.id,
             decision,
-            sent: self.clock.now(physical),
+            sent: self.right.clock.now(physical),
         }));
     }
 
-    /// Whether an update is newer than the applied one. Its time decides: a restored store uses revisions again.
-    pub fn is_newer(&self, update: &LeaseUpdate) -> bool {
-        (Some(update.time), update.revision) > (self.batch_time, self.revision)
-    }
-
-    /// Whether an update is the one that was applied last.
-    pub fn is_latest(&self, update: &LeaseUpdate) -> bool {
-        (Some(update.time), update.revision) == (self.batch_time, self.revision)
-    }
-
-    /// Takes over newer leases. Returns the changes since those that the node has applied last: none if the update is
-    /// not newer.
+    /// Takes over newer leases: see [`Right::apply`].
     pub fn apply(&mut self, update: &LeaseUpdate) -> LeaseChanges {
-        if !self.is_newer(update) {
-            self.has_ignored_update = true;
+        let Some(changes) = self.right.apply(update) else {
             return LeaseChanges::default();
-        }
-        let is_next = (update.previous_revision == self.revision && !self.has_ignored_update)
-            || bug_enabled(Bug::MissedRevisionsNotCompared);
-        let changes = match is_next {
-            true => update.changes.clone(),
-            false => diff(&self.batch, &update.batch).into(),
         };
-        let id = self.incarnation.id;
-        let is_continued =
-            is_next && update.batch.common_expiration() >= self.batch.common_expiration();
-        let held_until = if is_continued {
-            self.latest_lost(changes.of_holder(id).old.iter().copied(), update)
-        } else {
-            let rows = self.batch.rows().iter();
-            let held = rows.filter(|row| row.is_accepted() && self.batch.holder_id(row) == id);
-            self.latest_lost(held.map(|row| HeldLease::of_row(row, &self.batch)), update)
-        };
-        self.held_until = self.held_until.max(held_until);
         self.forget_ended_offers(&changes);
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
-        self.revision = update.revision;
-        let has_new_rows = !self.batch.shares_rows_with(&update.batch);
-        self.batch = update.batch.clone();
-        if has_new_rows {
-            self.read_own_leases(&changes);
-        }
         self.applied = (self.applied.0 + 1, changes.clone());
-        (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
         changes
     }
 
@@ -544,32 +382,12 @@ impl Replica {
             })
         });
     }
+}
 
-    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a new one: an earlier time
-    /// belongs to the previous holder.
-    fn read_own_leases(&mut self, changes: &LeaseChanges) {
-        let id = self.incarnation.id;
-        self.expirations = self.batch.expirations_of(id);
-        let latest_start = changes.of_holder(id).new.iter().map(|it| it.start).max();
-        if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
-            self.clock.restore(start);
-        }
-    }
+impl Deref for Replica {
+    type Target = Right;
 
-    /// The latest expiration of those of the node's leases that an update removes or shortens. Their successors must start later.
-    fn latest_lost(
-        &self,
-        held: impl Iterator<Item = HeldLease>,
-        update: &LeaseUpdate,
-    ) -> Option<HybridTimestamp> {
-        let lost = held.filter(|lease| {
-            let is_kept = |row: &Row| {
-                row.is_accepted()
-                    && row.start() == lease.start
-                    && row.expiration(update.batch.common_expiration()) >= lease.expiration
-            };
-            !update.batch.get(lease.group).is_some_and(is_kept)
-        });
-        lost.map(|lease| lease.expiration).max()
+    fn deref(&self) -> &Right {
+        &self.right
     }
 }

@@ -1,13 +1,13 @@
 //! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a successor.
 //!
-//! This is the node's part of the rule in [`lost_leases`](crate::driver::lost_leases).
+//! This is the node's part of the rule in [`lost`](crate::driver::ledger::lost).
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::lease::LeaseId;
-use crate::node::replica::Replica;
+use crate::node::right::Right;
 
 /// The accepted leases that the node was not serving when the term changed.
 #[derive(Debug, Default)]
@@ -16,12 +16,11 @@ pub(super) struct StaleLeases {
 }
 
 impl StaleLeases {
-    /// Those in the first batch of a term. The replica has not applied it yet; `time` is its clock, milliseconds.
-    pub fn find(batch: &LeaseBatch, replica: &Replica, time: u64) -> Self {
+    /// Those in the first batch of a term. The node has not applied it yet; `time` is its clock, milliseconds.
+    pub fn find(batch: &LeaseBatch, right: &Right, time: u64) -> Self {
         let stale = batch.rows().iter().filter(|row| {
-            let held = replica.batch().get(row.group());
-            let is_served = held.is_some_and(|it| it.start() == row.start())
-                && replica.serves(row.group(), time);
+            let served = right.served_row(row.group(), time);
+            let is_served = served.is_some_and(|it| it.start() == row.start());
             row.is_accepted() && !is_served && !bug_enabled(Bug::StaleLeaseServed)
         });
         let starts = stale.map(|row| (row.group(), row.start())).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::driver::balance::{BalanceConfig, BalancePolicy};
+use crate::catalog::balance::{BalanceConfig, BalancePolicy};
 use crate::driver::messages::DriverEvent;
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;

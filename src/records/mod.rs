@@ -18,9 +18,7 @@
 //! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
 //! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
-//! One transaction writes a batch, its size row and a heartbeat. It has the conditions that the
-//! epoch, the snapshot and the last delta are unchanged, and that the next delta does not exist. So no
-//! driver can overwrite a batch that it has not read, or continue one that the store has lost.
+//! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`watch`] decodes the events of the store's watch.
@@ -28,6 +26,7 @@
 //! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
+mod commit;
 mod history;
 mod keys;
 pub mod outages;

@@ -138,7 +138,7 @@ pub struct Cause {
     pub for_tables: u32,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether the batch is written only so that the nodes confirm it: see [`lost_leases`](crate::driver::lost_leases).
+    /// Whether the batch is written only so that the nodes confirm it: see [`lost`](crate::driver::ledger::lost).
     pub confirmation: bool,
 }
 

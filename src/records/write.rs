@@ -9,6 +9,7 @@ use crate::metastorage::store::{
 };
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
     SIZE_PREFIX, decode_time, delta_key, encode_done, encode_time, size_key, timestamp_in_key,
@@ -42,12 +43,7 @@ pub fn execute_request(
             heartbeat,
             time,
         } => {
-            let mut conditions = vec![unchanged(EPOCH_KEY, expected_epoch)];
-            if let Some(heartbeat) = heartbeat
-                && !bug_enabled(Bug::HeartbeatIgnored)
-            {
-                conditions.push(unchanged(HEARTBEAT_KEY, heartbeat));
-            }
+            let conditions = takeover_conditions(expected_epoch, heartbeat);
             commit(
                 store,
                 conditions,
@@ -144,17 +140,6 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
     })
 }
 
-/// The conditions that hold until another driver takes over.
-fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
-    let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch.revision)];
-    conditions.extend(
-        epoch
-            .time
-            .map(|time| Condition::Value(EPOCH_KEY.into(), encode_time(time))),
-    );
-    conditions
-}
-
 /// Runs operations if the conditions hold. Otherwise returns the store's contents.
 fn commit(
     store: &dyn Metastorage,
@@ -231,7 +216,6 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     let size_row = SizeRow::of(write, encoded.format, encoded.bytes()).encode();
     let record = encoded.record.as_slice().into();
     let last_delta = write.delta_log.delta_index();
-    let next_delta = delta_key(last_delta + 1);
     let mut operations = Vec::new();
     if write.record_kind == RecordKind::Delta {
         let index = write.delta_log.next_index(&write.changed);
@@ -247,29 +231,8 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     }
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
-    // Exactly the state that the batch continues: its snapshot, its last delta, and no later one.
-    let mut conditions = epoch_conditions(write.epoch);
-    conditions.push(Condition::ModRevision(
-        BATCH_KEY.into(),
-        write.delta_log.snapshot_revision(),
-    ));
-    if last_delta > 0 && !bug_enabled(Bug::DeltaWithoutPredecessor) {
-        conditions.push(Condition::ModRevision(
-            delta_key(last_delta),
-            write.previous_revision,
-        ));
-    }
-    conditions.push(Condition::Absent(next_delta));
-    // A restored store uses revisions again, but the key of a size row belongs to one batch only.
-    if let Some(time) = write.previous_time {
-        let row = Condition::ModRevision(size_key(time), write.previous_revision);
-        conditions.push(row);
-    }
-    // A repeated request is not stored again, even if its delta was deleted meanwhile.
-    conditions.push(Condition::Absent(size_key(write.time)));
-    conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
     Transaction {
-        conditions,
+        conditions: batch_conditions(write),
         success: operations,
         failure: [read_contents(), vec![Op::Get(size_key(write.time))]].concat(),
     }
@@ -302,20 +265,6 @@ fn read_batch_time(
         .pop()
         .filter(|row| row.mod_revision == revision);
     Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
-}
-
-/// Whether an injected bug leaves out a condition of [`write_transaction`].
-fn is_skipped_by_bug(condition: &Condition, record_kind: RecordKind) -> bool {
-    match condition {
-        Condition::ModRevision(key, _) if **key == *EPOCH_KEY => bug_enabled(Bug::NoEpochCondition),
-        Condition::Value(..) => bug_enabled(Bug::NoEpochCondition),
-        Condition::ModRevision(..) => bug_enabled(Bug::CasWithoutRevision),
-        Condition::Absent(_) => {
-            bug_enabled(Bug::CasWithoutRevision)
-                || bug_enabled(Bug::DeltaOnWrongSnapshot)
-                || (record_kind != RecordKind::Delta && bug_enabled(Bug::SnapshotIgnoresDelta))
-        }
-    }
 }
 
 fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, StoreError> {

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 use tracing::warn;
 
 use crate::driver::clock::ClockState;
-use crate::driver::lost_leases::Members;
+use crate::driver::ledger::lost::Members;
 use crate::driver::membership::Member;
 use crate::driver::messages::{DriverEvent, Input, Output};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};

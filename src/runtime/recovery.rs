@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::driver::lost_leases::Members;
+use crate::driver::ledger::lost::Members;
 #[cfg(feature = "etcd")]
 use crate::metastorage::etcd::EtcdStore;
 use crate::metastorage::etcd_options::EtcdOptions;

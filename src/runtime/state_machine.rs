@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::driver::leadership::Role;
+use crate::driver::election::Role;
 use crate::model::ids::NodeId;
 use crate::model::lease::Lease;
 use crate::records::request::StoreReply;
@@ -191,12 +191,12 @@ impl StateMachine for Cluster {
 }
 
 /// The state of a driver in the status.
-pub(super) fn driver_state(role: Option<&Role>) -> String {
+pub(super) fn driver_state(role: Option<Role>) -> String {
     let state = match role {
         None => "down",
-        Some(Role::Active { .. }) => "active",
-        Some(Role::Standby { .. }) => "standby",
-        Some(Role::Halted(_)) => "halted",
+        Some(Role::Active) => "active",
+        Some(Role::Standby) => "standby",
+        Some(Role::Halted) => "halted",
         Some(_) => "starting",
     };
     state.to_owned()

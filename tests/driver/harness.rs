@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use leasehold::internals::catalog::balance::{BalanceConfig, BalancePolicy};
 use leasehold::internals::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold::internals::codec::Format;
-use leasehold::internals::driver::balance::{BalanceConfig, BalancePolicy};
 use leasehold::internals::driver::messages::{
     ClockReadings, DriverEvent, Input, Output, RequestId,
 };

@@ -1,6 +1,6 @@
 //! Exactly one driver is active: takeovers, conflicts and heartbeats.
 
-use leasehold::internals::driver::leadership::Role;
+use leasehold::internals::driver::election::Role;
 use leasehold::internals::driver::messages::{DriverEvent, Input};
 use leasehold::internals::records::request::{StoreReply, StoreRequest};
 
@@ -11,7 +11,7 @@ fn driver_becomes_active_at_once_on_an_empty_store() {
     let mut harness = Harness::new(1);
     harness.input(Input::Start);
     harness.advance(500);
-    assert!(matches!(harness.driver.role(), Role::Active { .. }));
+    assert!(matches!(harness.driver.role(), Role::Active));
 }
 
 #[test]
@@ -26,14 +26,14 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
             epoch: None,
             heartbeat: Some(second.store.revision),
         });
-        assert!(matches!(second.driver.role(), Role::Standby { .. }));
+        assert!(matches!(second.driver.role(), Role::Standby));
     }
     let mut second = first.standby();
     let before = second.leases();
     second.advance(1000);
-    assert!(matches!(second.driver.role(), Role::Standby { .. }));
+    assert!(matches!(second.driver.role(), Role::Standby));
     second.advance(500);
-    assert!(matches!(second.driver.role(), Role::Active { .. }));
+    assert!(matches!(second.driver.role(), Role::Active));
     second.advance(1000);
     for (old, new) in before.iter().zip(second.leases()) {
         assert_eq!(new.start, old.start);
@@ -46,7 +46,7 @@ fn replaced_driver_cannot_write_and_steps_down() {
     let mut first = Harness::with_leases(1);
     let mut second = first.standby();
     second.advance(1500);
-    assert!(matches!(second.driver.role(), Role::Active { .. }));
+    assert!(matches!(second.driver.role(), Role::Active));
     first.store = second.store.clone();
     first.store.writes.clear();
     first.advance(1000);
@@ -87,7 +87,7 @@ fn only_one_of_two_standbys_takes_over() {
     a.advance(1500);
     b.store = a.store.clone();
     b.advance(1500);
-    assert!(matches!(b.driver.role(), Role::Standby { .. }));
+    assert!(matches!(b.driver.role(), Role::Standby));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
         heartbeat: None,
     });
     standby.input(Input::Reply(id, committed));
-    assert!(matches!(standby.driver.role(), Role::Active { .. }));
+    assert!(matches!(standby.driver.role(), Role::Active));
 }
 
 #[test]

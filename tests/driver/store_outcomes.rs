@@ -195,7 +195,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     let mut harness = Harness::new(2);
     harness.input(Input::Start);
     harness.advance(500);
-    assert_eq!(harness.driver.negotiations().len(), 2);
+    assert_eq!(harness.driver.negotiation_count(), 2);
     harness.held_requests = Some(Vec::new());
     harness.accept_offers();
     let (id, _) = take_held_write(&mut harness);
@@ -205,7 +205,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     harness.store.stored.delta_log = leasehold::internals::codec::delta::DeltaLog::default();
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
-    assert!(harness.driver.negotiations().is_empty());
+    assert_eq!(harness.driver.negotiation_count(), 0);
     harness.advance(500);
     assert!(
         harness.leases().iter().all(|lease| !lease.accepted),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use leasehold::internals::catalog::storage_policy::RetentionConfig;
 use leasehold::internals::driver::clock::ClockState;
-use leasehold::internals::driver::lost_leases::Members;
+use leasehold::internals::driver::ledger::lost::Members;
 use leasehold::internals::driver::messages::{Input, Output};
 use leasehold::internals::driver::placement::PlacementDriver;
 use leasehold::internals::driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hyper::Method;
 
+use crate::catalog::balance::BalancePolicy;
 use crate::cli::args::parse_name;
 use crate::cli::live::{self, progress_bar};
 use crate::cli::output::{
@@ -14,7 +15,6 @@ use crate::cli::output::{
 };
 use crate::cli::query::traffic::Traffic;
 use crate::cli::query::{Client, InstanceArgs, percent_encode};
-use crate::driver::balance::BalancePolicy;
 use crate::runtime::clock::monotonic;
 use crate::runtime::view::NodeStatus;
 use crate::server::api;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::driver::balance::BalancePolicy;
+use crate::catalog::balance::BalancePolicy;
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::lease::Lease;

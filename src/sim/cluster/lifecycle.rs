@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::driver::lost_leases::Members;
+use crate::driver::ledger::lost::Members;
 use crate::driver::messages::Input;
 use crate::driver::{Driver, DriverInput};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use crate::driver::leadership::Role;
+use crate::driver::election::Role;
 use crate::driver::messages::Input;
 use crate::driver::{Driver, DriverInput};
 use crate::exchange::stats::{Peer, TrafficCounts};
@@ -645,7 +645,7 @@ impl Cluster {
     }
 
     /// Role of each driver; `None` for a driver that is down.
-    pub fn driver_roles(&self) -> impl Iterator<Item = Option<&Role>> {
+    pub fn driver_roles(&self) -> impl Iterator<Item = Option<Role>> {
         self.drivers.iter().map(SimulatedDriver::role)
     }
 

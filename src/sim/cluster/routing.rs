@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use crate::driver::leadership::Role;
+use crate::driver::election::Role;
 use crate::driver::messages::{DriverEvent, Input, Output};
 use crate::driver::{DriverInput, DriverOutput};
 use crate::metastorage::store::Revision;
@@ -50,7 +50,7 @@ impl Cluster {
         }
         if let Some(downtime) = step.crash {
             self.restart_driver(index, downtime);
-        } else if matches!(self.drivers[index].role(), Some(Role::Halted(_))) {
+        } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {
             self.restart_driver(index, RESTART_DELAY);
             self.drivers[index].has_failed = true;
         }

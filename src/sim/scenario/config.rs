@@ -2,7 +2,7 @@
 
 use crate::catalog::storage_policy::RetentionConfig;
 use crate::driver::DriverConfig;
-use crate::driver::lost_leases::Members;
+use crate::driver::ledger::lost::Members;
 use crate::driver::placement::PlacementDriver;
 use crate::exchange::config::ConnectionConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};

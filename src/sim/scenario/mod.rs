@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::balance::{BalanceConfig, BalancePolicy};
 use crate::catalog::rules::{Model, Rules, StoreMajority};
-use crate::driver::balance::{BalanceConfig, BalancePolicy};
 use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
 use crate::model::timings::Timings;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 
+use crate::catalog::balance::BalancePolicy;
 use crate::codec::Format;
-use crate::driver::balance::BalancePolicy;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
 use crate::exchange::packet::SUPPORTED_VERSIONS;

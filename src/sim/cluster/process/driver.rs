@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::driver::leadership::Role;
-use crate::driver::lost_leases::Members;
+use crate::driver::election::Role;
+use crate::driver::ledger::lost::Members;
 use crate::driver::messages::{Input, Output, RequestId};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::exchange::packet::Version;
@@ -76,7 +76,7 @@ impl SimulatedDriver {
     }
 
     /// Role of the driver, if it is up.
-    pub fn role(&self) -> Option<&Role> {
+    pub fn role(&self) -> Option<Role> {
         self.running
             .as_ref()
             .map(|driver| driver.placement().role())

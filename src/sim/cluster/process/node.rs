@@ -163,7 +163,7 @@ impl NodeProcess {
                 let lease = watcher
                     .replica
                     .begin_request(group, self.clock.physical(now))?;
-                watcher.replica.end_request(group);
+                watcher.replica.right.end_request(group);
                 let left = (lease.expiration.physical() * MICROS_PER_MILLI)
                     .saturating_sub(self.clock.micros(now));
                 (lease, now + left)

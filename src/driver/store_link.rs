@@ -6,16 +6,31 @@
 
 use std::collections::BTreeMap;
 
-use crate::driver::messages::{Output, RequestId};
-use crate::records::request::StoreRequest;
+use crate::driver::messages::{DriverEvent, Output, RequestId};
+use crate::records::MAX_READ_ATTEMPTS;
+use crate::records::request::{StoreReply, StoreRequest};
 
 /// The pending store requests of one driver.
 #[derive(Debug, Default)]
-pub(crate) struct PendingRequests {
+pub(crate) struct StoreLink {
     last_id: RequestId,
     pending: BTreeMap<RequestId, PendingRequest>,
     /// When the newest request that has succeeded was first sent.
-    last_success_sent_at: Option<u64>,
+    pub last_success_sent_at: Option<u64>,
+    /// Whether the last reply was a refusal.
+    pub is_refused: bool,
+    /// Number of successive replies with unreadable contents.
+    read_failures: u32,
+}
+
+/// A request that has its final reply.
+#[derive(Debug)]
+pub(crate) struct Finished {
+    pub request: StoreRequest,
+    /// Whether it was sent more than once. The reply is then about one copy only.
+    pub is_repeated: bool,
+    /// When it was first sent, if it has succeeded.
+    pub success_sent_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -35,7 +50,7 @@ impl PendingRequest {
     }
 }
 
-impl PendingRequests {
+impl StoreLink {
     /// Returns the id for a request that is sent once and whose reply is ignored.
     pub fn next_id(&mut self) -> RequestId {
         self.last_id += 1;
@@ -60,17 +75,10 @@ impl PendingRequests {
         self.pending.get(&id).map(|pending| &pending.request)
     }
 
-    /// Whether a request was sent more than once. A reply is then about one copy only.
-    pub fn is_repeated(&self, id: RequestId) -> bool {
-        self.pending
-            .get(&id)
-            .is_some_and(|pending| pending.is_repeated)
-    }
-
-    /// Number of pending requests for which `filter` is true.
-    pub fn count(&self, filter: impl Fn(&StoreRequest) -> bool) -> usize {
-        let requests = self.pending.values().map(|pending| &pending.request);
-        requests.filter(|request| filter(request)).count()
+    /// Since when a request is pending whose reply decides about the driver's role.
+    pub fn undecided_since(&self) -> Option<u64> {
+        use StoreRequest::{DeleteRemains, Read, TakeEpoch};
+        self.oldest_sent_at(|it| matches!(it, Read | TakeEpoch { .. } | DeleteRemains(_)))
     }
 
     /// When the oldest pending request was first sent for which `filter` is true.
@@ -79,11 +87,42 @@ impl PendingRequests {
         Some(pending.find(|it| filter(&it.request))?.timer.started_at)
     }
 
-    /// Records that the store has executed a pending request. Returns when it was first sent.
-    pub fn record_success(&mut self, id: RequestId) -> Option<u64> {
-        let sent_at = self.pending.get(&id).map(|it| it.timer.started_at);
-        self.last_success_sent_at = self.last_success_sent_at.max(sent_at);
-        sent_at
+    /// Handles a reply. Returns `None` if its request stays pending, and is repeated.
+    pub fn on_reply(
+        &mut self,
+        id: RequestId,
+        reply: &StoreReply,
+        out: &mut Vec<Output>,
+    ) -> Option<Finished> {
+        let pending = self.pending.get(&id)?;
+        let is_write = matches!(pending.request, StoreRequest::Write(_));
+        if let StoreReply::Unknown(reason) = reply {
+            out.extend(is_write.then(|| Output::Event(DriverEvent::WriteUnknown(reason.clone()))));
+            return None;
+        }
+        self.is_refused = matches!(reply, StoreReply::Unavailable(_));
+        match reply {
+            // The contents may have been damaged in transit.
+            StoreReply::Unreadable(_) if self.read_failures + 1 < MAX_READ_ATTEMPTS => {
+                self.read_failures += 1;
+                out.push(Output::Store(id, pending.request.clone()));
+                return None;
+            }
+            StoreReply::Unavailable(_) if !is_write => return None,
+            StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
+            _ => {}
+        }
+        let is_success = matches!(
+            reply,
+            StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
+        );
+        let success_sent_at = is_success.then_some(pending.timer.started_at);
+        self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
+        Some(Finished {
+            is_repeated: pending.is_repeated,
+            success_sent_at,
+            request: self.finish(id)?,
+        })
     }
 
     /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
@@ -99,13 +138,6 @@ impl PendingRequests {
     /// Drops all requests. Replies to them will be ignored.
     pub fn clear(&mut self) {
         self.pending.clear();
-    }
-
-    /// Sends a request again at once.
-    pub fn resend(&self, id: RequestId, out: &mut Vec<Output>) {
-        if let Some(request) = self.get(id) {
-            out.push(Output::Store(id, request.clone()));
-        }
     }
 
     /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.
@@ -167,7 +199,7 @@ mod tests {
 
     #[test]
     fn resend_pauses_double_up_to_the_maximum() {
-        let mut requests = PendingRequests::default();
+        let mut requests = StoreLink::default();
         let mut out = Vec::new();
         requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
         let mut sent_at = vec![0];
@@ -181,7 +213,7 @@ mod tests {
 
     #[test]
     fn finished_request_is_not_sent_again() {
-        let mut requests = PendingRequests::default();
+        let mut requests = StoreLink::default();
         let mut out = Vec::new();
         requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
         assert!(matches!(requests.finish(1), Some(StoreRequest::Read)));

@@ -8,11 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use serde::{Deserialize, Serialize};
-
+use crate::catalog::balance::{BalanceConfig, BalancePolicy};
 use crate::driver::leases::LeaseTable;
-use crate::driver::negotiation::{ClusterView, candidates, is_candidate};
-use crate::driver::shares::Move;
+use crate::driver::moves::shares::Move;
+use crate::driver::roster::{Roster, candidates, is_candidate};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
@@ -66,11 +65,6 @@ impl Balancer {
         }
     }
 
-    /// Forgets all reports and planned moves.
-    pub fn reset(&mut self) {
-        *self = Self::new(self.config);
-    }
-
     /// Records a node's report.
     pub fn record(&mut self, now: u64, report: LoadReport) {
         if self.config.by != BalancePolicy::Load {
@@ -93,11 +87,6 @@ impl Balancer {
         self.reports.values().map(|report| report.window).max()
     }
 
-    /// The configuration.
-    pub fn config(&self) -> &BalanceConfig {
-        &self.config
-    }
-
     /// Returns the moves that begin at this tick.
     pub fn next_moves(
         &mut self,
@@ -105,14 +94,14 @@ impl Balancer {
         time: HybridTimestamp,
         tick_ms: u64,
         leases: &LeaseTable,
-        view: &ClusterView,
+        roster: &Roster,
     ) -> Vec<Move> {
-        if (self.first_report_at).is_some_and(|at| self.is_ready_to_plan(at, now, view)) {
+        if (self.first_report_at).is_some_and(|at| self.is_ready_to_plan(at, now, roster)) {
             self.first_report_at = None;
             self.update_costs(leases.batch());
             let ticks_per_window = (WINDOW_MS / tick_ms.max(1)).max(1);
             let max_moves = u64::from(self.config.max_moves) * ticks_per_window;
-            let moves = self.plan_moves(time, max_moves as usize, leases, view);
+            let moves = self.plan_moves(time, max_moves as usize, leases, roster);
             self.is_balancing = moves.is_some();
             self.moves = moves.unwrap_or_default();
         }
@@ -120,15 +109,15 @@ impl Balancer {
         while moves.len() < self.config.max_moves as usize
             && let Some(next) = self.moves.pop_front()
         {
-            moves.extend(check_move(next, leases, view));
+            moves.extend(check_move(next, leases, roster));
         }
         moves
     }
 
     /// Whether all nodes have reported the newest window, or the time for it is over.
-    fn is_ready_to_plan(&self, first_report_at: u64, now: u64, view: &ClusterView) -> bool {
+    fn is_ready_to_plan(&self, first_report_at: u64, now: u64, roster: &Roster) -> bool {
         let newest = self.newest_window();
-        let have_all_reported = view.topology.nodes().all(|node| {
+        let have_all_reported = roster.topology.nodes().all(|node| {
             let report = self.reports.get(&node.name);
             report.is_some_and(|report| Some(report.window) == newest)
         });
@@ -149,10 +138,10 @@ impl Balancer {
         time: HybridTimestamp,
         max_moves: usize,
         leases: &LeaseTable,
-        view: &ClusterView,
+        roster: &Roster,
     ) -> Option<VecDeque<PlannedMove>> {
         let config = &self.config;
-        let mut nodes = self.node_loads(time, leases, view);
+        let mut nodes = self.node_loads(time, leases, roster);
         let total: u128 = nodes.values().map(|node| u128::from(node.load)).sum();
         let count = nodes.len() as u128;
         if count < 2 || total < count * u128::from(config.min_load) * u128::from(COST_SCALE) {
@@ -185,7 +174,7 @@ impl Balancer {
                 break;
             };
             let from = from.clone();
-            let best = best_move(&nodes, &from, node, view);
+            let best = best_move(&nodes, &from, node, roster);
             let Some(node) = nodes.get_mut(&from) else {
                 break;
             };
@@ -208,9 +197,9 @@ impl Balancer {
         &self,
         time: HybridTimestamp,
         leases: &LeaseTable,
-        view: &ClusterView,
+        roster: &Roster,
     ) -> BTreeMap<NodeName, PlannedNode> {
-        let reported = view.topology.nodes().filter(|node| {
+        let reported = roster.topology.nodes().filter(|node| {
             let report = self.reports.get(&node.name);
             report.is_some_and(|report| report.node.id == node.id)
         });
@@ -247,11 +236,11 @@ fn best_move(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
     node: &PlannedNode,
-    view: &ClusterView,
+    roster: &Roster,
 ) -> Option<(usize, NodeName)> {
     let mut best: Option<(u64, usize, &NodeName)> = None;
     for (index, (cost, group)) in node.leases.iter().enumerate().rev() {
-        let Some((load, to)) = least_loaded(nodes, from, *group, view) else {
+        let Some((load, to)) = least_loaded(nodes, from, *group, roster) else {
             continue;
         };
         let (load_left, next_load) = (node.load - cost, load.saturating_add(*cost));
@@ -273,14 +262,14 @@ fn least_loaded<'a>(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
     group: GroupId,
-    view: &'a ClusterView,
+    roster: &'a Roster,
 ) -> Option<(u64, &'a NodeName)> {
-    let (topology, health) = (&view.topology, &view.health);
-    let others = candidates(view.assignments.get(&group)?, topology).filter(|name| {
+    let (topology, health) = (&roster.topology, &roster.health);
+    let others = candidates(roster.assignments.get(&group)?, topology).filter(|name| {
         let id = topology.id_of(name);
         let has_wrong_clock = id.is_some_and(|id| health.has_wrong_clock(id));
         *name != from
-            && !view.draining.contains(*name)
+            && !roster.draining.contains(*name)
             && health.absences(name, false) == 0
             && !has_wrong_clock
     });
@@ -289,15 +278,15 @@ fn least_loaded<'a>(
 }
 
 /// Returns a planned move if it is still possible.
-fn check_move(planned: PlannedMove, leases: &LeaseTable, view: &ClusterView) -> Option<Move> {
+fn check_move(planned: PlannedMove, leases: &LeaseTable, roster: &Roster) -> Option<Move> {
     let row = leases.batch().get(planned.group)?;
     let (_, holder) = leases.batch().dictionary().node(row.holder());
-    let assignment = view.assignments.get(&planned.group)?;
+    let assignment = roster.assignments.get(&planned.group)?;
     let is_possible = row.is_accepted()
         && row.is_prolongable()
         && *holder == planned.from
-        && is_candidate(&planned.to, assignment, &view.topology);
-    let (id, name) = (view.topology.id_of(&planned.to)?, planned.to);
+        && is_candidate(&planned.to, assignment, &roster.topology);
+    let (id, name) = (roster.topology.id_of(&planned.to)?, planned.to);
     is_possible.then(|| (row.id(), Incarnation { name, id }))
 }
 
@@ -356,98 +345,5 @@ impl GroupCosts {
                 self.0.insert(row.group(), cost);
             }
         }
-    }
-}
-
-/// What decides which node holds a lease.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum BalancePolicy {
-    /// The number of leases: all nodes have the same share.
-    #[default]
-    Count,
-    /// The leader of its group, or a hash. Leases stay where they are.
-    Off,
-    /// The cost of the requests that the nodes serve.
-    Load,
-}
-
-impl BalancePolicy {
-    /// All policies.
-    pub const ALL: [Self; 3] = [Self::Count, Self::Load, Self::Off];
-
-    /// The name in settings.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Count => "count",
-            Self::Off => "off",
-            Self::Load => "load",
-        }
-    }
-}
-
-/// Configuration of balancing. All numbers but `cooldown_ms` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct BalanceConfig {
-    /// The policy.
-    pub by: BalancePolicy,
-    /// Maximum number of leases that begin to move per tick, 1 to 10,000.
-    pub max_moves: u32,
-    /// Leases begin to move when a node's load is more than this percentage above the average.
-    pub begin_percent: u32,
-    /// They stop when no node's load is more than this percentage above the average.
-    pub end_percent: u32,
-    /// Until this time after its start a lease does not move by load, and moves last by count. Milliseconds.
-    pub cooldown_ms: u64,
-    /// A lease does not move if it causes less than this part of the average load, in thousandths.
-    pub min_gain: u32,
-    /// No lease moves while the average load is below this cost: differences may be random.
-    pub min_load: u64,
-}
-
-impl Default for BalanceConfig {
-    fn default() -> Self {
-        Self {
-            by: BalancePolicy::default(),
-            max_moves: 10,
-            begin_percent: 10,
-            end_percent: 3,
-            cooldown_ms: 60_000,
-            min_gain: 1,
-            min_load: 1_000,
-        }
-    }
-}
-
-const MAX_MOVES: u32 = 10_000;
-
-impl BalanceConfig {
-    /// Checks the ranges of the values.
-    ///
-    /// # Errors
-    /// A description of the first value that is out of range.
-    pub fn validate(&self) -> Result<(), String> {
-        let Self {
-            max_moves,
-            begin_percent,
-            end_percent,
-            min_gain,
-            ..
-        } = *self;
-        if !(1..=MAX_MOVES).contains(&max_moves) {
-            return Err(format!(
-                "max_moves = {max_moves} is outside 1..={MAX_MOVES}"
-            ));
-        }
-        if end_percent >= begin_percent {
-            return Err(format!(
-                "end_percent = {end_percent} must be below begin_percent = {begin_percent}"
-            ));
-        }
-        if min_gain > 1_000 {
-            return Err(format!("min_gain = {min_gain} is outside 0..=1000"));
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Flow control for new leases, and repetition of their offers.
+//! `Offers`: the negotiations about new leases, their flow control, and repetition of their offers.
 //!
 //! A new lease costs the driver, the store and the holder much more than a renewal, and a driver
 //! writes only one batch at a time. So the number of offers **in flight** is limited, as a
@@ -6,15 +6,22 @@
 //! late tick halves the limit. While ticks are on time and groups wait, each tick raises it by a
 //! quarter. Renewals and accepted leases are not limited.
 
+pub mod negotiation;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::driver::messages::Output;
-use crate::driver::negotiation::Negotiation;
-use crate::driver::requests::ResendTimer;
+use crate::driver::ledger::succession::Changes;
+use crate::driver::messages::{DriverEvent, Output};
+use crate::driver::offers::negotiation::Negotiation;
+use crate::driver::roster::Roster;
+use crate::driver::step::Step;
+use crate::driver::store_link::ResendTimer;
 use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
+use crate::model::lease::{GrantDecision, LeaseGrantedResponse};
 use crate::model::timings::Timings;
 
 const MIN_LIMIT: usize = 1_000;
@@ -26,7 +33,11 @@ const MAX_SENT_IN_FLIGHT: u32 = 3;
 
 /// Limits the offers in flight and repeats unanswered ones.
 #[derive(Debug)]
-pub(crate) struct GrantWindow {
+pub(crate) struct Offers {
+    /// Each belongs to a stored lease that is not accepted.
+    pub negotiations: GroupMap<Negotiation>,
+    /// Leaders of groups that need a new lease. They get the first offer.
+    pub leaders: GroupMap<NodeId>,
     /// Maximum number of offers in flight.
     limit: usize,
     /// The unanswered offers of each stored batch.
@@ -47,9 +58,11 @@ struct OfferBatch {
     timer: ResendTimer,
 }
 
-impl Default for GrantWindow {
+impl Default for Offers {
     fn default() -> Self {
         Self {
+            negotiations: GroupMap::new(),
+            leaders: GroupMap::new(),
             limit: INITIAL_LIMIT,
             batches: Vec::new(),
             in_flight: 0,
@@ -58,21 +71,73 @@ impl Default for GrantWindow {
     }
 }
 
-impl GrantWindow {
-    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick. Returns
-    /// the nodes that still have to answer offers.
+impl Offers {
+    /// Offers the unaccepted leases of a batch that was read from the store.
+    pub fn load(&mut self, batch: &LeaseBatch, time: HybridTimestamp, step: &mut Step<'_>) {
+        self.negotiations.retain(|group, negotiation| {
+            let row = batch.get(*group);
+            row.is_some_and(|row| !row.is_accepted() && row.start() == negotiation.offer.start)
+        });
+        let mut unanswered = Vec::new();
+        for row in batch.rows().iter().filter(|row| !row.is_accepted()) {
+            let new = || Negotiation::of_stored(&batch.lease(row));
+            let negotiation = self.negotiations.get_or_insert_with(row.group(), new);
+            unanswered.extend(negotiation.answer.is_none().then_some(row.group()));
+        }
+        (self.batches, self.in_flight) = (Vec::new(), 0);
+        self.offer(&unanswered, time, step);
+    }
+
+    /// Ends and begins the negotiations of a committed batch. Returns the groups to [`offer`](Self::offer).
+    pub fn on_stored(&mut self, changes: &Changes, new: Vec<Negotiation>) -> Vec<GroupId> {
+        for (group, change) in changes.leases().iter() {
+            // The negotiation continues if only the expiration of its lease has changed.
+            let both = change.as_ref().zip(self.negotiations.get(group));
+            if both.is_none_or(|(lease, it)| lease.accepted || lease.start != it.offer.start) {
+                self.negotiations.remove(group);
+            }
+        }
+        let begin = |negotiation: Negotiation| {
+            let group = negotiation.offer.group;
+            self.leaders.remove(&group);
+            self.negotiations.insert(group, negotiation);
+            group
+        };
+        new.into_iter().map(begin).collect()
+    }
+
+    /// Whether there are negotiations, and all have their answer.
+    pub fn are_all_answered(&self) -> bool {
+        !self.negotiations.is_empty() && self.negotiations.values().all(|it| it.answer.is_some())
+    }
+
+    /// Limits the offers in flight, finds unreachable nodes, and repeats unanswered offers.
     pub fn tick(
         &mut self,
+        time: HybridTimestamp,
         delay_ms: u64,
-        timings: &Timings,
-        negotiations: &GroupMap<Negotiation>,
-    ) -> BTreeSet<NodeId> {
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
+        let offered = self.update_limit(delay_ms, &step.timings);
+        let max_ticks = (step.timings.unreachable_after_ms()).div_ceil(step.timings.tick_ms);
+        if step.rules.tracks_node_health {
+            for node in (roster.health).tick(step.now, &offered, max_ticks, &roster.up) {
+                step.emit(DriverEvent::Unreachable(node));
+            }
+        }
+        self.resend_due(time, step);
+    }
+
+    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick. Returns
+    /// the nodes that still have to answer offers.
+    fn update_limit(&mut self, delay_ms: u64, timings: &Timings) -> BTreeSet<NodeId> {
         let tick_ms = timings.tick_ms;
         let had_offers = !self.batches.is_empty();
         let mut holders = BTreeSet::new();
         self.batches.retain_mut(|batch| {
             batch.offers.retain(|(group, start)| {
-                let unanswered = negotiations.get(group).filter(|negotiation| {
+                let unanswered = self.negotiations.get(group).filter(|negotiation| {
                     negotiation.offer.start == *start && negotiation.answer.is_none()
                 });
                 holders.extend(unanswered.map(|negotiation| negotiation.holder.id));
@@ -99,30 +164,32 @@ impl GrantWindow {
         self.limit.saturating_sub(self.in_flight)
     }
 
-    /// Sends the offers of a stored batch. They are repeated when `timer` is due.
-    pub fn offer(
-        &mut self,
-        groups: &[GroupId],
-        time: HybridTimestamp,
-        timer: ResendTimer,
-        negotiations: &GroupMap<Negotiation>,
-        out: &mut Vec<Output>,
-    ) {
+    /// Sends the offers of a stored batch.
+    pub fn offer(&mut self, groups: &[GroupId], time: HybridTimestamp, step: &mut Step<'_>) {
+        let negotiations = &self.negotiations;
         let with_start = |group: &GroupId| Some((*group, negotiations.get(group)?.offer.start));
         let offers: Vec<_> = groups.iter().filter_map(with_start).collect();
-        send_offers(&offers, time, negotiations, out);
+        send_offers(&offers, time, negotiations, step.outputs);
         if !offers.is_empty() {
             self.in_flight += offers.len();
             self.batches.push(OfferBatch {
                 offers,
                 send_count: 1,
-                timer,
+                timer: ResendTimer::next_tick(step.now, step.timings.tick_ms),
             });
         }
     }
 
     /// Records an answer. Returns whether it was the last one and no group waits for a grant.
-    pub fn offer_answered(&mut self) -> bool {
+    pub fn on_answer(&mut self, answer: &LeaseGrantedResponse, step: &mut Step<'_>) -> bool {
+        if !(self.negotiations.get_mut(&answer.group)).is_some_and(|it| it.apply_answer(answer)) {
+            return false;
+        }
+        let time = step.time_ms();
+        match answer.decision {
+            GrantDecision::Accepted => step.recorder.outages.record_acceptance(answer.group, time),
+            _ => step.emit(DriverEvent::Redirected(answer.group)),
+        }
         let is_last = self.in_flight == 1;
         self.in_flight = self.in_flight.saturating_sub(1);
         is_last && !self.is_full
@@ -130,15 +197,9 @@ impl GrantWindow {
 
     /// Repeats unanswered offers. Batches of at most 1,000 offers are repeated at each tick, larger
     /// ones with pauses that double up to half the lease interval.
-    pub fn resend_due(
-        &mut self,
-        now: u64,
-        time: HybridTimestamp,
-        timings: &Timings,
-        negotiations: &GroupMap<Negotiation>,
-        out: &mut Vec<Output>,
-    ) {
-        if bug_enabled(Bug::OfferSentOnce) {
+    fn resend_due(&mut self, time: HybridTimestamp, step: &mut Step<'_>) {
+        let (now, timings) = (step.now, step.timings);
+        if !step.rules.repeats_offers || bug_enabled(Bug::OfferSentOnce) {
             return;
         }
         for batch in &mut self.batches {
@@ -150,14 +211,8 @@ impl GrantWindow {
                 continue;
             }
             batch.send_count += 1;
-            send_offers(&batch.offers, time, negotiations, out);
+            send_offers(&batch.offers, time, &self.negotiations, step.outputs);
         }
-    }
-
-    /// Forgets all pending offers.
-    pub fn clear(&mut self) {
-        self.batches.clear();
-        self.in_flight = 0;
     }
 }
 

@@ -6,16 +6,15 @@
 //! node that leads the group. Both messages have their names from Ignite. A **reply** is always one
 //! of the store.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use crate::catalog::rules::Rules;
-use crate::driver::health::NodeHealth;
+use crate::driver::roster::{Roster, eligible_holders};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
-use crate::model::topology::{Assignment, Assignments, Replica, Topology};
+use crate::model::topology::Assignment;
 use crate::model::workload::SplitMix64;
 
 /// The negotiation about one granted lease.
@@ -80,29 +79,6 @@ impl Negotiation {
     }
 }
 
-/// The driver's view of nodes and replicas.
-#[derive(Debug, Default)]
-pub(crate) struct ClusterView {
-    /// Nodes that may hold leases: up, and without a fast clock.
-    pub topology: Topology,
-    /// The replicas of all groups.
-    pub assignments: Arc<Assignments>,
-    /// Wrong clocks, recent absences and reachability of the nodes.
-    pub health: NodeHealth,
-    /// Nodes that get only the leases that no other node can take.
-    pub draining: BTreeSet<NodeName>,
-}
-
-impl ClusterView {
-    /// Whether each group has a candidate that is not stalled.
-    pub fn has_server_for_each_group(&self) -> bool {
-        let serves = |name: &NodeName| {
-            (self.topology.id_of(name)).is_some_and(|id| !self.health.is_stalled(id))
-        };
-        (self.assignments.values()).all(|it| candidates(it, &self.topology).any(serves))
-    }
-}
-
 /// The number of leases of each node. Those that are moving count for their next holder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shares {
@@ -125,38 +101,6 @@ impl Shares {
             *self.counts.entry(to).or_default() += 1;
         }
     }
-}
-
-/// The nodes that may hold the lease of a group: the voters of the stable assignment that are up.
-/// If there are none, those of the pending assignment.
-pub fn candidates<'a>(
-    assignment: &'a Assignment,
-    topology: &'a Topology,
-) -> impl Iterator<Item = &'a NodeName> {
-    let replicas = candidate_replicas(assignment, topology);
-    replicas
-        .filter(|it| is_voter_up(it, topology))
-        .map(|it| &it.name)
-}
-
-fn candidate_replicas<'a>(
-    assignment: &'a Assignment,
-    topology: &Topology,
-) -> std::slice::Iter<'a, Replica> {
-    let Assignment { stable, pending } = assignment;
-    match pending.is_empty() || stable.iter().any(|it| is_voter_up(it, topology)) {
-        true => stable.iter(),
-        false => pending.iter(),
-    }
-}
-
-fn is_voter_up(replica: &Replica, topology: &Topology) -> bool {
-    replica.is_voter && topology.id_of(&replica.name).is_some()
-}
-
-/// Whether a node that is up is one of the [`candidates`].
-pub fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
-    candidate_replicas(assignment, topology).any(|it| it.is_voter && *it.name == *name)
 }
 
 /// A node proposed for a new lease.
@@ -194,16 +138,6 @@ pub(crate) struct Preference<'a> {
     pub shares: Option<&'a Shares>,
 }
 
-/// The [`candidates`] without a wrong clock.
-pub(crate) fn eligible_holders<'a>(
-    assignment: &'a Assignment,
-    view: &'a ClusterView,
-) -> impl Iterator<Item = (&'a NodeName, NodeId)> {
-    let voters = candidate_replicas(assignment, &view.topology).filter(|it| it.is_voter);
-    let up = voters.filter_map(|it| Some((&it.name, view.topology.id_of(&it.name)?)));
-    up.filter(|(_, id)| !view.health.has_wrong_clock(*id))
-}
-
 /// Chooses the holder of a new lease among the [`eligible_holders`].
 ///
 /// The order of preference is:
@@ -219,12 +153,12 @@ pub(crate) fn eligible_holders<'a>(
 pub(crate) fn choose_holder(
     group: GroupId,
     assignment: &Assignment,
-    view: &ClusterView,
+    roster: &Roster,
     preference: Preference<'_>,
     rules: Rules,
 ) -> Option<Incarnation> {
-    let health = &view.health;
-    let (name, id) = eligible_holders(assignment, view).min_by_key(|(name, id)| {
+    let health = &roster.health;
+    let (name, id) = eligible_holders(assignment, roster).min_by_key(|(name, id)| {
         let proposal = preference.proposal.filter(|it| it.name == **name);
         let share = preference.shares.map_or(0, |shares| shares.of(*id));
         let has_room = preference.shares.is_none_or(|shares| share < shares.even);
@@ -237,7 +171,7 @@ pub(crate) fn choose_holder(
         };
         (
             health.is_unreachable(*id) || health.is_stalled(*id),
-            view.draining.contains(*name),
+            roster.draining.contains(*name),
             absences,
             order,
             share,
@@ -260,6 +194,7 @@ fn hash(name: &str, group: GroupId) -> u64 {
 mod tests {
     use super::*;
     use crate::model::ids::GroupKind;
+    use crate::model::topology::{Replica, Topology};
 
     fn node(name: &str) -> Incarnation {
         Incarnation {
@@ -275,9 +210,9 @@ mod tests {
         proposed: Option<&str>,
     ) -> Option<Incarnation> {
         let group = GroupId::new(GroupKind::Table, 1, partition).unwrap();
-        let view = ClusterView {
+        let roster = Roster {
             topology: topology.clone(),
-            ..ClusterView::default()
+            ..Roster::default()
         };
         let proposal = proposed.map(|name| Proposal {
             name: name.into(),
@@ -286,7 +221,7 @@ mod tests {
         choose_holder(
             group,
             assignment,
-            &view,
+            &roster,
             Preference {
                 proposal: proposal.as_ref(),
                 ..Preference::default()

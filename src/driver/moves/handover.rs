@@ -27,10 +27,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::rules::Rules;
 use crate::driver::leases::LeaseTable;
 use crate::driver::messages::Output;
-use crate::driver::negotiation::{
-    ClusterView, Preference, Proposal, Shares, choose_holder, is_candidate,
-};
-use crate::driver::requests::ResendTimer;
+use crate::driver::offers::negotiation::{Preference, Proposal, Shares, choose_holder};
+use crate::driver::roster::{Roster, is_candidate};
+use crate::driver::store_link::ResendTimer;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
@@ -39,11 +38,10 @@ use crate::model::lease::{LeaseId, Prepare, Ready};
 use crate::model::row::Row;
 use crate::model::timings::Timings;
 
-/// The handovers that have begun, and the Done of each node.
+/// The handovers that have begun.
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
     by_group: GroupMap<Handover>,
-    done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// When the unanswered Prepares are sent again. `None` if some were not sent yet.
     timer: Option<ResendTimer>,
     /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
@@ -94,15 +92,15 @@ impl Handovers {
         &mut self,
         now: u64,
         leases: &LeaseTable,
-        view: &ClusterView,
+        roster: &Roster,
     ) -> BTreeSet<NodeName> {
         let mut late = BTreeSet::new();
         if self.by_group.is_empty() {
             (self.has_moves, self.checked) = (false, None);
             return late;
         }
-        let ids = view.topology.nodes().map(|node| node.id);
-        let ids = ids.filter(|id| view.health.can_take_leases(*id));
+        let ids = roster.topology.nodes().map(|node| node.id);
+        let ids = ids.filter(|id| roster.health.can_take_leases(*id));
         let last = self.checked.replace((leases.rechecks, ids.collect()));
         // Only a move depends on the time.
         if last == self.checked && !self.has_moves {
@@ -115,12 +113,12 @@ impl Handovers {
             };
             let holder = || leases.batch().dictionary().node(row.holder()).1;
             match handover.ready_by {
-                _ if !can_succeed(&handover.successor, *group, view) => false,
+                _ if !can_succeed(&handover.successor, *group, roster) => false,
                 _ if leases.ending.contains(group) => true,
                 None => false,
                 Some(ready_by) if handover.is_ready || now < ready_by => true,
                 // A drain must end, also if the other nodes are of a release without Ready.
-                Some(_) if view.draining.contains(holder()) => {
+                Some(_) if roster.draining.contains(holder()) => {
                     handover.is_denial_due = true;
                     true
                 }
@@ -144,7 +142,7 @@ impl Handovers {
     pub fn choose_successors(
         &mut self,
         leases: &LeaseTable,
-        view: &ClusterView,
+        roster: &Roster,
         leaders: &GroupMap<NodeId>,
         has_even_shares: bool,
         rules: Rules,
@@ -157,14 +155,14 @@ impl Handovers {
         for group in leases.ending.iter() {
             let row = leases.batch().get(*group);
             let row = row.filter(|row| self.of(row).is_none());
-            let Some(row) = row.filter(|row| leases.is_ending(row, view)) else {
+            let Some(row) = row.filter(|row| leases.is_ending(row, roster)) else {
                 continue;
             };
-            let Some(assignment) = view.assignments.get(group) else {
+            let Some(assignment) = roster.assignments.get(group) else {
                 continue;
             };
             if has_even_shares && shares.is_none() {
-                shares = Some(self.count_shares(leases, view));
+                shares = Some(self.count_shares(leases, roster));
             }
             let lease = leases.batch().lease(row);
             let proposal = Proposal::after(&lease);
@@ -174,8 +172,8 @@ impl Handovers {
                 resigned: (!lease.prolongable).then_some(lease.holder_id),
                 shares: shares.as_ref(),
             };
-            let successor = choose_holder(*group, assignment, view, preference, rules);
-            if let Some(successor) = successor.filter(|it| view.health.can_take_leases(it.id)) {
+            let successor = choose_holder(*group, assignment, roster, preference, rules);
+            if let Some(successor) = successor.filter(|it| roster.health.can_take_leases(it.id)) {
                 (shares.iter_mut()).for_each(|shares| shares.transfer(None, Some(successor.id)));
                 self.begin(row.id(), successor, None);
             }
@@ -225,33 +223,10 @@ impl Handovers {
         is_new
     }
 
-    /// Records a node's Done. Returns whether a handover may have waited for it.
-    pub fn record_done(&mut self, node: NodeId, until: HybridTimestamp) -> bool {
-        let is_new = self.done_until.get(&node) < Some(&until);
-        if is_new {
-            self.done_until.insert(node, until);
-        }
-        is_new && !self.by_group.is_empty()
-    }
-
-    /// A node's Done.
-    pub fn done_until(&self, node: NodeId) -> Option<HybridTimestamp> {
-        self.done_until.get(&node).copied()
-    }
-
-    /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
-    pub fn forget_done(&mut self, leases: &LeaseTable) {
-        if !self.done_until.is_empty() {
-            let holders = leases.batch().lease_counts();
-            let kept = holders.filter_map(|(it, _)| Some((it.id, self.done_until(it.id)?)));
-            self.done_until = kept.collect();
-        }
-    }
-
     /// The node that is ready for the lease after this one, and can still take it.
-    pub fn ready_successor(&self, row: &Row, view: &ClusterView) -> Option<&Incarnation> {
+    pub fn ready_successor(&self, row: &Row, roster: &Roster) -> Option<&Incarnation> {
         let successor = &self.of(row).filter(|it| it.is_ready)?.successor;
-        can_succeed(successor, row.group(), view).then_some(successor)
+        can_succeed(successor, row.group(), roster).then_some(successor)
     }
 
     /// The moving leases that are to be denied, each with its successor.
@@ -270,28 +245,23 @@ impl Handovers {
     }
 
     /// The node in whose share a lease counts.
-    pub fn counted_for(
-        &self,
-        row: &Row,
-        leases: &LeaseTable,
-        view: &ClusterView,
-    ) -> Option<NodeId> {
+    pub fn counted_for(&self, row: &Row, leases: &LeaseTable, roster: &Roster) -> Option<NodeId> {
         match self.of(row) {
             Some(handover) => Some(handover.successor.id),
-            None => (!leases.is_ending(row, view)).then(|| leases.holder(row)),
+            None => (!leases.is_ending(row, roster)).then(|| leases.holder(row)),
         }
     }
 
     /// Counts the leases of all nodes.
-    pub fn count_shares(&self, leases: &LeaseTable, view: &ClusterView) -> Shares {
+    pub fn count_shares(&self, leases: &LeaseTable, roster: &Roster) -> Shares {
         let batch = leases.batch();
         let is_preferred = |node: &Incarnation| {
-            !view.draining.contains(&node.name) && view.health.absences(&node.name, true) == 0
+            !roster.draining.contains(&node.name) && roster.health.absences(&node.name, true) == 0
         };
-        let nodes = view.topology.nodes().filter(is_preferred).count();
+        let nodes = roster.topology.nodes().filter(is_preferred).count();
         let mut shares = Shares {
             counts: BTreeMap::new(),
-            even: view.assignments.len().div_ceil(nodes.max(1)),
+            even: roster.assignments.len().div_ceil(nodes.max(1)),
         };
         for (node, count) in batch.lease_counts() {
             *shares.counts.entry(node.id).or_default() += count;
@@ -300,22 +270,21 @@ impl Handovers {
         for row in (leases.dirty.iter().chain(moving)).filter_map(|group| batch.get(*group)) {
             shares.transfer(
                 Some(leases.holder(row)),
-                self.counted_for(row, leases, view),
+                self.counted_for(row, leases, roster),
             );
         }
         shares
     }
 
-    /// Forgets all handovers, because the driver is no longer active.
-    pub fn clear(&mut self) {
-        *self = Self::default();
+    pub fn is_empty(&self) -> bool {
+        self.by_group.is_empty()
     }
 }
 
 /// Whether a node can get the next lease of a group. If it has just failed, the group would lose another lease interval.
-fn can_succeed(node: &Incarnation, group: GroupId, view: &ClusterView) -> bool {
-    let is_candidate = |assignment| is_candidate(&node.name, assignment, &view.topology);
+fn can_succeed(node: &Incarnation, group: GroupId, roster: &Roster) -> bool {
+    let is_candidate = |assignment| is_candidate(&node.name, assignment, &roster.topology);
     bug_enabled(Bug::SuccessorNotChecked)
-        || (view.health.can_take_leases(node.id)
-            && view.assignments.get(&group).is_some_and(is_candidate))
+        || (roster.health.can_take_leases(node.id)
+            && roster.assignments.get(&group).is_some_and(is_candidate))
 }

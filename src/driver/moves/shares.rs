@@ -9,9 +9,10 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::rules::Rules;
-use crate::driver::handover::Handovers;
 use crate::driver::leases::LeaseTable;
-use crate::driver::negotiation::{ClusterView, Preference, Shares, candidates, choose_holder};
+use crate::driver::moves::handover::Handovers;
+use crate::driver::offers::negotiation::{Preference, Shares, choose_holder};
+use crate::driver::roster::{Roster, candidates};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
@@ -41,7 +42,7 @@ pub(crate) struct ShareBalancer {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaveInput<'a> {
     pub leases: &'a LeaseTable,
-    pub view: &'a ClusterView,
+    pub roster: &'a Roster,
     pub handovers: &'a Handovers,
     /// The nodes that may get leases for even shares, ascending. Empty if only drains move leases.
     pub trusted: &'a [NodeId],
@@ -62,9 +63,9 @@ impl ShareBalancer {
 
     /// The moves of the next wave. Reads no lease while nothing changes.
     pub fn next_wave(&mut self, input: WaveInput<'_>) -> Vec<Move> {
-        let (batch, view) = (input.leases.batch(), input.view);
-        let up = view.topology.nodes().map(|node| node.id);
-        let healthy = up.filter(|node| view.health.can_take_leases(*node));
+        let (batch, roster) = (input.leases.batch(), input.roster);
+        let up = roster.topology.nodes().map(|node| node.id);
+        let healthy = up.filter(|node| roster.health.can_take_leases(*node));
         let nodes = [healthy.collect(), input.trusted.to_vec()];
         let is_settled =
             |known: &(LeaseBatch, _)| known.0.shares_rows_with(batch) && known.1 == nodes;
@@ -73,8 +74,8 @@ impl ShareBalancer {
         }
         self.kept.clear();
         let mut moves = Vec::new();
-        if !view.draining.is_empty() || !input.trusted.is_empty() {
-            let mut shares = input.handovers.count_shares(input.leases, view);
+        if !roster.draining.is_empty() || !input.trusted.is_empty() {
+            let mut shares = input.handovers.count_shares(input.leases, roster);
             moves = self.drain(input, &mut shares);
             if moves.is_empty() {
                 moves = even_out(input, &shares);
@@ -85,24 +86,24 @@ impl ShareBalancer {
     }
 
     fn drain(&mut self, input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
-        let (batch, view) = (input.leases.batch(), input.view);
+        let (batch, roster) = (input.leases.batch(), input.roster);
         let mut moves = Vec::new();
-        if view.draining.is_empty() {
+        if roster.draining.is_empty() {
             return moves;
         }
         for row in batch.rows() {
             let (holder, name) = batch.dictionary().node(row.holder());
-            if !view.draining.contains(name) || !input.is_movable(row) {
+            if !roster.draining.contains(name) || !input.is_movable(row) {
                 continue;
             }
             let preference = Preference {
                 shares: Some(shares),
                 ..Preference::default()
             };
-            let successor = (view.assignments.get(&row.group()))
-                .and_then(|it| choose_holder(row.group(), it, view, preference, Rules::default()))
+            let successor = (roster.assignments.get(&row.group()))
+                .and_then(|it| choose_holder(row.group(), it, roster, preference, Rules::default()))
                 .filter(|it| {
-                    !view.draining.contains(&it.name) && view.health.can_take_leases(it.id)
+                    !roster.draining.contains(&it.name) && roster.health.can_take_leases(it.id)
                 });
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),
@@ -124,8 +125,8 @@ impl WaveInput<'_> {
 
     /// The trusted candidate of a group with the smallest share.
     fn emptiest(&self, group: GroupId, shares: &Shares) -> Option<Incarnation> {
-        let topology = &self.view.topology;
-        let nodes = candidates(self.view.assignments.get(&group)?, topology)
+        let topology = &self.roster.topology;
+        let nodes = candidates(self.roster.assignments.get(&group)?, topology)
             .filter_map(|name| Some((name, topology.id_of(name)?)))
             .filter(|(_, id)| self.trusted.binary_search(id).is_ok());
         let (name, id) = nodes.min_by_key(|(_, id)| shares.of(*id))?;

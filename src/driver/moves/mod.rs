@@ -1,0 +1,102 @@
+//! `Moves`: the leases that are to get another holder. These are only proposals, so a mistake here costs time, not safety.
+
+pub mod balance;
+mod handover;
+mod shares;
+
+use crate::driver::leases::LeaseTable;
+use crate::driver::messages::DriverEvent;
+use crate::driver::moves::balance::Balancer;
+use crate::driver::moves::handover::Handovers;
+use crate::driver::moves::shares::{Move, ShareBalancer, WaveInput};
+use crate::driver::roster::Roster;
+use crate::driver::step::Step;
+use crate::model::group_map::GroupMap;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::NodeId;
+use crate::model::lease::StopProlongation;
+
+/// The moves of one term.
+#[derive(Debug, Default)]
+pub(crate) struct Moves {
+    pub handovers: Handovers,
+    /// Requests to stop prolongation, for the next batch.
+    pub stops: GroupMap<StopProlongation>,
+    pub by_load: Balancer,
+    pub by_share: ShareBalancer,
+}
+
+impl Moves {
+    /// Prepares the successors of the leases that end, and of those that begin to move. No wave begins while handovers
+    /// `would_be_slow`.
+    pub fn tick(
+        &mut self,
+        time: HybridTimestamp,
+        would_be_slow: bool,
+        leases: &LeaseTable,
+        leaders: &GroupMap<NodeId>,
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
+        let (now, timings, rules) = (step.now, step.timings, step.rules);
+        for node in self.handovers.remove_obsolete(now, leases, roster) {
+            roster.health.record_interruption(node, now);
+        }
+        let mut moves = (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster);
+        if rules.hands_over_leases {
+            (self.handovers).choose_successors(
+                leases,
+                roster,
+                leaders,
+                step.has_even_shares,
+                rules,
+            );
+            if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
+                moves.extend(self.next_wave(time, leases, roster, step));
+            }
+        }
+        if !moves.is_empty() {
+            step.emit(DriverEvent::Rebalancing(moves.len()));
+        }
+        for (lease, successor) in moves {
+            if rules.hands_over_leases {
+                // A successor may need as long to catch up as the driver waits for a sign of a node.
+                let ready_by = now + timings.unreachable_after_ms();
+                self.handovers.begin_move(lease, successor, ready_by);
+            } else if let Some(row) = leases.batch().get(lease.group) {
+                (self.stops).get_or_insert_with(lease.group, || StopProlongation {
+                    group: lease.group,
+                    start: Some(lease.start),
+                    holder: leases.holder(row),
+                    candidate: Some(successor.name),
+                });
+            }
+        }
+        (self.handovers).send_prepares(now, time, &timings, step.outputs);
+    }
+
+    /// The next moves for drains and even shares.
+    fn next_wave(
+        &mut self,
+        time: HybridTimestamp,
+        leases: &LeaseTable,
+        roster: &Roster,
+        step: &Step<'_>,
+    ) -> Vec<Move> {
+        let trusted = roster.topology.nodes().filter(|node| {
+            step.has_even_shares
+                && !roster.draining.contains(&node.name)
+                && roster.health.is_trusted(node, step.now, &step.timings)
+        });
+        let mut trusted: Vec<_> = trusted.map(|node| node.id).collect();
+        trusted.sort_unstable();
+        let old_until = time.physical().saturating_sub(step.balance.cooldown_ms);
+        self.by_share.next_wave(WaveInput {
+            leases,
+            roster,
+            handovers: &self.handovers,
+            trusted: &trusted,
+            old_until: HybridTimestamp::MIN.plus_millis(old_until),
+        })
+    }
+}
