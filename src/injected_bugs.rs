@@ -78,6 +78,9 @@ bugs! {
     ShortenedLeaseNotReported "a node does not report a lease whose renewal the store has lost",
     RemovedTooEarly "a lease is removed 1 ms before it has expired on every clock",
     WallClockIgnored "a node trusts its monotonic clock after its machine was frozen",
+    RecordWithoutCondition "a driver replaces the cluster record without comparing it",
+    RecordNotRestored "a driver follows a restored store back to an older cluster record",
+    CommandRepeated "a command whose acknowledgement was lost is applied again",
 }
 
 impl Bug {

@@ -1,5 +1,434 @@
-//! What all drivers of a cluster share.
+//! What all drivers of a cluster share: tables, members, replicas and settings.
+//!
+//! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and [`Catalog::apply`] gives the next.
+//! Only drivers store that, by compare-and-set (`driver/record_sync.rs`), in the simulator as in a process.
 
-pub mod balance;
+pub mod command;
+pub mod members;
+mod placement;
+pub mod record;
 pub mod rules;
+pub mod settings;
 pub mod storage_policy;
+pub mod tables;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
+use crate::catalog::members::{MemberState, MemberStates, list_groups};
+use crate::catalog::placement::Placement;
+use crate::catalog::record::{ClusterKind, ClusterRecord};
+use crate::catalog::settings::ClusterSettings;
+use crate::catalog::storage_policy::RetentionConfig;
+use crate::catalog::tables::Tables;
+use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::model::topology::{Assignment, Assignments, Replica};
+
+/// A record with what follows from it: its encoding, its parsed settings, and the replicas of its groups.
+#[derive(PartialEq, Debug)]
+pub struct Catalog {
+    record: ClusterRecord,
+    encoded: Arc<[u8]>,
+    settings: ClusterSettings,
+    placement: Arc<Placement>,
+}
+
+impl Catalog {
+    /// The catalog of a record that was decoded, or made of a scenario.
+    pub fn new(record: ClusterRecord) -> Self {
+        Self {
+            encoded: serde_json::to_vec(&record).unwrap_or_default().into(),
+            settings: record.settings.parse().unwrap_or_default(),
+            placement: Arc::new(record.placement()),
+            record,
+        }
+    }
+
+    /// Decodes a stored record.
+    ///
+    /// # Errors
+    /// If it is damaged, or of another build.
+    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, String> {
+        let record: ClusterRecord =
+            serde_json::from_slice(&encoded).map_err(|error| error.to_string())?;
+        record.tables.validate()?;
+        let settings = record.settings.parse()?;
+        // The history of an imported cluster can be read although its settings can't be simulated.
+        if record.kind == ClusterKind::Real {
+            settings.validate(0)?;
+        }
+        Ok(Self {
+            encoded,
+            settings,
+            placement: Arc::new(record.placement()),
+            record,
+        })
+    }
+
+    /// The catalog of another version. It shares the computed replicas, if these are the same.
+    #[must_use]
+    pub fn with_record(&self, record: ClusterRecord) -> Self {
+        let mut next = Self::new(record);
+        if next.placement == self.placement {
+            next.placement = self.placement.clone();
+        }
+        next
+    }
+
+    /// The record.
+    pub const fn record(&self) -> &ClusterRecord {
+        &self.record
+    }
+
+    /// Its value in the store.
+    pub const fn encoded(&self) -> &Arc<[u8]> {
+        &self.encoded
+    }
+
+    /// The settings.
+    pub const fn settings(&self) -> &ClusterSettings {
+        &self.settings
+    }
+
+    /// How long history is kept.
+    pub fn retention(&self) -> RetentionConfig {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let store = &self.settings.store;
+        let batches = if self.record.settings.keeps_history() {
+            Duration::MAX
+        } else {
+            store.retain
+        };
+        RetentionConfig {
+            batches_ms: millis(batches),
+            sizes_ms: millis(store.retain_sizes),
+        }
+    }
+
+    /// The tables and zones.
+    pub const fn tables(&self) -> &Tables {
+        &self.record.tables
+    }
+
+    /// The nodes.
+    pub const fn members(&self) -> &MemberStates {
+        &self.record.members
+    }
+
+    /// The nodes that have replicas.
+    pub fn nodes(&self) -> &[NodeName] {
+        &self.placement.nodes
+    }
+
+    /// Whether a group exists.
+    pub fn contains(&self, group: GroupId) -> bool {
+        self.tables().contains(group)
+    }
+
+    /// All groups, ascending.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.tables().groups_not_in(None)
+    }
+
+    /// The replicas of a group.
+    pub fn assignment(&self, group: GroupId) -> Assignment {
+        self.record
+            .pinned
+            .get(&group)
+            .cloned()
+            .unwrap_or_else(|| Assignment {
+                stable: self.placement.replicas(group).clone(),
+                pending: Arc::default(),
+            })
+    }
+
+    /// The replicas of all groups.
+    pub fn assignments(&self) -> Assignments {
+        self.groups()
+            .map(|group| (group, self.assignment(group)))
+            .collect()
+    }
+
+    /// Whether a node has a replica of a group, or is getting one.
+    pub fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
+        self.assignment(group).has_replica_on(name)
+    }
+
+    /// Whether the groups that both have also have the same replicas.
+    pub fn has_placement_of(&self, other: &Self) -> bool {
+        self.placement == other.placement && self.record.pinned == other.record.pinned
+    }
+
+    /// The groups that are new or have other replicas, and with `None` those that were dropped. Ascending.
+    pub fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
+        let groups = self
+            .tables()
+            .groups_not_in(self.has_placement_of(old).then(|| old.tables()));
+        let placed = groups.map(|group| (group, Some(self.assignment(group))));
+        let mut changes: Vec<_> = placed
+            .filter(|(group, new)| *new != old.contains(*group).then(|| old.assignment(*group)))
+            .collect();
+        changes.extend(
+            old.tables()
+                .groups_not_in(Some(self.tables()))
+                .map(|group| (group, None)),
+        );
+        changes.sort_by_key(|(group, _)| *group);
+        changes
+    }
+
+    /// The record with other members.
+    pub fn with_members(&self, members: MemberStates) -> ClusterRecord {
+        let mut record = ClusterRecord {
+            members,
+            ..self.record.clone()
+        };
+        let placement = record.placement();
+        Arc::make_mut(&mut record.pinned).retain(|group, it| {
+            placement.refit(*group, &mut it.stable, &self.placement);
+            placement.refit(*group, &mut it.pending, &self.placement);
+            true
+        });
+        record
+    }
+
+    /// The version after a command.
+    ///
+    /// # Errors
+    /// If the command is invalid, or not possible in this version with the nodes that are up.
+    pub fn apply(
+        &self,
+        id: CommandId,
+        change: &RecordChange,
+        is_up: &dyn Fn(&NodeName) -> bool,
+    ) -> Result<Self, AdminError> {
+        let (mut record, rules) = (self.record.clone(), self.settings.model.rules());
+        let zones = record.tables.count(GroupKind::Zone) as usize;
+        match change {
+            RecordChange::CreateTables { tables, partitions } => {
+                record.tables.create(*tables, *partitions)?
+            }
+            RecordChange::DropTables(ids) => {
+                record.tables.remove(ids)?;
+                Arc::make_mut(&mut record.pinned).retain(|group, _| record.tables.contains(*group));
+            }
+            RecordChange::Node(command, _) if !rules.hands_over_leases => {
+                return Err(AdminError::Conflict(format!(
+                    "`{command}` needs --model leasehold: it is not simulated for Ignite"
+                )));
+            }
+            RecordChange::Node(command, name) => {
+                record.members.apply(*command, name)?;
+                record = self.with_members(record.members);
+            }
+            RecordChange::Configure(values) => {
+                let result = record
+                    .settings
+                    .choose(values)
+                    .and_then(|()| record.settings.parse()?.validate(zones));
+                result.map_err(AdminError::Invalid)?;
+            }
+            RecordChange::StartMoves(groups) => {
+                let groups = groups.iter().filter(|it| self.contains(**it));
+                Arc::make_mut(&mut record.pinned).extend(groups.map(|it| (*it, self.moving(*it))));
+            }
+            RecordChange::FinishMoves => Arc::make_mut(&mut record.pinned).retain(|_, it| {
+                if !it.pending.is_empty() {
+                    it.stable = std::mem::take(&mut it.pending);
+                }
+                true
+            }),
+        }
+        record.add_version(id, &self.encoded);
+        let next = self.with_record(record);
+        if let RecordChange::Node(NodeCommand::Remove, name) = change {
+            self.check_removal(name, &next, is_up)?;
+        }
+        Ok(next)
+    }
+
+    /// The replicas of a group while each moves to the next node.
+    fn moving(&self, group: GroupId) -> Assignment {
+        let (stable, nodes) = (self.assignment(group).stable, self.nodes());
+        let next = |it: &Replica| {
+            nodes
+                .iter()
+                .find(|node| **node > it.name)
+                .or(nodes.first())
+                .cloned()
+        };
+        Assignment {
+            pending: Assignment::stable(stable.iter().filter_map(next)).stable,
+            stable,
+        }
+    }
+
+    /// Checks that each group of a node that is to be removed has a replica to copy from, and will have one that can take its
+    /// lease.
+    fn check_removal(
+        &self,
+        name: &NodeName,
+        after: &Self,
+        is_up: &dyn Fn(&NodeName) -> bool,
+    ) -> Result<(), AdminError> {
+        let has = |catalog: &Self, group, accepts: &dyn Fn(&NodeName) -> bool| {
+            catalog
+                .assignment(group)
+                .stable
+                .iter()
+                .any(|it| accepts(&it.name))
+        };
+        let can_take =
+            |node: &NodeName| is_up(node) && after.members().of(node) == MemberState::Member;
+        let groups = after
+            .changes_since(self)
+            .into_iter()
+            .map(|(group, _)| group);
+        let groups: Vec<_> = groups
+            .filter(|it| !has(self, *it, is_up) || !has(after, *it, &can_take))
+            .collect();
+        let partitions = match groups.len() {
+            0 => return Ok(()),
+            1 => "1 partition".to_owned(),
+            count => format!("{count} partitions"),
+        };
+        Err(AdminError::Conflict(format!(
+            "without {name}, {partitions} would have no replica on a node that is up and not draining ({}): start, resume or add a node first",
+            list_groups(&groups, groups.len())
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Scenario;
+
+    fn catalog(settings: &str) -> Catalog {
+        Scenario::parse(&format!("tables = 40\n{settings}"))
+            .unwrap()
+            .catalog()
+    }
+
+    fn node(
+        catalog: &Catalog,
+        command: NodeCommand,
+        name: &str,
+        down: &str,
+    ) -> Result<Catalog, AdminError> {
+        catalog.apply(1, &RecordChange::Node(command, name.into()), &|it| {
+            **it != *down
+        })
+    }
+
+    fn with_state(catalog: &Catalog, name: &str, state: MemberState) -> Catalog {
+        let mut members = catalog.members().clone();
+        members.set(&name.into(), state);
+        catalog.with_record(catalog.with_members(members))
+    }
+
+    #[test]
+    fn only_the_replicas_of_an_added_or_removed_node_move() {
+        let hashed = catalog("nodes = 6");
+        let moving = hashed
+            .apply(
+                1,
+                &RecordChange::StartMoves(hashed.groups().collect()),
+                &|_| true,
+            )
+            .unwrap();
+        let pinned = moving
+            .apply(2, &RecordChange::FinishMoves, &|_| true)
+            .unwrap();
+        assert_eq!(Catalog::decode(moving.encoded().clone()).unwrap(), moving);
+        for old in [hashed, pinned] {
+            for (name, state) in [
+                ("node2", MemberState::Removing),
+                ("new", MemberState::Member),
+            ] {
+                let (new, name) = (with_state(&old, name, state), name.into());
+                let changes = new.changes_since(&old);
+                assert!((350..600).contains(&changes.len()), "{}", changes.len());
+                for (group, assignment) in changes {
+                    assert_ne!(
+                        old.has_replica_on(group, &name),
+                        new.has_replica_on(group, &name)
+                    );
+                    let stable = assignment.unwrap().stable;
+                    assert_eq!(
+                        (
+                            stable.len(),
+                            stable
+                                .iter()
+                                .filter(|it| old.has_replica_on(group, &it.name))
+                                .count()
+                        ),
+                        (3, 2)
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn removal_needs_a_replica_to_copy_from_and_one_to_take_the_lease() {
+        let single = catalog("replicas = 1");
+        for (down, is_accepted) in [("", true), ("node1", false), ("node2", false)] {
+            assert_eq!(
+                node(&single, NodeCommand::Remove, "node1", down).is_ok(),
+                is_accepted
+            );
+        }
+        assert!(node(&catalog(""), NodeCommand::Remove, "node1", "node1").is_ok());
+    }
+
+    #[test]
+    fn node_commands_can_be_repeated() {
+        use NodeCommand::{Add, Drain, Remove, Resume};
+        for (command, name) in [
+            (Drain, "node1"),
+            (Resume, "node1"),
+            (Remove, "node1"),
+            (Add, "new"),
+        ] {
+            let once = node(&catalog(""), command, name, "").unwrap();
+            assert_eq!(
+                node(&once, command, name, "").unwrap().members(),
+                once.members()
+            );
+            assert_eq!(once.members().joins(), 3);
+        }
+    }
+
+    #[test]
+    fn neither_a_joining_node_nor_a_new_record_replaces_a_lost_command() {
+        let (first, mut recreated) = (catalog(""), catalog("partitions = 1").record().clone());
+        let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
+        let [joined, both] =
+            [&first, &drained].map(|it| with_state(it, "new", MemberState::Member));
+        assert_eq!(drained.record().merge(joined.record()), *both.record());
+        assert_eq!(joined.record().merge(drained.record()), *both.record());
+        recreated.history[0].command += 1;
+        for known in [first.record(), drained.record()] {
+            assert_eq!(known.merge(&recreated), *known);
+        }
+    }
+
+    #[test]
+    fn damaged_record_is_refused_or_usable() {
+        let encoded = catalog("").encoded().clone();
+        for (index, byte) in
+            (0..encoded.len()).flat_map(|index| [b'0', b'9', b'-'].map(|byte| (index, byte)))
+        {
+            let mut damaged = encoded.to_vec();
+            damaged[index] = byte;
+            if let Ok(catalog) = Catalog::decode(damaged.into()) {
+                assert_eq!(
+                    catalog.assignments().len() as u64,
+                    catalog.tables().group_count()
+                );
+            }
+        }
+    }
+}

@@ -1,17 +1,23 @@
 //! [`Basis`]: the settings on which an answer of `check`, `plan` or `compare` rests.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::catalog::Catalog;
+use crate::catalog::record::ClusterRecord;
+use crate::cli::args::tls::TlsFileArgs;
 use crate::cli::live;
-use crate::cli::output::{CommandError, warn, wrapped_list};
-use crate::cli::query::{LOCK_TIMEOUT, open_directory};
-use crate::runtime::metadata::ClusterMetadata;
-use crate::runtime::recovery::load_initial_state;
-use crate::sim::scenario::Scenario;
-use crate::sim::settings::{Key, Origin, Persistence, Settings};
+use crate::cli::output::{CommandError, Context, warn, wrapped_list};
+use crate::cli::query::{Client, LOCK_TIMEOUT, open_directory};
+use crate::metastorage::backup::Reader;
+use crate::model::setting::Key;
+use crate::records::LEASE_PREFIX;
+use crate::records::cluster::RECORD_KEY;
+use crate::runtime::start::{load_scenario, scenario_of_entries};
+use crate::sim::scenario::{Scenario, key_named};
+use crate::sim::settings::{Origin, Settings};
 
 /// The settings that the answers of simulations name.
 pub(crate) const SIMULATED: &[&str] = &[
@@ -45,6 +51,50 @@ const SIZE: [&str; 7] = [
     "replicas",
 ];
 
+/// Selects the existing cluster that `check` or `plan` begins with.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ClusterArgs {
+    /// Begin with the nodes, tables, settings and leases of this data directory. It is not changed
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
+    data: Option<PathBuf>,
+    /// Begin with those of the running driver at this URL, as if all its nodes were up
+    #[arg(long, value_name = "URL", conflicts_with_all = ["data", "tables", "partitions", "nodes"])]
+    url: Option<String>,
+    /// File with the token for this driver
+    #[arg(long, value_name = "FILE", hide_short_help = true, requires = "url")]
+    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+impl ClusterArgs {
+    /// Name and value of the flag that selects a cluster, if one does.
+    pub fn flag(&self) -> Option<(&'static str, String)> {
+        let data = self
+            .data
+            .as_ref()
+            .map(|it| ("data", it.display().to_string()));
+        self.url.clone().map(|url| ("url", url)).or(data)
+    }
+
+    /// As [`Basis::load`].
+    pub fn load(&self) -> Result<Basis, CommandError> {
+        let Some(url) = &self.url else {
+            return Basis::load(self.data.as_deref());
+        };
+        let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
+        // A backup has the record and the leases of one revision.
+        let mut backup = Reader::new(client.stream("/v1/backup")?).context(url)?;
+        let mut entries = Vec::new();
+        while let Some(entry) = backup.next().context(url)? {
+            if entry.key.starts_with(LEASE_PREFIX) || *entry.key == *RECORD_KEY {
+                entries.push(entry);
+            }
+        }
+        Basis::of_stored(scenario_of_entries(&entries)?, url)
+    }
+}
+
 /// A scenario, and the origins of its settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Basis {
@@ -59,23 +109,14 @@ impl Basis {
         let Some(data) = data else {
             return Ok(Self::default());
         };
-        let store = open_directory(data, LOCK_TIMEOUT)?;
-        let metadata = ClusterMetadata::read(&*store)?;
-        let mut settings = metadata
-            .map(|it| it.to_settings(&*store))
-            .transpose()?
-            .unwrap_or_default();
-        settings.remove(|key| key.persistence == Persistence::WithOperations);
-        let mut scenario = settings.to_scenario()?;
-        if !load_initial_state(&*store, &mut scenario)? {
-            let why = "its latest revision has no leases: create a directory with `leasehold import` or `leasehold run`";
-            return Err(CommandError::with_context(data.display(), why));
-        }
-        for key in SIZE.into_iter().filter_map(Key::named) {
-            settings.copy_from(&scenario, key, Origin::Stored);
-        }
-        drop(store);
+        let stored = load_scenario(&*open_directory(data, LOCK_TIMEOUT)?)?;
         live::forget_temporary_files();
+        Self::of_stored(stored, &data.to_string_lossy())
+    }
+
+    fn of_stored(stored: Option<(Scenario, Settings)>, name: &str) -> Result<Self, CommandError> {
+        let why = "its latest revision has no leases: start the nodes of its driver, or create a directory with `leasehold import` or `leasehold run`";
+        let (scenario, settings) = stored.ok_or_else(|| CommandError::with_context(name, why))?;
         Ok(Self { scenario, settings })
     }
 
@@ -86,17 +127,26 @@ impl Basis {
         if let Some(state) = &mut state {
             let is_flag = |name: &&str| given.origin(name) == Origin::Flag;
             match SIZE.into_iter().find(is_flag) {
-                Some("replicas") => Arc::make_mut(state).assignments = Arc::default(),
+                Some("replicas") => {
+                    let mut record = ClusterRecord {
+                        replicas: given.to_scenario()?.cluster.replicas,
+                        has_assumed_replicas: true,
+                        pinned: Arc::default(),
+                        ..state.catalog.record().clone()
+                    };
+                    record.pin_holders(&state.leases);
+                    Arc::make_mut(state).catalog = Arc::new(Catalog::new(record));
+                }
                 Some(name) => {
                     let why = format!(
-                        "--{name} can't change the cluster of a data directory: remove it, or `data`"
+                        "--{name} can't change the cluster of a data directory or a URL: remove it, or `data` and `url`"
                     );
                     return Err(CommandError::Usage(why));
                 }
                 None => {}
             }
             let in_file = given.to_scenario()?;
-            for key in SIZE.into_iter().filter_map(Key::named) {
+            for key in SIZE.into_iter().filter_map(key_named) {
                 if matches!(given.origin(key.name), Origin::File | Origin::Config)
                     && key.value(&in_file) != key.value(&self.scenario)
                 {
@@ -169,7 +219,7 @@ impl Basis {
 
     /// The keys with these names, and whether each seed draws their value.
     fn keys(&self, names: &[&str]) -> impl Iterator<Item = (&'static Key, bool)> {
-        let keys = names.iter().filter_map(|name| Key::named(name));
+        let keys = names.iter().filter_map(|name| key_named(name));
         keys.map(|key| {
             (
                 key,

@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::catalog::balance::BalancePolicy;
+use crate::catalog::record::ClusterKind;
+use crate::catalog::settings::BalancePolicy;
 use crate::cli::args::given::Given;
 use crate::cli::output::{CommandError, counted, print_message};
 use crate::cli::scenarios;
-use crate::cli::service::{ServiceArgs, to_scenario};
+use crate::cli::service::ServiceArgs;
 use crate::runtime::clock::Speed;
-use crate::runtime::metadata::ClusterMetadata;
-use crate::runtime::recovery::{self, Overrides};
-use crate::runtime::registration::Registration;
-use crate::runtime::{DaemonError, stored_settings};
+use crate::runtime::start::Start;
 use crate::sim::settings::Origin;
+use crate::sim::settings::stored::describe_operations;
 
 /// Run a simulated cluster that grants and renews leases
 ///
@@ -29,7 +28,6 @@ use crate::sim::settings::Origin;
   leasehold run --speed max --for 1h             an hour, as fast as possible
   leasehold run failover --speed 10              a scenario, 10 times as fast
   leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
-  leasehold run --store etcd://127.0.0.1/prod    in etcd, under the prefix prod/
   leasehold run --requests 2000 --balance load   with clients, balanced by load
   leasehold run --config leasehold.toml --speed 10
   leasehold run my.toml --store memory --listen 127.0.0.1:0
@@ -75,79 +73,34 @@ impl Run {
                 .settings
                 .set("operation", serde_json::json!([]), Origin::Flag)?;
         }
+        if self.service.store.name() == "etcd" {
+            return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
+        }
         let context = self.service.prepare(&given, self.speed, live)?;
-        let store = &*context.store.store;
-        if context.store.is_shared
-            && ClusterMetadata::read(store)?.is_some_and(|it| it.min_nodes.is_some())
-        {
-            let why = "this cluster belongs to `leasehold driver`, and its nodes are real processes: choose another \
-                       prefix with --store";
-            return Err(CommandError::Usage(why.to_owned()));
-        }
-        let (settings, mut notes) = context.settings(&given.settings)?;
-        let scenario = to_scenario(&settings)?;
-        if settings.origin("balance") == Origin::Flag
-            && scenario.balance.by == BalancePolicy::Load
-            && scenario.load.requests == 0
-        {
-            let why = "--balance load requires --requests: without clients, nodes have no load";
-            return Err(CommandError::Usage(why.to_owned()));
-        }
-        if settings.is_given("store-latency") && self.speed != Speed::Max {
-            notes.push(
+        let start = self
+            .service
+            .start(&context, &given, ClusterKind::Simulated, check_balance)?;
+        if start.settings.is_given("store-latency") && self.speed != Speed::Max {
+            print_message(
                 "`store-latency` applies only with --speed max: at this speed the store has its\n\
-                 real latency, to which --store-faults latency=TIME adds"
-                    .to_owned(),
+                 real latency, to which --store-faults latency=TIME adds",
             );
         }
-        let has_stored_operations = settings.origin("operation") == Origin::Stored;
-        let run_for = self.run_for.or(scenario.duration);
-        let mut overrides = Overrides {
-            settings,
-            change_cluster: self.service.change_cluster,
-            new_ids: false,
-        };
-        // Before anything is written, also to etcd.
-        let changes = recovery::check_settings(store, &scenario, &overrides);
-        let changes = changes.map_err(|error| match error {
-            DaemonError::Scenario(error) if has_stored_operations && error.is_about_operation() => {
-                CommandError::Usage(format!(
-                    "stored {error}. To end the stored operations, add --end-operations"
-                ))
-            }
-            DaemonError::Scenario(error) => given.error(error),
-            error => error.into(),
-        })?;
-        let mut registration = None;
-        if context.store.is_shared {
-            let new = Registration::new(
-                context.store.store.clone(),
-                &context.url,
-                &context.access.tls,
-            )?;
-            overrides.new_ids = new.is_takeover;
-            registration = Some(new);
-        }
-        if !changes.is_empty() {
-            print_message(&format!(
-                "change of the stored cluster: {}",
-                changes.join(", ")
-            ));
-        }
-        let recovered = recovery::recover_cluster(store, scenario, overrides)?;
-        notes.iter().for_each(|note| print_message(note));
-        let instance_file = self.service.write_instance_file(&context.url)?;
+        let has_stored_operations = start.settings.origin("operation") == Origin::Stored;
+        let run_for = self.run_for.or(start.scenario.duration);
+        let recovered = start.into_cluster();
+        let _instance_file = self.service.write_instance_file(&context.url)?;
         if recovered.resumed {
             print_message("continuing from the stored state of the cluster");
         }
         let settings = recovered.machine.scenario();
         if has_stored_operations && !settings.operations.is_empty() {
-            let operations = stored_settings::describe_operations(settings);
+            let operations = describe_operations(settings);
             print_message(&format!("repeating until --end-operations: {operations}"));
         }
         print_message(&format!(
             "{} on {}, {}, layout {}\nlistening on {}",
-            counted(recovered.machine.catalog().group_count(), "lease"),
+            counted(recovered.machine.catalog().tables().group_count(), "lease"),
             counted(settings.cluster.nodes.into(), "node"),
             settings.store.format,
             settings.store.layout.name(),
@@ -156,14 +109,18 @@ impl Run {
         let (event_loop, view) = self
             .service
             .event_loop(&context, recovered, "run", self.speed, run_for)?;
-        if let Some(registration) = &registration {
-            registration.monitor(context.command_queue.clone());
-        }
-        let result = context.run(event_loop, view);
-        drop(instance_file);
-        if let Some(registration) = registration {
-            registration.withdraw();
-        }
-        result
+        context.run(event_loop, view)
     }
+}
+
+fn check_balance(start: &Start) -> Result<(), CommandError> {
+    let scenario = &start.scenario;
+    if start.settings.origin("balance") == Origin::Flag
+        && scenario.balance.by == BalancePolicy::Load
+        && scenario.load.requests == 0
+    {
+        let why = "--balance load requires --requests: without clients, nodes have no load";
+        return Err(CommandError::Usage(why.to_owned()));
+    }
+    Ok(())
 }

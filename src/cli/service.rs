@@ -11,11 +11,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tracing::info;
 
+use crate::catalog::record::ClusterKind;
+use crate::catalog::settings::Layout;
 use crate::cli::args::AccessArgs;
 use crate::cli::args::given::Given;
 use crate::cli::args::store::StoreArgs;
 use crate::cli::live::{self, LogArgs};
-use crate::cli::output::{CommandError, Context, print_message, wrapped_list};
+use crate::cli::output::{CommandError, Context, print_message};
 use crate::cli::query::ensure_restored;
 use crate::cli::signals::Signals;
 use crate::metastorage::faulty::StoreFaults;
@@ -23,16 +25,15 @@ use crate::runtime::DaemonError;
 use crate::runtime::clock::Speed;
 use crate::runtime::commands::{self, Command, CommandQueue};
 use crate::runtime::event_loop::EventLoop;
-use crate::runtime::metadata::ClusterMetadata;
-use crate::runtime::recovery::{self, Instance, Recovered, StoreKind, store_path};
+use crate::runtime::recovery::{self, Instance, StoreKind, store_path};
+use crate::runtime::start::{Recovered, Start};
 use crate::runtime::state_machine::StateMachine;
 use crate::runtime::store_client::OpenStore;
-use crate::runtime::stored_settings::{self, UNKNOWN_RETENTION};
 use crate::runtime::view::{Status, View};
 use crate::server::auth::Access;
 use crate::server::{Service, serve};
-use crate::sim::scenario::{Layout, Scenario};
-use crate::sim::settings::{KEYS, Origin, Persistence, Settings};
+use crate::sim::scenario::Scenario;
+use crate::sim::settings::{Origin, Settings};
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -40,7 +41,7 @@ pub(crate) struct ServiceArgs {
     /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
     /// what is created and dropped
     #[arg(long)]
-    pub change_cluster: bool,
+    change_cluster: bool,
 
     /// Data directory
     #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
@@ -50,7 +51,7 @@ pub(crate) struct ServiceArgs {
     pub access: AccessArgs,
 
     #[command(flatten)]
-    store: StoreArgs,
+    pub store: StoreArgs,
 
     /// Inject store faults: constant extra latency, random extra delay up to TIME, and percentages
     /// of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
@@ -105,6 +106,31 @@ impl ServiceArgs {
             commands,
             live,
         })
+    }
+
+    /// Combines the stored cluster with the given settings, stores the result if `check` accepts it, and prints the changes.
+    pub fn start(
+        &self,
+        context: &ServiceContext,
+        given: &Given,
+        kind: ClusterKind,
+        check: impl Fn(&Start) -> Result<(), CommandError>,
+    ) -> Result<Start, CommandError> {
+        let store = &*context.store.store;
+        loop {
+            let start = Start::plan(store, &given.settings, kind, self.change_cluster).map_err(
+                |error| match error {
+                    DaemonError::Scenario(error) => given.error(error),
+                    error => error.into(),
+                },
+            )?;
+            to_scenario(&start.settings)?;
+            check(&start)?;
+            if start.commit(store)? {
+                start.notes.iter().for_each(|note| print_message(note));
+                return Ok(start);
+            }
+        }
     }
 
     /// Creates the event loop and its view. `command` is the name of this command.
@@ -162,47 +188,13 @@ impl ServiceArgs {
 }
 
 /// The scenario of these settings. It is not validated.
-pub(crate) fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
+fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
     let scenario = settings.to_scenario()?;
     if settings.origin("snapshot-every") == Origin::Flag && scenario.store.layout == Layout::Full {
         let why = "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
         return Err(CommandError::Usage(why.to_owned()));
     }
     Ok(scenario)
-}
-
-/// Messages about the settings with which a stored cluster continues. `is_inferred` if the store had none.
-fn describe_settings(
-    stored: &Settings,
-    settings: &Settings,
-    is_inferred: bool,
-) -> Result<Vec<String>, CommandError> {
-    let (scenario, mut notes) = (settings.to_scenario()?, Vec::new());
-    if is_inferred {
-        let list = |is_listed: &dyn Fn(&str) -> bool, scenario| {
-            let keys = KEYS
-                .iter()
-                .filter(|key| key.persistence == Persistence::Always && is_listed(key.name));
-            wrapped_list(keys.map(|key| format!("{} {}", key.name, key.text(scenario))))
-        };
-        let inferred = stored.to_scenario()?;
-        let shown = list(&|name| !stored.is_assumed(name), &inferred);
-        notes.push(format!(
-            "the store has no settings yet. Its data shows:\n{shown}"
-        ));
-        let assumed = list(&|name| settings.is_assumed(name), &scenario);
-        if !assumed.is_empty() {
-            notes.push(format!("These are assumed:\n{assumed}"));
-        }
-    }
-    let changes = stored_settings::describe_changes(stored, settings)?;
-    notes.extend(changes.iter().map(|change| format!("changing {change}")));
-    if scenario.store.retain == UNKNOWN_RETENTION {
-        notes.push(
-            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
-        );
-    }
-    Ok(notes)
 }
 
 /// What [`ServiceArgs::prepare`] has opened for the event loop and the server.
@@ -221,24 +213,6 @@ pub(crate) struct ServiceContext {
 }
 
 impl ServiceContext {
-    /// The given settings on top of the stored ones, and messages about that.
-    pub fn settings(&self, given: &Settings) -> Result<(Settings, Vec<String>), CommandError> {
-        let Some(metadata) = ClusterMetadata::read(&*self.store.store)? else {
-            return Ok((given.clone(), Vec::new()));
-        };
-        let stored = metadata.to_settings(&*self.store.store)?;
-        let settings = stored_settings::continue_with(&stored, given)?;
-        let mut notes = describe_settings(&stored, &settings, metadata.settings.is_none())?;
-        for name in ["retain", "retain-sizes"] {
-            if given.is_given(name) && !settings.is_given(name) {
-                notes.push(format!(
-                    "`{name}` of the scenario is not used: it could delete stored history"
-                ));
-            }
-        }
-        Ok((settings, notes))
-    }
-
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
     /// end of the event loop. Then prints a summary.
     pub fn run(self, mut event_loop: EventLoop, view: Arc<View>) -> Result<(), CommandError> {

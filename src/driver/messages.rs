@@ -143,6 +143,8 @@ pub enum DriverEvent {
     Resumed(NodeName),
     /// The store has lost writes that it had acknowledged. Contains the evidence.
     StateLost(String),
+    /// The store had lost tables, members or settings, and this driver has stored them again.
+    RecordRestored,
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForNodes {
         /// The known nodes that have not reported what they hold.

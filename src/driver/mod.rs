@@ -1,7 +1,7 @@
 //! [`Driver`]: a whole driver process, without I/O.
 //!
-//! It adds to the [`PlacementDriver`] what a process needs: connections to nodes, their [`membership`], and a check of its
-//! own [`clock`]. `leasehold driver` connects it by sockets, the simulator by its network.
+//! It adds to the [`PlacementDriver`] what a process needs: the cluster record, connections to nodes, their
+//! [`membership`], and a check of its own [`clock`]. `leasehold driver` connects it by sockets, the simulator by its network.
 //!
 //! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the bytes of
 //! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
@@ -29,6 +29,7 @@ pub mod messages;
 mod moves;
 mod offers;
 pub mod placement;
+mod record_sync;
 mod recorder;
 mod renewal;
 mod roster;
@@ -40,38 +41,80 @@ mod wait_monitor;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::catalog::Catalog;
+use crate::catalog::command::{AdminCommand, AdminError, AdminResult, Answer, CommandId};
+use crate::catalog::members::{MAX_NODES, MemberState, MemberStates};
+use crate::catalog::settings::ClusterSettings;
 use crate::driver::clock::{ClockState, DriverClock};
 use crate::driver::ledger::lost::Members;
 use crate::driver::membership::{Member, Membership};
 use crate::driver::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::driver::placement::PlacementDriver;
-use crate::exchange::config::ConnectionConfig;
+use crate::driver::record_sync::{RecordSync, SyncOutput};
+use crate::exchange::config::{BatchingConfig, ConnectionConfig};
 use crate::exchange::connection::CloseReason;
 use crate::exchange::driver_connection::StoredLeases;
 use crate::exchange::endpoint::{ConnectionId, Endpoint};
 use crate::exchange::message::{Heartbeat, NodeMessage, Offer};
-use crate::model::ids::{Incarnation, NodeName};
+use crate::exchange::packet::VersionRange;
+use crate::model::ids::{GroupId, Incarnation, NodeName};
+use crate::model::lease::StopProlongation;
 use crate::model::timings::{MICROS_PER_MILLI, Timings};
 use crate::model::topology::Topology;
 use crate::records::request::StoreReply;
 
-/// Maximum number of nodes of a cluster.
-pub const MAX_NODES: usize = 1_000;
+/// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
+const SHARED_POLL_MS: u64 = 500;
 
-/// Settings of a driver, in addition to those of its [`PlacementDriver`].
+/// The same for a single driver, which only has to find a loss.
+const SINGLE_POLL_MS: u64 = 10_000;
+
+/// The options of one driver process. All other settings are in the cluster record.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
-    /// The timings that the placement driver has.
-    pub timings: Timings,
-    /// Settings of the connections to nodes.
-    pub connections: ConnectionConfig,
-    /// Time without a heartbeat after which a node is down, milliseconds.
-    pub detection_ms: u64,
-    /// The processes of the cluster. `None` if the store never loses a write, and any driver may become active.
-    pub members: Option<Members>,
+    /// Name of its machine.
+    pub host: String,
+    /// The exchange versions that it offers.
+    pub versions: VersionRange,
+    /// Batching and compression of its packets.
+    pub batching: BatchingConfig,
+    /// Whether other drivers may use the store.
+    pub has_other_drivers: bool,
+    /// A number in which the drivers differ, so that their epochs do.
+    pub nonce: u16,
+    /// A lower bound of [`MemberStates::joins`], in case the store has lost nodes.
+    pub known_joins: usize,
+}
+
+impl DriverConfig {
+    fn connections(&self, catalog: &Catalog) -> ConnectionConfig {
+        let settings = catalog.settings();
+        ConnectionConfig {
+            node_count: catalog.members().joins() as u64,
+            host: self.host.clone(),
+            versions: self.versions,
+            batching: self.batching,
+            max_skew_ms: settings.timings.max_skew_ms,
+            lease_interval_ms: settings.timings.lease_interval_ms,
+            catch_up_ms: settings.failures.catch_up_ms,
+            heartbeat_ms: settings.connection_heartbeat_ms(),
+        }
+    }
+
+    /// The timings of the placement driver. A single voter of the store elects itself at once.
+    fn timings(&self, settings: &ClusterSettings) -> Timings {
+        match settings.model.rules().store_elects_driver && !self.has_other_drivers {
+            true => Timings {
+                takeover_ms: 0,
+                ..settings.timings
+            },
+            false => settings.timings,
+        }
+    }
 }
 
 /// The clocks of the driver's machine, in microseconds.
@@ -86,11 +129,11 @@ pub struct DriverClocks {
 /// Input of a driver.
 #[derive(Debug)]
 pub enum DriverInput<'a> {
-    /// A tick, or an input from the store, from an administrator, or from a node that watches the store.
+    /// A tick, or an input from the store, or from a node that watches the store.
     /// [`Input::Topology`] has only such nodes.
     Placement(Input),
-    /// The nodes of the cluster have changed.
-    Members(Members),
+    /// A command, which gets one [`DriverOutput::Answer`].
+    Command(CommandId, AdminCommand),
     /// A node has connected. With a client certificate, its name must be one of these.
     Connected(ConnectionId, Option<Vec<String>>),
     /// Bytes have arrived from a node.
@@ -120,6 +163,10 @@ pub enum DriverOutput {
     Clock(ClockState),
     /// From now on the driver adds this number of milliseconds to its machine's clock. It may be negative.
     ClockMoved(i64),
+    /// The driver has a new [`catalog`](Driver::catalog).
+    Catalog,
+    /// The answer to a command.
+    Answer(CommandId, Answer),
 }
 
 /// A driver process.
@@ -127,14 +174,15 @@ pub enum DriverOutput {
 pub struct Driver {
     placement: PlacementDriver,
     config: DriverConfig,
+    record: RecordSync,
+    /// The version of the record that the placement driver has.
+    catalog: Arc<Catalog>,
     endpoint: Endpoint,
     membership: Membership,
     /// The nodes that watch the store and are up.
     watchers: Topology,
     /// These, and the connected nodes that are up.
     topology: Topology,
-    /// The highest number of added nodes that a node has reported.
-    reported_node_count: usize,
     clock: DriverClock,
     /// The clocks at the last step.
     clocks: Option<DriverClocks>,
@@ -148,16 +196,27 @@ pub struct Driver {
 
 impl Driver {
     /// A driver without connections. It begins its work at [`Input::Start`].
-    pub fn new(mut placement: PlacementDriver, config: DriverConfig) -> Self {
-        placement.set_detection(config.detection_ms);
+    pub fn new(catalog: Arc<Catalog>, config: DriverConfig) -> Self {
+        let settings = catalog.settings();
+        let mut placement = PlacementDriver::new(
+            config.timings(settings),
+            catalog.retention(),
+            settings.store.storage_format(),
+        );
+        placement.set_rules(settings.model.rules());
+        placement.set_balance_config(settings.balance);
+        placement.set_detection(settings.failures.detection_ms);
+        placement.set_nonce(config.nonce);
+        placement.set_assignments(Arc::new(catalog.assignments()));
         let mut driver = Self {
             placement,
-            endpoint: Endpoint::new(config.connections.clone()),
+            endpoint: Endpoint::new(config.connections(&catalog)),
+            record: RecordSync::new(catalog.clone()),
+            catalog,
             config,
             membership: Membership::default(),
             watchers: Topology::default(),
             topology: Topology::default(),
-            reported_node_count: 0,
             clock: DriverClock::default(),
             clocks: None,
             measured_from: 0,
@@ -166,6 +225,20 @@ impl Driver {
         };
         driver.update_members();
         driver
+    }
+
+    /// The tables, members and settings that the driver follows.
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    fn settings(&self) -> &ClusterSettings {
+        self.catalog.settings()
+    }
+
+    /// Whether the store never loses a write, so that any driver may become active.
+    fn trusts_store(&self) -> bool {
+        !self.settings().model.rules().waits_for_lost_leases
     }
 
     /// The placement driver.
@@ -224,23 +297,44 @@ impl Driver {
         out: &mut Vec<DriverOutput>,
     ) {
         self.advance(clocks);
-        let now = clocks.monotonic;
+        let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
         match input {
+            DriverInput::Placement(Input::Start) => {
+                self.step_placement(
+                    clocks,
+                    Input::Draining(self.catalog.members().draining()),
+                    out,
+                );
+                self.step_placement(clocks, Input::Start, out);
+            }
+            DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
+                let members = |it: &Catalog| changed_members(it, &self.topology, &self.placement);
+                self.record
+                    .on_reply(now_ms, id, reply, &self.topology, members);
+            }
             DriverInput::Placement(Input::Topology(watchers)) => {
                 self.watchers = *watchers;
                 self.update_topology(clocks, out);
             }
             DriverInput::Placement(Input::Tick) => {
                 // A heartbeat can be late by its interval.
-                let timeout_ms = self.config.detection_ms + self.config.connections.heartbeat_ms;
+                let timeout_ms = self.settings().failures.detection_ms
+                    + self.settings().connection_heartbeat_ms();
                 self.membership
                     .expire(now.saturating_sub(timeout_ms * MICROS_PER_MILLI));
                 self.refuse_removed_nodes(now);
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
+                self.poll_record(now_ms);
             }
             DriverInput::Placement(input) => {
+                if let Input::Reply(_, StoreReply::Read(stored)) = &input {
+                    if self.record.observe(stored.record.as_ref()) == Ok(true) {
+                        self.record.poll(now_ms, 0);
+                    }
+                    self.follow_record(clocks, out);
+                }
                 if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
                     &input
                 {
@@ -253,11 +347,16 @@ impl Driver {
                 }
                 self.step_placement(clocks, input, out);
             }
-            DriverInput::Members(members) => {
-                if self.config.members.is_some() {
-                    self.config.members = Some(members);
-                    self.update_members();
-                }
+            DriverInput::Command(id, AdminCommand::Change(change)) => {
+                self.record.submit(now_ms, id, change)
+            }
+            DriverInput::Command(id, AdminCommand::ReleaseLease(group, candidate)) => {
+                let stop = self.release_lease(clocks, group, candidate);
+                self.execute(clocks, id, stop, out);
+            }
+            DriverInput::Command(id, AdminCommand::Snapshot) => {
+                let snapshot = Input::SetStorageFormat(self.settings().store.storage_format());
+                self.execute(clocks, id, Ok(snapshot), out);
             }
             DriverInput::Connected(id, certified_names) => {
                 self.endpoint.add_connection(now, id);
@@ -273,11 +372,120 @@ impl Driver {
                 }
             }
         }
+        self.follow_record(clocks, out);
         out.extend(
             std::mem::take(&mut self.ready)
                 .into_iter()
                 .map(DriverOutput::Transmit),
         );
+    }
+
+    fn poll_record(&mut self, now_ms: u64) {
+        let interval = match changed_members(&self.catalog, &self.topology, &self.placement) {
+            Some(_) => 0,
+            None if self.config.has_other_drivers => SHARED_POLL_MS,
+            None => SINGLE_POLL_MS,
+        };
+        // A tick can be slightly less than its interval after the last request.
+        self.record.poll(
+            now_ms,
+            interval.saturating_sub(self.settings().timings.tick_ms / 2),
+        );
+    }
+
+    /// Passes on a new version of the record, and then the outputs of [`RecordSync`].
+    fn follow_record(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        if !Arc::ptr_eq(&self.catalog, &self.record.catalog) {
+            let new = self.record.catalog.clone();
+            let old = std::mem::replace(&mut self.catalog, new.clone());
+            out.push(DriverOutput::Catalog);
+            self.update_members();
+            let (draining, changes, format) = (
+                new.members().draining(),
+                new.changes_since(&old),
+                new.settings().store.storage_format(),
+            );
+            let inputs = [
+                (draining != old.members().draining()).then_some(Input::Draining(draining)),
+                (!changes.is_empty()).then_some(Input::Assignments(changes)),
+                (format != old.settings().store.storage_format())
+                    .then_some(Input::SetStorageFormat(format)),
+            ];
+            for input in inputs.into_iter().flatten() {
+                self.step_placement(clocks, input, out);
+            }
+        }
+        out.extend(self.record.outputs.drain(..).map(|output| match output {
+            SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),
+            SyncOutput::Answer(id, answer) => DriverOutput::Answer(id, answer),
+            SyncOutput::Restored => {
+                DriverOutput::Placement(Output::Event(DriverEvent::RecordRestored))
+            }
+        }));
+    }
+
+    /// Executes a command that needs the active driver.
+    fn execute(
+        &mut self,
+        clocks: DriverClocks,
+        id: CommandId,
+        input: Result<Input, AdminError>,
+        out: &mut Vec<DriverOutput>,
+    ) {
+        let result = match self.placement.stored_leases() {
+            Some(_) => input.map(|input| self.step_placement(clocks, input, out)),
+            None => Err(AdminError::Conflict(
+                "this driver is a standby: send the request to the active one".to_owned(),
+            )),
+        };
+        out.push(DriverOutput::Answer(
+            id,
+            result.map(|()| AdminResult::Started),
+        ));
+    }
+
+    /// The request of a holder that its lease is not prolonged.
+    fn release_lease(
+        &self,
+        clocks: DriverClocks,
+        group: GroupId,
+        candidate: Option<NodeName>,
+    ) -> Result<Input, AdminError> {
+        let conflict = |reason: String| Err(AdminError::Conflict(reason));
+        if !self.catalog.contains(group) {
+            return Err(AdminError::NotFound(format!("there is no {group}")));
+        }
+        if let Some(name) = &candidate {
+            if self.catalog.members().get(name).is_none() {
+                return Err(AdminError::Invalid(format!("there is no node `{name}`")));
+            }
+            if self.topology.id_of(name).is_none() {
+                return conflict(format!("{name} is down"));
+            }
+            if !self.catalog.has_replica_on(group, name) {
+                return conflict(format!(
+                    "{name} has no replica of {group}: name another candidate, or none"
+                ));
+            }
+        }
+        let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
+        let lease = self
+            .placement
+            .stored_leases()
+            .and_then(|(.., it)| Some(it.lease(it.get(group)?)));
+        match lease.filter(|it| {
+            it.accepted
+                && it.expiration.physical() > time_ms
+                && self.topology.is_alive(it.holder_id)
+        }) {
+            Some(lease) => Ok(Input::StopProlongation(StopProlongation {
+                group,
+                start: Some(lease.start),
+                holder: lease.holder_id,
+                candidate,
+            })),
+            None => conflict(format!("no node serves {group} at the moment")),
+        }
     }
 
     /// Detects a pause of the process, and a step of the machine's clock.
@@ -286,12 +494,13 @@ impl Driver {
             return;
         };
         let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
-        let pause = elapsed.saturating_sub(self.config.timings.tick_ms * MICROS_PER_MILLI);
+        let pause =
+            elapsed.saturating_sub(self.catalog.settings().timings.tick_ms * MICROS_PER_MILLI);
         if pause > 0 {
             self.membership.skip(pause);
         }
         if clocks.physical.abs_diff(last.physical + elapsed)
-            > self.config.timings.max_skew_ms * MICROS_PER_MILLI
+            > self.catalog.settings().timings.max_skew_ms * MICROS_PER_MILLI
         {
             self.on_clock_set(clocks);
             // It made up for the error of the old time.
@@ -303,14 +512,15 @@ impl Driver {
 
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
-        let delay_ms = self.config.timings.due_within_ms() + self.config.connections.heartbeat_ms;
+        let delay_ms = self.catalog.settings().timings.due_within_ms()
+            + self.settings().connection_heartbeat_ms();
         self.measured_from = clocks.monotonic + delay_ms * MICROS_PER_MILLI;
         self.clock.state = ClockState::Unknown;
     }
 
     /// Judges the own clock, and decides whether the driver may become active.
     fn check_clock(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
-        if self.config.members.is_none() {
+        if self.trusts_store() {
             return;
         }
         let is_measured = clocks.monotonic >= self.measured_from;
@@ -328,7 +538,7 @@ impl Driver {
         self.clock.update(
             statuses.filter(|_| is_measured),
             time_ms,
-            self.config.timings.max_skew_ms,
+            self.catalog.settings().timings.max_skew_ms,
             may_change,
         );
         if self.clock.added_ms != added_ms {
@@ -408,14 +618,12 @@ impl Driver {
         let Some(status) = heartbeat.status else {
             return;
         };
-        let members = self.config.members.as_ref();
-        if members.is_some_and(|it| it.removed.contains(&node.name)) {
+        if self.catalog.members().of(&node.name) == MemberState::Removed {
             return;
         }
-        let removals = members.map_or(0, |it| it.removals);
-        let node_count = heartbeat.node_count.min((MAX_NODES + removals) as u64) as usize;
-        if node_count > self.reported_node_count {
-            self.reported_node_count = node_count;
+        let node_count = heartbeat.node_count.min(u32::MAX.into()) as usize;
+        if node_count > self.config.known_joins {
+            self.config.known_joins = node_count;
             self.update_members();
         }
         // The store may have lost the batch that the node has.
@@ -443,8 +651,7 @@ impl Driver {
 
     /// Forgets removed nodes. The active driver closes their connections; a standby may not know yet that one was added again.
     fn refuse_removed_nodes(&mut self, now: u64) {
-        let removed = self.config.members.iter().flat_map(|it| it.removed.iter());
-        for name in removed {
+        for name in self.catalog.members().with_state(MemberState::Removed) {
             self.membership.remove(now, name);
             if self.placement.role().is_active() {
                 let reason = format!(
@@ -457,16 +664,21 @@ impl Driver {
 
     /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
     fn update_members(&mut self) {
-        let Some(mut members) = self.config.members.clone() else {
-            return;
-        };
-        self.endpoint.set_config(ConnectionConfig {
-            node_count: (members.nodes.len() + members.removals) as u64,
-            ..self.config.connections.clone()
-        });
-        let reported = self.reported_node_count.saturating_sub(members.removals);
-        members.node_count = members.node_count.max(reported);
-        self.placement.set_members(members);
+        self.endpoint
+            .set_config(self.config.connections(&self.catalog));
+        let members = self.catalog.members();
+        let (nodes, lost) = (
+            members.names(),
+            self.config.known_joins.saturating_sub(members.joins()),
+        );
+        if !self.trusts_store() {
+            self.placement.set_members(Members {
+                node_count: members.count().max(nodes.len() + lost),
+                nodes: nodes.into(),
+                has_other_drivers: self.config.has_other_drivers,
+                min_wait_ms: 0,
+            });
+        }
     }
 
     fn report_membership(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
@@ -477,6 +689,7 @@ impl Driver {
                 false => DriverOutput::NodeDown(node),
             }));
             self.update_topology(clocks, out);
+            self.poll_record(clocks.monotonic / MICROS_PER_MILLI);
         }
     }
 
@@ -528,11 +741,11 @@ impl Driver {
                 out.push(DriverOutput::Placement(output));
             }
         }
-        let due_before = readings.physical + self.config.timings.due_within_ms();
+        let due_before = readings.physical + self.catalog.settings().timings.due_within_ms();
         let is_renewal_due = self.placement.stored_leases().is_some_and(|(.., leases)| {
             !leases.is_empty() && leases.common_expiration().physical() < due_before
         });
-        if is_activated && is_renewal_due && self.config.members.is_some() {
+        if is_activated && is_renewal_due && !self.trusts_store() {
             out.push(DriverOutput::TickDue);
         }
     }
@@ -553,4 +766,28 @@ impl Driver {
             self.ready.extend(self.endpoint.connections());
         }
     }
+}
+
+/// The members after new nodes have connected, and nodes that no lease names have left. `None` without a change.
+fn changed_members(
+    catalog: &Catalog,
+    topology: &Topology,
+    placement: &PlacementDriver,
+) -> Option<MemberStates> {
+    let (members, mut changed) = (catalog.members(), None);
+    let new = topology
+        .nodes()
+        .filter(|it| matches!(members.get(&it.name), None | Some(MemberState::Joining)));
+    let drained = members
+        .with_state(MemberState::Removing)
+        .filter(|it| placement.is_drained(it));
+    for (name, state) in new
+        .map(|it| (it.name, MemberState::Member))
+        .chain(drained.map(|it| (it.clone(), MemberState::Removed)))
+    {
+        changed
+            .get_or_insert_with(|| members.clone())
+            .set(&name, state);
+    }
+    changed
 }

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::catalog::balance::{BalanceConfig, BalancePolicy};
 use crate::catalog::rules::Rules;
+use crate::catalog::settings::{BalanceConfig, BalancePolicy};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::driver::election::{Election, Role};
 use crate::driver::ledger::lost::Members;

@@ -1,7 +1,7 @@
 //! [`Step`]: what the parts of a placement driver share while they handle one input.
 
-use crate::catalog::balance::BalanceConfig;
 use crate::catalog::rules::Rules;
+use crate::catalog::settings::BalanceConfig;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::driver::ledger::lost::{Environment, Members};
 use crate::driver::messages::{DriverEvent, Output};

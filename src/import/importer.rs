@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::catalog::Catalog;
 use crate::codec::{self, Decoded, Format};
 use crate::counted::{count, counted};
 use crate::import::dump::{self, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
@@ -22,9 +23,8 @@ use crate::model::ids::{GroupId, GroupKind};
 use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
-use crate::runtime::imported::{ImportedCluster, PackedAssignments};
-use crate::runtime::recovery::load_initial_state;
-use crate::sim::scenario::Scenario;
+use crate::records::cluster::swap_record;
+use crate::runtime::start::load_scenario;
 
 /// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
 pub const MAX_BATCH_BYTES: u64 = 60 << 20;
@@ -331,19 +331,21 @@ impl<'a> Importer<'a> {
         let none = "the dump has no leases (key placementdriver.leases): dump metastorage/db of a \
                     node of the metastorage group. Ignite flushes it about once an hour";
         let batches = self.history.finish()?;
-        let batches = batches.ok_or_else(|| input_error(self.name, none))?;
+        let batches = batches.ok_or_else(|| input_error(self.name.clone(), none))?;
         let dump = (self.counts.lines > 0).then_some(self.counts);
         let outages = self.outages.finish(self.store, &self.assignments)?;
         (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
-        let (metadata, objects) = metadata::derive(&batches.leases, &self.assignments);
-        metadata.write(self.store)?;
-        let imported = ImportedCluster {
-            assignments: PackedAssignments::new(&self.assignments),
-            // The times of single batches are derived from an assumed interval.
-            lease_interval_ms: batches.lease_interval_ms().filter(|_| dump.is_some()),
-        };
-        imported.write(self.store)?;
-        let partitions: u64 = objects.values().copied().map(u64::from).sum();
+        // The times of single batches are derived from an assumed interval.
+        let lease_interval_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
+        let record = metadata::derive(
+            &batches.leases,
+            &self.assignments,
+            &batches.last.format,
+            lease_interval_ms,
+        );
+        let catalog = Catalog::new(record.map_err(|error| input_error(self.name, error))?);
+        swap_record(self.store, None, &catalog)?;
+        let partitions = catalog.tables().group_count();
         let gaps = (partitions > batches.last.leases).then(|| {
             let missing = counted(partitions - batches.last.leases, "partition");
             format!("the last batch has gaps of {missing}: simulations give them leases")
@@ -358,7 +360,6 @@ impl<'a> Importer<'a> {
             self.warnings += 1;
             (self.on_warning)(&warning);
         }
-        let count_of = |kind| objects.keys().filter(|(it, _)| *it == kind).count() as u64;
         Ok(Summary {
             batches: batches.count,
             batch_bytes: batches.bytes,
@@ -368,12 +369,12 @@ impl<'a> Importer<'a> {
             last_time: batches.last.time,
             format: batches.last.format,
             leases: batches.last.leases,
-            tables: count_of(GroupKind::Table),
-            zones: count_of(GroupKind::Zone),
-            nodes: metadata.nodes.into_iter().map(|node| node.name).collect(),
-            replicas: metadata.replicas.unwrap_or(0),
+            tables: catalog.tables().count(GroupKind::Table),
+            zones: catalog.tables().count(GroupKind::Zone),
+            nodes: catalog.members().names(),
+            replicas: catalog.record().replicas,
             assignments: self.assignments.len() as u64,
-            lease_interval_ms: imported.lease_interval_ms,
+            lease_interval_ms,
             outages: dump.is_some().then_some(outages),
             warnings: self.warnings,
             dump,
@@ -383,10 +384,9 @@ impl<'a> Importer<'a> {
 
 /// Fails if `run`, `check` and `plan` can't continue from the imported cluster.
 fn check_simulation(store: &SledStore) -> Result<(), String> {
-    let mut scenario = Scenario::default();
-    match load_initial_state(store, &mut scenario).map_err(|error| error.to_string())? {
-        true => scenario.validate().map_err(|error| error.to_string()),
-        false => Err("the last batch has no leases".to_owned()),
+    match load_scenario(store).map_err(|error| error.to_string())? {
+        Some((scenario, _)) => scenario.validate().map_err(|error| error.to_string()),
+        None => Err("the last batch has no leases".to_owned()),
     }
 }
 

@@ -1,64 +1,108 @@
-//! The nodes and tables of an imported cluster, derived from its last batch and its assignments.
+//! The record of an imported cluster, derived from its last batch and its assignments.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use crate::catalog::members::MemberStates;
+use crate::catalog::record::{ClusterKind, ClusterRecord};
+use crate::catalog::rules::Model;
+use crate::catalog::tables::Objects;
 use crate::model::batch::{LeaseBatch, most_frequent};
-use crate::model::ids::{GroupKind, Incarnation, NodeId};
+use crate::model::duration::millis_text;
+use crate::model::ids::GroupKind;
+use crate::model::row::Row;
+use crate::model::timings::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
 use crate::model::topology::Assignments;
-use crate::runtime::metadata::{ClusterMetadata, ObjectRange, leased_objects};
-use crate::sim::cluster::catalog::Objects;
-
-const SEED: u64 = 1;
+use crate::sim::scenario::{Scenario, ScenarioError, key_named};
+use crate::sim::settings::Origin;
+use crate::sim::settings::stored::{to_layer, to_stored};
 
 /// Replicas per partition if no assignment is known.
 const DEFAULT_REPLICAS: usize = 3;
 
-/// Returns the metadata of the cluster, and its tables and zones.
-pub(crate) fn derive(batch: &LeaseBatch, assignments: &Assignments) -> (ClusterMetadata, Objects) {
-    let objects = leased_objects(batch);
-    let tables = objects.keys().filter(|(kind, _)| *kind == GroupKind::Table);
-    let nodes = find_nodes(batch, assignments);
-    let replicas = most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()));
-    let metadata = ClusterMetadata {
-        nodes,
-        tables: Some(ObjectRange::from_objects(objects.clone())),
-        last_table: tables.map(|(_, id)| *id).fold(0, i32::max),
-        replicas: Some(replicas as u32),
-        ..ClusterMetadata::new(SEED, None)
-    };
-    (metadata, objects)
-}
-
-/// All holders, candidates and replicas. A holder has the id of its newest lease.
-fn find_nodes(batch: &LeaseBatch, assignments: &Assignments) -> Vec<Incarnation> {
+/// The record of the cluster. `format` is that of the batch.
+pub(crate) fn derive(
+    batch: &LeaseBatch,
+    assignments: &Assignments,
+    format: &str,
+    lease_interval_ms: Option<u64>,
+) -> Result<ClusterRecord, ScenarioError> {
     let dictionary = batch.dictionary();
-    let mut newest_leases = BTreeMap::new();
-    for replica in assignments.values().flat_map(|it| it.stable.iter()) {
-        newest_leases.insert(&replica.name, None);
-    }
+    let mut nodes = BTreeSet::new();
+    nodes.extend(
+        assignments
+            .values()
+            .flat_map(|it| it.stable.iter())
+            .map(|it| &it.name),
+    );
     for row in batch.rows() {
-        let (id, name) = dictionary.node(row.holder());
-        let newest = newest_leases.entry(name).or_default();
-        *newest = Some((row.start(), id)).max(*newest);
-        if let Some(candidate) = row.candidate() {
-            newest_leases.entry(dictionary.name(candidate)).or_default();
+        nodes.insert(dictionary.node(row.holder()).1);
+        nodes.extend(row.candidate().map(|it| dictionary.name(it)));
+    }
+    let nodes: Vec<_> = nodes.into_iter().cloned().collect();
+    let mut record = ClusterRecord {
+        kind: ClusterKind::Imported,
+        seed: Scenario::default().seed,
+        replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
+            as u32,
+        has_assumed_replicas: assignments.is_empty(),
+        members: MemberStates::new(&nodes),
+        pinned: Arc::new(assignments.clone()),
+        ..ClusterRecord::default()
+    };
+    record.tables.set(&leased_objects(batch));
+    record.pin_holders(batch);
+
+    let mut settings = to_layer(&record)?;
+    settings.set("model", Model::Ignite3.name(), Origin::Stored)?;
+    for (kind, name, size) in [
+        (GroupKind::Table, "tables", "partitions"),
+        (GroupKind::Zone, "zones", "zone-partitions"),
+    ] {
+        let (count, partitions) = (
+            record.tables.count(kind),
+            record.tables.of_kind(kind).map(|(_, it)| u64::from(it)),
+        );
+        settings.set(name, count, Origin::Stored)?;
+        if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
+            settings.set(size, mean, Origin::Stored)?;
         }
     }
-    let mut nodes: Vec<_> = newest_leases.into_iter().collect();
-    nodes.sort_by_cached_key(|&(name, _)| natural_key(name));
-    let nodes = nodes.into_iter().zip(0..);
-    let nodes = nodes.map(|((name, lease), index)| Incarnation {
-        name: name.clone(),
-        id: lease.map_or(NodeId::from_halves(SEED, index), |(_, id)| id),
-    });
-    nodes.collect()
+    let defaults = settings.to_scenario()?;
+    let interval = lease_interval_ms
+        .filter(|it| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(it))
+        .map(millis_text);
+    for (name, value) in [("format", format), ("layout", "full")]
+        .into_iter()
+        .chain(interval.as_deref().map(|it| ("lease-interval", it)))
+    {
+        let is_default = key_named(name).is_some_and(|key| key.text(&defaults) == value);
+        settings.set(
+            name,
+            value,
+            if is_default {
+                Origin::StoredDefault
+            } else {
+                Origin::Stored
+            },
+        )?;
+    }
+    record.settings = to_stored(&settings.to_scenario()?, &settings, |_| true);
+    record.add_version(0, &[]);
+    Ok(record)
 }
 
-/// Sorts `node-2` before `node-10`: numbers compare by their length first.
-fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
-    let parts = (name.as_bytes()).chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
-    let digits = |part: &[u8]| part.iter().filter(|byte| byte.is_ascii_digit()).count();
-    parts.map(|part| (digits(part), part)).collect()
+/// The tables and zones that have leases.
+fn leased_objects(batch: &LeaseBatch) -> Objects {
+    let mut objects = Objects::new();
+    // Rows ascend, so the last partition of each object remains.
+    for group in batch.rows().iter().map(Row::group) {
+        objects.insert(
+            (group.kind(), group.object()),
+            group.partition().saturating_add(1),
+        );
+    }
+    objects
 }
 
 fn most_common_voters(assignments: &Assignments) -> Option<usize> {

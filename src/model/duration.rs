@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serializer};
+
 /// Parses a duration such as `2500ms` or `1m 30s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| {
@@ -53,4 +56,34 @@ pub(crate) fn millis_text(millis: u64) -> String {
 /// [`duration_text`] of microseconds.
 pub(crate) fn micros_text(micros: u64) -> String {
     duration_text(Duration::from_micros(micros))
+}
+
+/// Durations as text, for example `2500ms` or `10m`.
+pub(crate) mod text {
+    use super::*;
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        let text = String::deserialize(from)?;
+        parse_duration(&text).map_err(D::Error::custom)
+    }
+
+    pub fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&humantime::format_duration(*value))
+    }
+}
+
+/// Optional durations as text.
+pub(crate) mod optional_text {
+    use super::*;
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+        text::deserialize(from).map(Some)
+    }
+
+    pub fn serialize<S: Serializer>(value: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+        match value {
+            Some(value) => text::serialize(value, to),
+            None => to.serialize_none(),
+        }
+    }
 }

@@ -12,6 +12,7 @@ pub mod ids;
 pub mod lease;
 pub mod row;
 pub mod rows;
+pub mod setting;
 pub mod timings;
 pub mod topology;
 pub mod tracker;

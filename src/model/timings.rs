@@ -1,9 +1,9 @@
 //! Timings of the lease protocol and the constraints between them.
 
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::model::duration::millis_text as text;
+use crate::model::setting::settings;
 
 /// Microseconds in a millisecond.
 pub const MICROS_PER_MILLI: u64 = 1_000;
@@ -26,39 +26,25 @@ pub fn scaled(time: u64, lease_interval_ms: u64) -> u64 {
 /// Longest lease interval, milliseconds.
 pub const MAX_LEASE_INTERVAL_MS: u64 = 120_000;
 
-/// Timings of the lease protocol, in milliseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Timings {
-    /// Duration of a lease, counted from the driver's tick that grants or prolongs it. A lease that
-    /// is accepted between two ticks lasts from the earlier tick.
-    pub lease_interval_ms: u64,
-    /// Interval at which the driver checks all leases.
-    pub tick_ms: u64,
-    /// Maximum time between granting a lease and accepting it.
-    pub acceptance_limit_ms: u64,
-    /// Maximum difference between any two clocks of the cluster.
-    pub max_skew_ms: u64,
-    /// Interval of the active driver's heartbeats, if other drivers may use the store.
-    pub heartbeat_ms: u64,
-    /// Time without a heartbeat after which a standby driver takes over.
-    pub takeover_ms: u64,
-    /// Interval at which an idle store sends its safe time to watchers. They have received all
-    /// changes up to that time.
-    pub safe_time_ms: u64,
-}
-
-impl Default for Timings {
-    fn default() -> Self {
-        Self {
-            lease_interval_ms: 5_000,
-            tick_ms: 500,
-            acceptance_limit_ms: 120_000,
-            max_skew_ms: 500,
-            heartbeat_ms: 500,
-            takeover_ms: 1_500,
-            safe_time_ms: 250,
-        }
+settings! {
+    /// Timings of the lease protocol, in milliseconds.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Timings in "timings" {
+        /// Duration of a lease. Leases are renewed when half of it has passed.
+        lease_interval_ms: u64 = 5_000 => key("lease-interval", Millis, Cluster).flag("DURATION", COMMANDS);
+        /// Interval at which the driver checks all leases.
+        tick_ms: u64 = 500 => key("tick", Millis, Cluster);
+        /// Maximum time between granting a lease and accepting it.
+        acceptance_limit_ms: u64 = 120_000 => key("acceptance-limit", Millis, Cluster);
+        /// Maximum clock skew. No two clocks of the cluster may differ by more.
+        max_skew_ms: u64 = 500 => key("max-skew", Millis, Cluster).flag("DURATION", COMMANDS);
+        /// Interval of the active driver's heartbeats, if other drivers may use the store.
+        heartbeat_ms: u64 = 500 => key("heartbeat", Millis, Cluster);
+        /// Time without a heartbeat after which a standby driver takes over.
+        takeover_ms: u64 = 1_500 => key("takeover", Millis, Cluster);
+        /// Interval at which an idle store sends its safe time to watchers. They have received all
+        /// changes up to that time.
+        safe_time_ms: u64 = 250 => key("safe-time", Millis, StoredWorld);
     }
 }
 

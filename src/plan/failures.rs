@@ -104,7 +104,8 @@ impl Failure {
     pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
         let (best, worst) = self.find_moments(trial)?;
         let is_up = |name: &NodeName| !self.nodes().contains(name);
-        let assignments = || trial.state.assignments.values();
+        let assignments = trial.state.catalog.assignments();
+        let assignments = || assignments.values();
         let has_replica = |it: &Assignment| it.stable.iter().any(|replica| is_up(&replica.name));
         Ok(FailureCost {
             failure: self.clone(),
@@ -168,8 +169,8 @@ impl Failure {
         };
         let scenario = &trial.scenario;
         // A driver allows a heartbeat to be late by its interval.
-        let late_ms =
-            u64::from(!scenario.rules().nodes_watch_store) * scenario.connection_heartbeat_ms();
+        let late_ms = u64::from(!scenario.rules().nodes_watch_store)
+            * scenario.cluster_settings().connection_heartbeat_ms();
         let detected = match self {
             Self::Nodes(_) => at + (scenario.failures.detection_ms + late_ms) * MICROS_PER_MILLI,
             Self::PlannedStop(_) => at,
@@ -289,8 +290,9 @@ pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
 pub fn largest_object(trial: &Trial) -> Option<(GroupKind, i32)> {
     let largest = trial
         .state
-        .objects
+        .catalog
+        .tables()
         .iter()
-        .max_by_key(|(_, partitions)| **partitions);
-    largest.map(|(object, _)| *object)
+        .max_by_key(|(_, partitions)| *partitions);
+    largest.map(|(object, _)| object)
 }

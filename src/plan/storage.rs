@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::catalog::settings::Layout;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::codec::delta::DeltaLog;
 use crate::codec::{self, Format, record};
@@ -16,7 +17,6 @@ use crate::model::workload::SplitMix64;
 use crate::plan::trial::Trial;
 use crate::records::{HEARTBEAT_KEY, SizeRow};
 use crate::sim::measure::RunMetrics;
-use crate::sim::scenario::Layout;
 
 /// Milliseconds of a day.
 pub const DAY_MS: f64 = 86_400_000.0;
@@ -132,7 +132,7 @@ impl StorageForecast {
         );
         let overhead_after =
             |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
-        let tables = trial.state.objects.len() as u64;
+        let tables = trial.state.catalog.tables().iter().count() as u64;
         let spacing_ms = capacity
             .tables_per_day
             .map_or(DEFAULT_TABLE_SPACING_MS, |rate| DAY_MS / rate);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::catalog::balance::{BalanceConfig, BalancePolicy};
+use crate::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use crate::driver::messages::DriverEvent;
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
@@ -15,12 +15,11 @@ use crate::model::ids::{GroupId, Incarnation, NodeId};
 use crate::model::lease::Lease;
 use crate::model::workload::SplitMix64;
 use crate::sim::cluster::Cluster;
-use crate::sim::cluster::catalog::Catalog;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::ClusterEvent;
 use crate::sim::measure::{MetricsCollector, RunMetrics};
 use crate::sim::scenario::{
-    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreSettings,
+    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, holder_ids,
 };
 use crate::sim::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
 
@@ -54,7 +53,7 @@ impl Trial {
             has_known_replicas: scenario
                 .initial_state
                 .as_ref()
-                .is_some_and(|it| !it.assignments.is_empty()),
+                .is_some_and(|it| !it.catalog.record().has_assumed_replicas),
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
                 model: scenario.model,
@@ -262,32 +261,24 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
         .as_deref()
         .cloned()
         .unwrap_or_else(|| InitialState {
-            node_ids: names
-                .iter()
-                .map(|_| NodeId::from_halves(random.next(), random.next()))
-                .collect(),
-            objects: scenario.cluster.objects(),
-            last_table: 0,
-            assignments: Arc::default(),
+            catalog: Arc::new(scenario.catalog()),
             leases: LeaseBatch::default(),
             time: HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI),
         });
-    let ids: BTreeMap<_, _> = names.iter().zip(&state.node_ids).collect();
-    let mut catalog = Catalog::new(
-        scenario.seed,
-        names.clone(),
-        scenario.cluster.replicas as usize,
-    );
-    catalog.create_all(&state.objects);
-    catalog.restore_placement(&state.assignments, &state.leases);
-    let assignments = catalog.assignments();
+    let mut ids = holder_ids(&state.leases);
+    for name in &names {
+        ids.entry(name)
+            .or_insert_with(|| NodeId::from_halves(random.next(), random.next()));
+    }
+    let assignments = state.catalog.assignments();
 
     let now = state.time.physical();
     let max_age_ms = age.as_millis().min(now.into()) as u64;
     let starts: BTreeMap<_, _> = state
-        .objects
-        .keys()
-        .map(|object| (object, now - random.below(max_age_ms + 1)))
+        .catalog
+        .tables()
+        .iter()
+        .map(|(object, _)| (object, now - random.below(max_age_ms + 1)))
         .collect();
     let expiration = state.time.plus_millis(scenario.timings.lease_interval_ms);
     let leases = assignments.iter().filter_map(|(group, assignment)| {
@@ -300,7 +291,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
         })?;
         let holder = Incarnation {
             name: holder.name.clone(),
-            id: **ids.get(&holder.name)?,
+            id: *ids.get(&holder.name)?,
         };
         let created =
             HybridTimestamp::MIN.plus_millis(*starts.get(&(group.kind(), group.object()))?);
@@ -313,7 +304,6 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     });
     // No group occurs twice.
     state.leases = LeaseBatch::from_leases(&leases.collect::<Vec<_>>()).unwrap_or_default();
-    state.assignments = Arc::new(assignments);
     state
 }
 

@@ -169,6 +169,11 @@ pub enum RecordError {
         /// What is wrong, and where in the value.
         reason: String,
     },
+    /// The cluster record can't be decoded.
+    #[error(
+        "the cluster record (key cluster/identity) is damaged or of another build ({0}): use the build that wrote it, restore a backup, or begin with an empty store"
+    )]
+    Cluster(String),
     /// The next delta is missing, but a later one exists.
     #[error(
         "delta {delta_index} after the snapshot of revision {snapshot_revision} is missing, but a \

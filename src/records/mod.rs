@@ -9,6 +9,7 @@
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
 //! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
+//! | `cluster/identity` | tables, members and settings; see [`cluster`] |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
 //! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
@@ -26,6 +27,7 @@
 //! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
+pub mod cluster;
 mod commit;
 mod history;
 mod keys;

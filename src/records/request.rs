@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::codec::Format;
 use crate::codec::delta::DeltaLog;
-use crate::metastorage::store::Revision;
+use crate::metastorage::store::{Bytes, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
@@ -17,6 +18,10 @@ use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
 pub enum StoreRequest {
     /// Read epoch, heartbeat and leases at one revision.
     Read,
+    /// Read the cluster record.
+    ReadRecord,
+    /// Replace the cluster record, if it has this value.
+    SwapRecord(Option<Bytes>, Arc<Catalog>),
     /// Become the active driver.
     TakeEpoch {
         /// The epoch to replace; 0 if there is none yet. It must be unchanged.
@@ -201,6 +206,8 @@ pub enum StoreReply {
     Conflict(Box<StoreContents>),
     /// Result of [`StoreRequest::FindExpired`]: the revision before that batch, if there is one.
     Expired(Option<Revision>),
+    /// The stored cluster record: the result of reading it, or of a swap that has not changed it.
+    Record(Option<Bytes>),
     /// Result of a read.
     Read(Box<StoreContents>),
     /// The change may or may not have been committed. Contains the reason.
@@ -222,6 +229,8 @@ pub struct StoreContents {
     pub missing_key: Option<String>,
     /// The outages. Only the reply to [`StoreRequest::Read`] has them.
     pub outages: StoredOutages,
+    /// The cluster record. Only that reply has it, so that a driver begins its term with the present one.
+    pub record: Option<Bytes>,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
     /// Time of the last batch, if it was written in this epoch. Only the reply to [`StoreRequest::Write`] has it.

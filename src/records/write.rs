@@ -9,6 +9,7 @@ use crate::metastorage::store::{
 };
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
@@ -32,11 +33,22 @@ pub fn execute_request(
     let result = match request {
         StoreRequest::Read => {
             let transaction = Transaction {
-                success: [read_contents(), outages::read_operations().into()].concat(),
+                success: [
+                    read_contents(),
+                    outages::read_operations().into(),
+                    vec![Op::Get(RECORD_KEY.into())],
+                ]
+                .concat(),
                 ..Transaction::default()
             };
-            (store.invoke(transaction))
-                .map(|outcome| contents_reply(&outcome.reads, StoreReply::Read))
+            (store.invoke(transaction)).map(|mut outcome| {
+                let record = outcome.reads.pop().flatten();
+                let mut reply = contents_reply(&outcome.reads, StoreReply::Read);
+                if let StoreReply::Read(contents) = &mut reply {
+                    contents.record = record.map(|it| it.value);
+                }
+                reply
+            })
         }
         StoreRequest::TakeEpoch {
             expected_epoch,
@@ -61,6 +73,10 @@ pub fn execute_request(
             );
             commit(store, epoch_conditions(epoch), puts)
         }
+        StoreRequest::ReadRecord => store
+            .get(RECORD_KEY, None)
+            .map(|entry| StoreReply::Record(entry.map(|it| it.value))),
+        StoreRequest::SwapRecord(expected, new) => swap_record(store, expected, &new),
         StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
@@ -131,6 +147,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         },
         missing_key,
         outages: outages::decode_stored(&outages),
+        record: None,
         revision: state.as_ref().map_or(0, |state| state.revision),
         batch_time: None,
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),

@@ -10,29 +10,26 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::info;
 
+use crate::catalog::command::{AdminError, Answer};
 use crate::exchange::endpoint::ConnectionId;
 use crate::model::lease::LoadReport;
-use crate::runtime::DaemonError;
-use crate::runtime::metadata::ClusterMetadata;
 use crate::runtime::sockets::{Socket, SocketEvent};
 use crate::runtime::store_client::StoreEvent;
-use crate::sim::cluster::operations::{AdminCommand, AdminError, AdminResult};
+use crate::sim::cluster::operations::AdminRequest;
 
 /// Time-out for the result of an admin command.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives the result of an admin command.
-pub type AdminReply = oneshot::Sender<Result<AdminResult, AdminError>>;
+pub type AdminReply = oneshot::Sender<Answer>;
 
 /// A command to the event loop, or an event that it has to handle.
 #[derive(Debug)]
 pub enum Command {
     /// End the event loop.
     Stop,
-    /// End the event loop with an error.
-    Fail(DaemonError),
     /// Execute an admin command and send the result.
-    Admin(AdminCommand, AdminReply),
+    Admin(AdminRequest, AdminReply),
     /// An input of a driver's process.
     Driver(DriverCommand),
     /// The result of a store call, or an event of the watch.
@@ -50,8 +47,6 @@ pub enum DriverCommand {
     Socket(ConnectionId, SocketEvent),
     /// The load of a node in one window.
     Load(LoadReport),
-    /// The stored metadata has changed.
-    Metadata(Box<ClusterMetadata>),
 }
 
 /// The sending side of the queue. Clones share the queue.
@@ -96,7 +91,7 @@ impl CommandQueue {
     ///
     /// # Errors
     /// If the command was refused, the event loop has ended, or there is no result within 10 s.
-    pub async fn execute(&self, command: AdminCommand) -> Result<AdminResult, AdminError> {
+    pub async fn execute(&self, command: AdminRequest) -> Answer {
         let (sender, result) = oneshot::channel();
         let text = command.to_string();
         self.send(Command::Admin(command, sender));
@@ -105,7 +100,7 @@ impl CommandQueue {
             Ok(Err(_)) => Err(AdminError::Unavailable(
                 "the cluster has stopped".to_owned(),
             )),
-            Err(_) => Err(outcome_unknown(&format!(
+            Err(_) => Err(AdminError::outcome_unknown(&format!(
                 "the store has not answered within {ADMIN_TIMEOUT:?}"
             ))),
         };
@@ -115,11 +110,4 @@ impl CommandQueue {
         }
         result
     }
-}
-
-/// The error of a command that may have been executed.
-pub(super) fn outcome_unknown(reason: &str) -> AdminError {
-    AdminError::Unavailable(format!(
-        "{reason}: check whether the change was made, and repeat it if not"
-    ))
 }

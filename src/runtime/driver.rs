@@ -1,49 +1,39 @@
-//! [`DriverRuntime`]: the [`Driver`] of `leasehold driver`, with its sockets, its timers and the stored tables.
+//! [`DriverRuntime`]: the [`Driver`] of `leasehold driver`, with its sockets and its timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 
 use tracing::warn;
 
+use crate::catalog::Catalog;
+use crate::catalog::command::{AdminCommand, AdminError, CommandId, RecordChange};
+use crate::catalog::members::MemberState;
 use crate::driver::clock::ClockState;
-use crate::driver::ledger::lost::Members;
 use crate::driver::membership::Member;
-use crate::driver::messages::{DriverEvent, Input, Output};
+use crate::driver::messages::{Input, Output};
 use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
-use crate::exchange::packet::SUPPORTED_VERSIONS;
-use crate::metastorage::store::Metastorage;
-use crate::model::ids::{GroupId, NodeName};
-use crate::model::lease::{Lease, StopProlongation};
+use crate::model::ids::NodeName;
+use crate::model::lease::Lease;
 use crate::records::request::StoreReply;
 use crate::records::watch::LeaseEvent;
-use crate::runtime::DaemonError;
 use crate::runtime::clock::wall_clock;
-use crate::runtime::commands::{AdminReply, CommandQueue, DriverCommand};
-use crate::runtime::metadata::ClusterMetadata;
-use crate::runtime::metadata_sync::{Change, MetadataSync};
-use crate::runtime::node::random_seed;
+use crate::runtime::commands::DriverCommand;
 use crate::runtime::sockets::{Socket, SocketEvent};
 use crate::runtime::state_machine::{LeasesByHolder, StateMachine, driver_state};
 use crate::runtime::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
-use crate::sim::cluster::Cluster;
-use crate::sim::cluster::catalog::Catalog;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{CallId, ClusterEvent, ClusterOutput, StoreCall};
-use crate::sim::cluster::members::{MemberState, NodeCommand};
-use crate::sim::cluster::operations::{AdminCommand, AdminError, AdminResult};
+use crate::sim::cluster::operations::AdminRequest;
 use crate::sim::scenario::Scenario;
 
 /// A driver in real time.
 pub struct DriverRuntime {
     driver: Driver,
     scenario: Scenario,
-    members: Members,
-    metadata: ClusterMetadata,
-    catalog: Catalog,
-    metadata_changes: Sender<Change>,
+    /// The version of the record whose changes were reported last.
+    catalog: Arc<Catalog>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// When each connection has something to send.
     timers: BTreeSet<(Micros, ConnectionId)>,
@@ -63,40 +53,13 @@ struct Connection {
 }
 
 impl DriverRuntime {
-    /// Starts a driver. `min_wait_ms` and `has_other_drivers` are as in [`Members`].
-    ///
-    /// # Errors
-    /// If the metadata is not valid, or no thread can be started.
-    pub(super) fn start(
-        scenario: Scenario,
-        metadata: ClusterMetadata,
-        host: String,
-        min_wait_ms: u64,
-        has_other_drivers: bool,
-        store: Arc<dyn Metastorage>,
-        commands: &CommandQueue,
-    ) -> Result<Self, DaemonError> {
-        let members = Members {
-            nodes: Arc::default(),
-            node_count: 0,
-            removed: Arc::default(),
-            removals: 0,
-            has_other_drivers,
-            min_wait_ms,
-        };
-        let mut config = scenario.driver_config(0, SUPPORTED_VERSIONS.max, members.clone());
-        config.connections.host = host;
-        let mut placement = scenario.placement_driver();
-        placement.set_nonce(random_seed() as u16);
+    pub(super) fn start(scenario: Scenario, driver: Driver) -> Self {
         let now = wall_clock();
         let mut process = Self {
-            driver: Driver::new(placement, config),
+            catalog: driver.catalog().clone(),
+            driver,
             next_tick_at: now + scenario.timings.tick_ms * MICROS_PER_MILLI,
             scenario,
-            members,
-            catalog: metadata.to_catalog()?,
-            metadata_changes: MetadataSync::start(store, metadata.clone(), commands.clone())?,
-            metadata,
             connections: BTreeMap::new(),
             timers: BTreeSet::new(),
             started_at: now,
@@ -105,9 +68,9 @@ impl DriverRuntime {
             served: ServedGroups::default(),
             outputs: Vec::new(),
         };
-        process.update_members();
+        process.show_catalog();
         process.step(DriverInput::Placement(Input::Start));
-        Ok(process)
+        process
     }
 
     fn clocks(&self) -> DriverClocks {
@@ -131,18 +94,16 @@ impl DriverRuntime {
                     .outputs
                     .push(ClusterOutput::Store(StoreCall::new(id, self.now, request))),
                 DriverOutput::Placement(Output::Event(event)) => {
-                    if matches!(event, DriverEvent::Active { .. }) {
-                        self.update_assignments();
-                    }
                     self.emit(ClusterEvent::Driver(0, event));
                 }
                 // The node has lost its connection. The driver repeats the offer.
                 DriverOutput::Placement(Output::Offers(..) | Output::Prepare(..))
                 | DriverOutput::Topology(_) => {}
+                DriverOutput::Catalog => self.show_catalog(),
+                DriverOutput::Answer(id, answer) => self.emit(ClusterEvent::Answered(id, answer)),
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),
                 DriverOutput::NodeUp(node) => {
-                    let _ = self.metadata_changes.send(Change::AddNode(node.clone()));
                     self.emit(ClusterEvent::NodeUp(node));
                 }
                 DriverOutput::NodeDown(node) => {
@@ -198,197 +159,32 @@ impl DriverRuntime {
             self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
         }
         self.step(DriverInput::Placement(Input::Tick));
-        for name in self
-            .metadata
-            .member_states
-            .with_state(MemberState::Removing)
-        {
-            if self.driver.placement().is_drained(name) {
-                let _ = self.metadata_changes.send(Change::RemoveNode(name.clone()));
-            }
-        }
     }
 
-    // Tables, nodes and settings
-
-    fn on_metadata(&mut self, metadata: ClusterMetadata) -> Result<(), DaemonError> {
-        let catalog = metadata.to_catalog()?;
-        let (before, after) = (
-            self.catalog.group_count() as usize,
-            catalog.group_count() as usize,
+    fn show_catalog(&mut self) {
+        let old = std::mem::replace(&mut self.catalog, self.driver.catalog().clone());
+        self.outputs.extend(
+            ClusterEvent::of_catalogs(&old, &self.catalog)
+                .into_iter()
+                .map(ClusterOutput::Event),
         );
-        if catalog.objects() != self.catalog.objects() {
-            self.emit(match after >= before {
-                true => ClusterEvent::TablesCreated(after - before),
-                false => ClusterEvent::TablesDropped(before - after),
-            });
-        }
-        for name in self
-            .metadata
-            .node_names()
-            .into_iter()
-            .chain(metadata.node_names())
-            .collect::<BTreeSet<_>>()
-        {
-            let state = metadata.member_states.of(&name);
-            if state != self.metadata.member_states.of(&name) {
-                self.emit(ClusterEvent::MemberState(name, state));
-            }
-        }
-        let has_new_settings = metadata.settings != self.metadata.settings;
-        (self.catalog, self.metadata) = (catalog, metadata);
-        if let Some(settings) = self.metadata.settings.as_ref().filter(|_| has_new_settings) {
-            let stored = settings.to_layer()?.to_scenario()?;
-            if (stored.timings, stored.failures) != (self.scenario.timings, self.scenario.failures)
-            {
-                warn!(
-                    "another driver has changed the stored timings: restart this one to use them"
-                );
-            }
-            self.members.min_wait_ms = self
-                .members
-                .min_wait_ms
-                .max(Members::wait_ms(&stored.timings));
-            if stored.store.storage_format() != self.scenario.store.storage_format() {
-                self.scenario.store = stored.store;
-                self.step(DriverInput::Placement(Input::SetStorageFormat(
-                    stored.store.storage_format(),
-                )));
-            }
-        }
-        self.update_members();
-        self.update_assignments();
-        Ok(())
-    }
-
-    /// A name is forgotten only if its node was removed: a store that has lost it may have lost leases of that node too.
-    fn update_members(&mut self) {
-        let states = &self.metadata.member_states;
-        let stored = self.metadata.nodes.iter().map(|node| &node.name);
-        let is_member = |name: &&NodeName| {
-            !matches!(states.of(name), MemberState::Removed | MemberState::Joining)
-        };
-        let names: BTreeSet<_> = (self.members.nodes.iter().filter(is_member).chain(stored))
-            .cloned()
-            .collect();
-        self.members.node_count = names.len().max(self.metadata.node_count());
-        self.members.nodes = names.into_iter().collect();
-        self.members.removed = states.with_state(MemberState::Removed).cloned().collect();
-        self.members.removals = states.removals();
-        self.scenario.node_names = self.members.nodes.to_vec();
-        self.scenario.cluster.nodes = self.members.node_count as u32;
-        let draining = states.draining();
-        self.step(DriverInput::Members(self.members.clone()));
-        self.step(DriverInput::Placement(Input::Draining(draining)));
-    }
-
-    /// Gives the active driver the replicas that have changed. A holder that loses its replica hands the lease over.
-    fn update_assignments(&mut self) {
-        if !self.driver.placement().role().is_active() {
-            return;
-        }
-        let (known, catalog) = (self.driver.placement().assignments(), &self.catalog);
-        let dropped = known
-            .keys()
-            .filter(|group| !catalog.contains(**group))
-            .map(|group| (*group, None));
-        let placed = catalog
-            .groups()
-            .map(|group| (group, Some(catalog.assignment(group))));
-        let changes = placed
-            .filter(|(group, new)| known.get(group) != new.as_ref())
-            .chain(dropped)
-            .collect();
-        self.step(DriverInput::Placement(Input::Assignments(changes)));
-    }
-
-    /// Checks what the stored metadata does not show: that a removal leaves each group a replica that is up.
-    fn check_command(&self, command: &AdminCommand) -> Result<(), AdminError> {
-        match command {
-            AdminCommand::Node(NodeCommand::Remove, name) if self.catalog.nodes().len() > 1 => {
-                let is_up = |node: &NodeName| self.driver.topology().id_of(node).is_some();
-                Ok((self.metadata.member_states).check_removal(name, &self.catalog, is_up)?)
-            }
-            AdminCommand::SetStoreSettings(store) => {
-                let (mut scenario, store) = (self.scenario.clone(), *store);
-                scenario.cluster.replicas = scenario.cluster.replicas.min(scenario.cluster.nodes);
-                let valid = Scenario { store, ..scenario }.validate();
-                valid.map_err(|error| AdminError::Invalid(error.to_string()))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Requests in the name of the holder that a lease is not prolonged.
-    fn release_lease(
-        &mut self,
-        group: GroupId,
-        candidate: Option<NodeName>,
-    ) -> Result<AdminResult, AdminError> {
-        let conflict = |reason: String| Err(AdminError::Conflict(reason));
-        if !self.catalog.contains(group) {
-            return Err(AdminError::NotFound(format!("there is no {group}")));
-        }
-        let Some((.., leases)) = self.driver.placement().stored_leases() else {
-            return conflict(
-                "this driver is a standby: send the request to the active one".to_owned(),
-            );
-        };
-        if let Some(name) = &candidate {
-            if !self.members.nodes.contains(name) {
-                return Err(AdminError::Invalid(format!("there is no node `{name}`")));
-            }
-            if self.driver.topology().id_of(name).is_none() {
-                return conflict(format!("{name} is down"));
-            }
-            if !self
-                .driver
-                .placement()
-                .assignments()
-                .get(&group)
-                .is_some_and(|it| it.has_replica_on(name))
-            {
-                return conflict(format!(
-                    "{name} has no replica of {group}: name another candidate, or none"
-                ));
-            }
-        }
-        let lease = leases.get(group).map(|row| leases.lease(row));
-        let is_served = |lease: &Lease| {
-            lease.accepted
-                && lease.expiration.physical() > self.time_ms(self.now)
-                && self.driver.topology().is_alive(lease.holder_id)
-        };
-        let Some(Lease {
-            holder_id: holder,
-            start,
-            ..
-        }) = lease.filter(is_served)
-        else {
-            return conflict(format!("no node serves {group} at the moment"));
-        };
-        self.step(DriverInput::Placement(Input::StopProlongation(
-            StopProlongation {
-                group,
-                start: Some(start),
-                holder,
-                candidate,
-            },
-        )));
-        Ok(AdminResult::Started)
+        self.scenario.set_cluster_settings(self.catalog.settings());
+        self.scenario.node_names = self.catalog.members().names();
+        self.scenario.cluster.nodes = self.catalog.members().count() as u32;
+        self.scenario.cluster.replicas = self.catalog.record().replicas;
     }
 }
 
 impl StateMachine for DriverRuntime {
-    fn as_cluster(&self) -> Option<&Cluster> {
-        None
+    fn is_simulated(&self) -> bool {
+        false
     }
 
     fn scenario(&self) -> &Scenario {
         &self.scenario
     }
 
-    fn catalog(&self) -> &Catalog {
+    fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
@@ -471,72 +267,47 @@ impl StateMachine for DriverRuntime {
             }
             DriverCommand::Socket(id, SocketEvent::Closed) => self.close(id),
             DriverCommand::Load(report) => self.step(DriverInput::Placement(Input::Load(report))),
-            DriverCommand::Metadata(metadata) => {
-                if let Err(error) = self.on_metadata(*metadata) {
-                    warn!("{error}: the driver continues with the previous one");
-                }
-            }
         }
     }
 
-    fn execute(
-        &mut self,
-        at: Micros,
-        command: AdminCommand,
-        reply: AdminReply,
-    ) -> Vec<ClusterOutput> {
+    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<ClusterOutput> {
         self.advance_to(at);
-        let command = match command {
-            AdminCommand::RunOperation(operation) => {
+        let command = match request {
+            AdminRequest::Command(command) => Ok(command),
+            AdminRequest::Operation(operation) => {
                 match (operation.action.node_command(), &operation.node) {
-                    (Some(command), Some(name)) => {
-                        AdminCommand::Node(command, name.as_str().into())
-                    }
-                    _ => AdminCommand::RunOperation(operation),
+                    (Some(command), Some(name)) => Ok(AdminCommand::Change(RecordChange::Node(
+                        command,
+                        name.as_str().into(),
+                    ))),
+                    _ => Err(AdminError::Conflict(format!(
+                        "`{operation}` needs a simulated cluster, but these are real processes: use `leasehold run`. Here, /v1/tables changes tables, and /v1/nodes and /v1/leases move leases"
+                    ))),
                 }
             }
-            command => command,
         };
-        let result = match (self.check_command(&command), command) {
-            (Err(error), _) => Err(error),
-            (_, AdminCommand::RunOperation(operation)) => Err(AdminError::Conflict(format!(
-                "`{operation}` needs a simulated cluster, but these are real processes: use `leasehold run`. Here, /v1/tables changes tables, and /v1/nodes and /v1/leases move leases"
-            ))),
-            (_, AdminCommand::ReleaseLease { group, candidate }) => {
-                self.release_lease(group, candidate)
-            }
-            (_, command) => {
-                if let AdminCommand::SetStoreSettings(store) = command {
-                    self.scenario.store = store;
-                    self.step(DriverInput::Placement(Input::SetStorageFormat(
-                        store.storage_format(),
-                    )));
-                }
-                let _ = self.metadata_changes.send(Change::Admin(command, reply));
-                return Vec::new();
-            }
-        };
-        // The receiver may be gone.
-        let _ = reply.send(result);
-        Vec::new()
+        match command {
+            Ok(command) => self.step(DriverInput::Command(id, command)),
+            Err(error) => self.emit(ClusterEvent::Answered(id, Err(error))),
+        }
+        std::mem::take(&mut self.outputs)
     }
 
     fn is_planned_end(&self, lease: &Lease) -> bool {
         let holder = self.driver.members().get(&lease.holder_name);
         !lease.prolongable
             || !self.catalog.contains(lease.group)
-            || !self
-                .catalog
-                .assignment(lease.group)
-                .has_replica_on(&lease.holder_name)
+            || !self.catalog.has_replica_on(lease.group, &lease.holder_name)
             || holder.is_some_and(|holder| holder.has_left(lease.holder_id))
     }
 
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
         let members = self.driver.members();
-        let states = &self.metadata.member_states;
-        let known = self.members.nodes.iter().chain(members.keys());
-        let names: BTreeSet<_> = (known.chain(states.with_state(MemberState::Joining)))
+        let states = self.catalog.members();
+        let names: BTreeSet<_> = states
+            .iter()
+            .map(|(name, _)| name)
+            .chain(members.keys())
             .filter(|name| states.of(name) != MemberState::Removed)
             .collect();
         let reporting = members.values().filter(|member| member.status.is_some());

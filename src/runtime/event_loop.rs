@@ -1,30 +1,32 @@
 //! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use tokio::sync::oneshot;
 use tracing::warn;
 
+use crate::catalog::command::{AdminCommand, CommandId, RecordChange};
+use crate::catalog::settings::{ClusterSettings, StoreSettings};
 use crate::codec::Format;
 use crate::driver::messages::DriverEvent;
-use crate::records::request::StoreReply;
+use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
 use crate::runtime::DaemonError;
 use crate::runtime::clock::{ScaledClock, Speed, monotonic as now, wall_clock};
 use crate::runtime::commands::{AdminReply, Command, CommandQueue};
-use crate::runtime::recovery::Recovered;
+use crate::runtime::node::random_seed;
+use crate::runtime::start::Recovered;
 use crate::runtime::state_machine::StateMachine;
 use crate::runtime::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::runtime::view::View;
 use crate::runtime::view_updater::ViewUpdater;
 use crate::sim::cluster::context::Micros;
 use crate::sim::cluster::event::{ClusterEvent, ClusterOutput, StoreCall};
-use crate::sim::cluster::operations::AdminCommand;
-use crate::sim::scenario::StoreSettings;
+use crate::sim::cluster::operations::AdminRequest;
 
 /// Maximum number of queued commands that are handled before due events.
 const MAX_COMMANDS_PER_TURN: usize = 1_024;
@@ -44,7 +46,7 @@ const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 /// Runs a [`StateMachine`] in real time, or faster: waits until its next event is due, processes it, and carries out the
 /// outputs.
 ///
-/// In real time, or on a shared store (except with `--speed max`), store calls run on threads and cluster time advances
+/// In real time, store calls run on threads and cluster time advances
 /// meanwhile (see [`StoreClient`]). Otherwise they run in this thread, and cluster time waits for them: a cluster that
 /// can't keep up with its speed gets slower.
 pub struct EventLoop {
@@ -57,8 +59,12 @@ pub struct EventLoop {
     end: Micros,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
-    /// The settings of the store before their latest change, until a batch is stored with the new ones.
-    previous_settings: Option<StoreSettings>,
+    /// The settings of the last batch that was sent to the store.
+    sent_settings: StoreSettings,
+    /// Those of the last one that was stored.
+    working_settings: Option<StoreSettings>,
+    /// The clients that wait for answers.
+    replies: BTreeMap<CommandId, AdminReply>,
     /// Draws the latency of the store at full speed.
     latency_rng: ChaCha8Rng,
     /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
@@ -75,10 +81,10 @@ impl EventLoop {
         speed: Speed,
         run_for: Option<Duration>,
     ) -> Result<Self, DaemonError> {
-        let start = match recovered.machine.as_cluster() {
-            Some(cluster) => cluster.now(),
+        let start = match recovered.machine.is_simulated() {
+            true => recovered.machine.now(),
             // The time since the driver was created must not be missing on its clock.
-            None => wall_clock().max(recovered.machine.now()),
+            false => wall_clock().max(recovered.machine.now()),
         };
         // Before the store is called, which may take seconds.
         let clock = ScaledClock::new(start, speed);
@@ -90,7 +96,6 @@ impl EventLoop {
             store: StoreClient::new(
                 store,
                 recovered.revision,
-                recovered.metadata.clone(),
                 leases,
                 view.history_pins().clone(),
             )?,
@@ -98,11 +103,13 @@ impl EventLoop {
             clock,
             latency_rng: ChaCha8Rng::seed_from_u64(recovered.machine.scenario().seed),
             last_visible_at: 0,
+            sent_settings: recovered.machine.scenario().store,
             machine: Box::new(recovered.machine),
             speed,
             end,
             refused_call: None,
-            previous_settings: None,
+            working_settings: None,
+            replies: BTreeMap::new(),
             tasks_run_at: None,
         })
     }
@@ -112,11 +119,9 @@ impl EventLoop {
     pub fn start_store_threads(&mut self, commands: &CommandQueue) -> Result<(), DaemonError> {
         let commands = commands.clone();
         match self.speed {
-            Speed::Times(factor) if factor <= 1.0 || self.store.is_shared() => {
-                self.store.start_threads(move |event| {
-                    commands.send(Command::Store(event));
-                })
-            }
+            Speed::Times(factor) if factor <= 1.0 => self.store.start_threads(move |event| {
+                commands.send(Command::Store(event));
+            }),
             _ => Ok(()),
         }
     }
@@ -124,17 +129,13 @@ impl EventLoop {
     /// Runs until [`Command::Stop`] or until the time is over.
     ///
     /// # Errors
-    /// If the store fails for good, if stored data can't be read, or after [`Command::Fail`].
+    /// If the store fails for good, or if stored data can't be read.
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
         self.view.refresh(&mut *self.machine, 0);
         self.store
             .write_outages(self.view.outages.take_unstored(true));
-        let result = match self.store.end_threads() {
-            true => result.and_then(|()| self.store.write_metadata()),
-            // The store hangs: a write in this thread would hang, too.
-            false => result,
-        };
+        self.store.end_threads();
         self.view.on_end(&mut *self.machine, result)
     }
 
@@ -165,7 +166,7 @@ impl EventLoop {
             }
             if has_command && !timeout.is_zero() {
                 // The command has arrived before the next event was due.
-                self.run_periodic_tasks(0)?;
+                self.run_periodic_tasks(0);
             } else if let Some(call) = self.refused_call.take() {
                 self.send_store_call(call)?;
             } else if due == self.end {
@@ -179,7 +180,7 @@ impl EventLoop {
 
     /// Whether other processes use the same cluster time, so that it must not wait for this one.
     fn is_time_shared(&self) -> bool {
-        self.machine.as_cluster().is_none() || (self.store.is_shared() && self.speed != Speed::Max)
+        !self.machine.is_simulated()
     }
 
     /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
@@ -233,8 +234,7 @@ impl EventLoop {
     fn handle_command(&mut self, command: Command) -> Result<(), DaemonError> {
         match command {
             Command::Stop | Command::Ping => {}
-            Command::Fail(error) => return Err(error),
-            Command::Admin(command, reply) => return self.execute_admin_command(command, reply),
+            Command::Admin(command, reply) => return self.execute(command, Some(reply)),
             Command::Store(event) => return self.on_store_event(event),
             Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),
         }
@@ -256,7 +256,8 @@ impl EventLoop {
         if self.store.is_watch_behind() {
             self.read_watch(self.machine.now())?;
         }
-        self.run_periodic_tasks(late)
+        self.run_periodic_tasks(late);
+        Ok(())
     }
 
     fn apply_outputs(&mut self, outputs: Vec<ClusterOutput>) -> Result<(), DaemonError> {
@@ -265,7 +266,7 @@ impl EventLoop {
                 ClusterOutput::Store(call) => self.send_store_call(call)?,
                 ClusterOutput::Event(event) => self.on_cluster_event(&event)?,
                 ClusterOutput::Load(snapshot) => self.view.on_load(&*self.machine, snapshot),
-                // Only simulated stores can do this: `recover_cluster` refuses such scenarios.
+                // Only simulated stores can do this: `Start` refuses such scenarios.
                 ClusterOutput::StoreCrashed(_)
                 | ClusterOutput::ConcurrentWrite(_)
                 | ClusterOutput::RestoreStore(_)
@@ -283,27 +284,33 @@ impl EventLoop {
             }
             // The driver's time-out is over, but the write is still running: its result counts.
             ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_))
-                if self.store.has_pending_write() =>
-            {
-                return Ok(());
+                if self.store.has_pending_write() => {}
+            ClusterEvent::Answered(id, answer) => {
+                if let Some(reply) = self.replies.remove(id) {
+                    // The next request of the client must find the change, also after a crash.
+                    self.view.refresh(&mut *self.machine, 0);
+                    if self.view.sync_store() {
+                        let _ = reply.send(answer.clone());
+                    }
+                }
+            }
+            ClusterEvent::SettingsChanged(_) => {
+                self.store
+                    .set_lease_interval(self.machine.scenario().timings.lease_interval_ms);
+                self.view.on_cluster_event(&*self.machine, event);
             }
             _ => self.view.on_cluster_event(&*self.machine, event),
         }
-        // A driver stores its metadata itself.
-        let Some(cluster) = self.machine.as_cluster() else {
-            return Ok(());
-        };
-        match event {
-            ClusterEvent::NodeUp(_)
-            | ClusterEvent::MemberState(..)
-            | ClusterEvent::TablesCreated(_)
-            | ClusterEvent::TablesDropped(_) => self.store.update_metadata(cluster),
-            ClusterEvent::Driver(_, DriverEvent::StateLost(_)) => self.store.rewrite_metadata(),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
+        if let StoreRequest::Write(write) = &call.request {
+            self.sent_settings = StoreSettings {
+                format: write.format,
+                ..self.machine.scenario().store
+            };
+        }
         let retry = (self.speed == Speed::Max).then(|| call.clone());
         let Some(completed) = self.store.request(call) else {
             return Ok(());
@@ -321,11 +328,7 @@ impl EventLoop {
         match event {
             StoreEvent::CallCompleted(completed) => self.on_call_completed(*completed),
             StoreEvent::Watched(event, decode_time) => {
-                let visible_at = self.cluster_time()
-                    + self
-                        .machine
-                        .as_cluster()
-                        .map_or(0, |cluster| cluster.injected_store_delay());
+                let visible_at = self.cluster_time() + self.machine.injected_store_delay();
                 self.on_watched(visible_at, &event, decode_time);
                 Ok(())
             }
@@ -334,7 +337,6 @@ impl EventLoop {
                 self.view.on_stored(&*self.machine, stored);
                 Ok(())
             }
-            StoreEvent::MetadataWritten(result) => self.store.on_metadata_written(result),
             StoreEvent::WatchFailed(error) => Err(error),
             StoreEvent::Panicked(panic) => std::panic::resume_unwind(panic),
         }
@@ -363,7 +365,7 @@ impl EventLoop {
         let completed_at = self.machine.complete_store_call(duration, call, reply);
         if let Some(write) = write {
             if write.is_stored() {
-                self.previous_settings = None;
+                self.working_settings = Some(self.sent_settings);
             }
             let time = self.machine.time_ms(self.cluster_time().max(completed_at));
             let stored = self.store.on_written_batch(write, time);
@@ -394,30 +396,14 @@ impl EventLoop {
         self.view.on_watched(&*self.machine, event, decode_time);
     }
 
-    fn execute_admin_command(
+    fn execute(
         &mut self,
-        command: AdminCommand,
-        reply: AdminReply,
+        request: AdminRequest,
+        reply: Option<AdminReply>,
     ) -> Result<(), DaemonError> {
-        let before = self.machine.scenario().clone();
-        // The reply of a cluster is held back until its new settings are stored. A driver replies after it has stored them.
-        let (sender, mut result) = oneshot::channel();
-        let (sender, held_reply) = match self.machine.as_cluster() {
-            Some(_) => (sender, Some(reply)),
-            None => (reply, None),
-        };
-        let outputs = self.machine.execute(self.cluster_time(), command, sender);
-        if self.machine.scenario().store != before.store {
-            self.previous_settings = Some(before.store);
-            self.view.on_settings_changed(self.machine.scenario());
-            if let Some(cluster) = self.machine.as_cluster() {
-                self.store.update_settings(&before, cluster.scenario())?;
-            }
-        }
-        if let (Some(reply), Ok(result)) = (held_reply, result.try_recv()) {
-            // The receiver may be gone.
-            let _ = reply.send(result);
-        }
+        let id = random_seed();
+        self.replies.extend(reply.map(|reply| (id, reply)));
+        let outputs = self.machine.execute(self.cluster_time(), id, request);
         self.apply_outputs(outputs)
     }
 
@@ -427,33 +413,41 @@ impl EventLoop {
     /// # Errors
     /// If neither differs from the present settings.
     fn change_format(&mut self, reason: &str) -> Result<(), DaemonError> {
-        let present = self.machine.scenario().store;
+        let all = *self.machine.catalog().settings();
+        let present = all.store;
+        if self.sent_settings != present {
+            return Ok(());
+        }
         let columnar = StoreSettings {
             format: Format::Columnar,
             ..present
         };
         let columnar = self.view.has_leases().then_some(columnar);
-        let mut candidates = [self.previous_settings, columnar].into_iter().flatten();
+        let mut candidates = [self.working_settings, columnar].into_iter().flatten();
         let settings = candidates.find(|settings| *settings != present);
         let settings = settings.ok_or_else(|| DaemonError::Unencodable(reason.to_owned()))?;
         let (format, layout) = (settings.format, settings.layout.name());
         warn!("from now on batches are stored as {format}, layout {layout}: {reason}");
-        let (reply, _) = oneshot::channel();
-        self.execute_admin_command(AdminCommand::SetStoreSettings(settings), reply)?;
-        self.previous_settings = None;
-        Ok(())
+        let values = ClusterSettings {
+            store: settings,
+            ..all
+        }
+        .changes_since(&all);
+        self.execute(
+            AdminRequest::Command(AdminCommand::Change(RecordChange::Configure(values))),
+            None,
+        )
     }
 
     /// Updates the view. `late` is the cluster time by which the latest event was late.
-    fn run_periodic_tasks(&mut self, late: Micros) -> Result<(), DaemonError> {
+    fn run_periodic_tasks(&mut self, late: Micros) {
         if (self.tasks_run_at).is_some_and(|at| at.elapsed() < TASK_INTERVAL) {
-            return Ok(());
+            return;
         }
         self.tasks_run_at = Some(now());
         self.view.refresh(&mut *self.machine, late);
         self.store
             .write_outages(self.view.outages.take_unstored(false));
-        self.store.write_metadata()
     }
 
     /// Cluster time; at full speed that of the latest event.

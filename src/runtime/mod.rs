@@ -1,36 +1,32 @@
 //! The daemon: runs a simulated cluster, a driver or a node in real time.
 //!
-//! * [`recovery`] opens the store and restores the cluster, with the [`metadata`], [`cluster_settings`] and
-//!   [`stored_settings`] that the store keeps, and the replicas of an [`imported`] cluster;
+//! * [`recovery`] opens the store, [`start`] combines the stored cluster with the given settings, and [`resize`] changes
+//!   its size;
 //! * [`event_loop`] runs a [`state_machine`]: store calls go through [`store_client`], results are shown by
 //!   `view_updater` and `outage_log`;
-//! * [`driver`] is the state machine of `leasehold driver`; `metadata_sync` reads and changes its tables;
+//! * [`driver`] is the state machine of `leasehold driver`, `simulated` that of `leasehold run`;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;
 //! * [`node`] runs the node of `leasehold node`, [`node_client`] calls the HTTP API of such nodes;
 //! * [`sockets`] connect drivers and nodes;
-//! * a [`registration`] keeps other processes from the etcd of a simulated cluster;
 //! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`].
 
 pub mod clock;
-pub mod cluster_settings;
 pub mod commands;
 pub mod driver;
 pub mod event_loop;
 pub mod http_client;
-pub mod imported;
-pub mod metadata;
-mod metadata_sync;
 pub mod metrics;
 pub mod node;
 pub mod node_client;
 mod outage_log;
 pub mod recovery;
-pub mod registration;
+pub mod resize;
+mod simulated;
 pub mod sockets;
+pub mod start;
 pub mod state_machine;
 pub mod store_client;
-pub mod stored_settings;
 pub mod tls;
 pub mod view;
 mod view_updater;
@@ -41,7 +37,7 @@ use thiserror::Error;
 
 use crate::metastorage::store::StoreError;
 use crate::records::{ReadError, RecordError};
-use crate::runtime::cluster_settings::ClusterMismatch;
+use crate::runtime::resize::ClusterMismatch;
 use crate::sim::scenario::ScenarioError;
 
 /// Why the daemon can't start, or has ended.
@@ -68,12 +64,6 @@ pub enum DaemonError {
     /// Another process uses the store.
     #[error("{0}")]
     InUse(String),
-    /// Another process has registered as the owner of the nodes.
-    #[error(
-        "another process has taken over the nodes of this cluster: {0}. This one was stopped or cut off from \
-         the store meanwhile, and its leases are void. Run one `leasehold run` for each --store prefix"
-    )]
-    Replaced(String),
     /// This build has no support for etcd.
     #[error(
         "this build of leasehold has no etcd support: build it with `cargo build --release \
@@ -83,9 +73,6 @@ pub enum DaemonError {
     /// The stored cluster has other settings than the requested ones.
     #[error(transparent)]
     ClusterMismatch(#[from] ClusterMismatch),
-    /// The cluster's metadata can't be read.
-    #[error("the metadata of the stored cluster can't be read: {0}")]
-    Metadata(String),
     /// The leases can't be encoded in any format that is left to try.
     #[error("the leases can't be stored in the chosen format: {0}")]
     Unencodable(String),

@@ -22,11 +22,8 @@ use crate::records::{self, LEASE_PREFIX, ReadError, SizeRow, StoredState, outage
 use crate::retry::Backoff;
 use crate::runtime::DaemonError;
 use crate::runtime::clock::monotonic as now;
-use crate::runtime::metadata::ClusterMetadata;
 use crate::runtime::view::HistoryPins;
-use crate::sim::cluster::Cluster;
 use crate::sim::cluster::event::{CallId, StoreCall};
-use crate::sim::scenario::Scenario;
 
 /// An open store.
 #[derive(Clone)]
@@ -94,10 +91,6 @@ pub struct StoreClient {
     history_pins: HistoryPins,
     /// Drivers' requests that are running on threads.
     pending_calls: Vec<PendingCall>,
-    /// The metadata that should be stored.
-    metadata: ClusterMetadata,
-    is_metadata_dirty: bool,
-    is_metadata_write_pending: bool,
     /// The latest batch from the watch.
     latest_batch: Option<Arc<LeaseUpdate>>,
     /// Batches that this process has stored and that the watch has not delivered yet.
@@ -111,8 +104,6 @@ pub struct StoreClient {
 pub enum StoreEvent {
     /// A driver's request is completed.
     CallCompleted(Box<CompletedCall>),
-    /// The cluster's metadata was written, or not.
-    MetadataWritten(Result<(), StoreError>),
     /// The size row of the batch of a revision; `None` if it can't be read.
     SizeRow(Revision, Option<Box<SizeRow>>),
     /// A revision from the watch, and how long it took to decode.
@@ -132,7 +123,7 @@ pub struct CompletedCall {
     pub reply: StoreReply,
     /// The batch, if the request was to write one.
     pub write: Option<WriteStats>,
-    /// Whether the request only removes old history. Its result says nothing about whether the store accepts writes.
+    /// Whether the request only reads the record or removes old history. Its result says nothing about whether the store accepts writes.
     pub is_deletion: bool,
     /// How long the store took.
     pub store_time: Duration,
@@ -204,7 +195,6 @@ impl StoreClient {
     pub fn new(
         store: OpenStore,
         revision: Revision,
-        metadata: ClusterMetadata,
         leases: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         history_pins: HistoryPins,
     ) -> Result<Self, StoreError> {
@@ -222,9 +212,6 @@ impl StoreClient {
             threads: None,
             history_pins,
             pending_calls: Vec::new(),
-            metadata,
-            is_metadata_dirty: false,
-            is_metadata_write_pending: false,
             latest_batch: leases.map(|(_, update)| update.clone()),
             unmatched_writes: BTreeMap::new(),
             unmatched_batches: BTreeMap::new(),
@@ -248,23 +235,19 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Ends the threads when all pending calls are completed. Returns false if that takes more than 5 s: then the
-    /// store hangs.
-    pub fn end_threads(&mut self) -> bool {
-        let began = now();
+    /// Ends the threads when all pending calls are completed, or after 5 s.
+    pub fn end_threads(&mut self) {
         self.threads = None;
-        self.is_metadata_write_pending = false;
-        began.elapsed() < SHUTDOWN_TIMEOUT
+    }
+
+    /// Fits the time-outs of the store to another lease interval, milliseconds.
+    pub fn set_lease_interval(&self, interval_ms: u64) {
+        self.store.store.set_lease_interval(interval_ms);
     }
 
     /// Whether calls run on threads, while cluster time advances.
     pub fn has_threads(&self) -> bool {
         self.threads.is_some()
-    }
-
-    /// Whether other processes write to the store, too.
-    pub fn is_shared(&self) -> bool {
-        self.store.is_shared
     }
 
     /// Whether a batch write has no reply yet.
@@ -421,66 +404,6 @@ impl StoreClient {
         Some((write, batch))
     }
 
-    /// Stores the ids of the nodes and the tables, if they have changed.
-    pub fn update_metadata(&mut self, cluster: &Cluster) -> Result<(), DaemonError> {
-        let before = self.metadata.clone();
-        self.metadata.update_from(cluster);
-        self.is_metadata_dirty |= self.metadata != before;
-        self.write_metadata()
-    }
-
-    /// Stores the metadata again, because the store may have lost it.
-    pub fn rewrite_metadata(&mut self) -> Result<(), DaemonError> {
-        self.is_metadata_dirty = true;
-        self.write_metadata()
-    }
-
-    /// Stores the settings that have changed.
-    pub fn update_settings(
-        &mut self,
-        before: &Scenario,
-        after: &Scenario,
-    ) -> Result<(), DaemonError> {
-        if let Some(settings) = self.metadata.settings.as_mut().filter(|_| before != after) {
-            settings.record_changes(before, after);
-            self.is_metadata_dirty = true;
-        }
-        self.write_metadata()
-    }
-
-    /// Stores metadata that could not be stored before. If the process ends first, the next one starts the nodes
-    /// under their former ids, whose leases expire.
-    pub fn write_metadata(&mut self) -> Result<(), DaemonError> {
-        // Writes must not overlap, so that the newest metadata is stored last.
-        if !self.is_metadata_dirty || self.is_metadata_write_pending {
-            return Ok(());
-        }
-        (self.is_metadata_dirty, self.is_metadata_write_pending) = (false, true);
-        let metadata = self.metadata.clone();
-        let result = self.run(StoreEvent::MetadataWritten, move |store| {
-            metadata.write(store)
-        });
-        result.map_or(Ok(()), |result| self.on_metadata_written(result))
-    }
-
-    /// Handles the result of a write of metadata.
-    pub fn on_metadata_written(
-        &mut self,
-        result: Result<(), StoreError>,
-    ) -> Result<(), DaemonError> {
-        self.is_metadata_write_pending = false;
-        match result {
-            Ok(()) => self.write_metadata(),
-            Err(
-                StoreError::Full(_) | StoreError::Unavailable(_) | StoreError::UnknownOutcome(_),
-            ) => {
-                self.is_metadata_dirty = true;
-                Ok(())
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
     /// Stores open outages. If that fails, they are left to a driver.
     pub fn write_outages(&self, outages: Vec<(Arc<OutageRecord>, OutageProgress)>) {
         for (record, progress) in outages {
@@ -517,6 +440,7 @@ fn is_deletion(request: &StoreRequest) -> bool {
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }
             | StoreRequest::Probe
+            | StoreRequest::ReadRecord
     )
 }
 

@@ -9,6 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
 
+use crate::catalog::members::MemberState;
+use crate::catalog::settings::StoreSettings;
+use crate::catalog::tables::Tables;
 use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::{Metastorage, Revision, StoreError};
 use crate::model::diff::LeaseUpdate;
@@ -20,11 +23,9 @@ use crate::outages::{Outage, OutageRecord};
 use crate::records::SizeRow;
 use crate::runtime::clock::uptime;
 use crate::runtime::metrics::Metrics;
-use crate::sim::cluster::catalog::ObjectList;
 use crate::sim::cluster::context::MICROS_PER_MILLI;
-use crate::sim::cluster::members::MemberState;
 use crate::sim::cluster::serving;
-use crate::sim::scenario::{Scenario, StoreSettings};
+use crate::sim::scenario::Scenario;
 use crate::sketch::statistics::KeySnapshot;
 
 /// Time by which an event loop must be late to count as standing still.
@@ -56,7 +57,7 @@ pub struct View {
     turn_due_at: AtomicU64,
     update: watch::Sender<Option<Arc<LeaseUpdate>>>,
     change_revisions: watch::Sender<ChangeRevisions>,
-    objects: watch::Sender<ObjectList>,
+    tables: watch::Sender<Tables>,
     scenario: watch::Sender<Arc<Scenario>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
     timeline: watch::Sender<Timeline>,
@@ -104,7 +105,7 @@ impl View {
             turn_due_at: AtomicU64::new(u64::MAX),
             update: watch::Sender::default(),
             change_revisions: watch::Sender::default(),
-            objects: watch::Sender::default(),
+            tables: watch::Sender::default(),
             scenario: watch::Sender::default(),
             renewals: watch::Sender::default(),
             timeline: watch::Sender::default(),
@@ -188,21 +189,18 @@ impl View {
     }
 
     /// The tables and zones.
-    pub fn objects(&self) -> ObjectList {
-        self.objects.borrow().clone()
+    pub fn tables(&self) -> Tables {
+        self.tables.borrow().clone()
     }
 
     /// Whether a partition exists, with or without a lease.
     pub fn has_group(&self, group: GroupId) -> bool {
-        let objects = self.objects.borrow();
-        let index = objects.binary_search_by_key(&(group.kind(), group.object()), |it| it.0);
-        let partitions = index.ok().map(|index| &objects[index].1);
-        partitions.is_some_and(|partitions| group.partition() < *partitions)
+        self.tables.borrow().contains(group)
     }
 
     /// Sets the tables and zones.
-    pub fn set_objects(&self, objects: &ObjectList) {
-        self.objects.send_replace(objects.clone());
+    pub fn set_tables(&self, tables: &Tables) {
+        self.tables.send_replace(tables.clone());
     }
 
     /// The scenario, with the present settings.

@@ -14,8 +14,9 @@ use crate::model::diff::{
     LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
 };
 use crate::model::group_map::GroupSet;
-use crate::model::ids::{NodeId, NodeName};
+use crate::model::ids::{GroupKind, NodeId, NodeName};
 use crate::model::lease::Lease;
+use crate::model::setting::to_text;
 use crate::model::tracker::{TrackerEvent, tracker_events};
 use crate::records::StoredState;
 use crate::records::request::StoreReply;
@@ -85,7 +86,7 @@ impl ViewUpdater {
         stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         speed: Speed,
     ) -> Self {
-        view.set_objects(cluster.catalog().object_list());
+        view.set_tables(cluster.catalog().tables());
         view.metrics().speed.set(match speed {
             Speed::Times(factor) => factor,
             Speed::Max => 0.0,
@@ -96,7 +97,7 @@ impl ViewUpdater {
             started_at: now(),
             store_error: None,
             accepted: LeasesByHolder::new(),
-            outages: OutageLog::new(view.clone(), cluster.as_cluster().is_some()),
+            outages: OutageLog::new(view.clone(), cluster.is_simulated()),
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
             clock_steps: ClockStepDetector::start(),
@@ -151,7 +152,10 @@ impl ViewUpdater {
     pub fn on_call_completed(&mut self, completed: &CompletedCall) {
         match &completed.reply {
             // Reads and deletions succeed on a full disk.
-            StoreReply::Read(_) | StoreReply::Conflict(_) | StoreReply::Unencodable(_) => {}
+            StoreReply::Read(_)
+            | StoreReply::Record(_)
+            | StoreReply::Conflict(_)
+            | StoreReply::Unencodable(_) => {}
             _ if completed.is_deletion => {}
             StoreReply::Unavailable(reason) => self.set_store_error(Some(reason)),
             _ => self.set_store_error(None),
@@ -218,7 +222,7 @@ impl ViewUpdater {
                 view.update_status(|status| status.outage = Some(UnservedPeriod::from(period)));
             }
             ClusterEvent::TablesCreated(_) | ClusterEvent::TablesDropped(_) => {
-                view.set_objects(cluster.catalog().object_list());
+                view.set_tables(cluster.catalog().tables());
             }
             _ => {}
         }
@@ -277,7 +281,7 @@ impl ViewUpdater {
             self.publish_changes(update);
             // A renewal that changes nothing but expirations, and finds a lease for every group.
             let is_steady = latest.is_some_and(|it| it.batch.shares_rows_with(&update.batch))
-                && self.accepted.values().sum::<u64>() == cluster.catalog().group_count();
+                && self.accepted.values().sum::<u64>() == cluster.catalog().tables().group_count();
             let real_us = self.started_at.elapsed().as_micros() as u64;
             self.view.update_status(|status| {
                 status.batches += 1;
@@ -481,7 +485,7 @@ impl ViewUpdater {
     }
 
     /// Returns whether all that the view shows is durable. If not, the next write ends the event loop.
-    fn sync_store(&mut self) -> bool {
+    pub fn sync_store(&mut self) -> bool {
         let is_synced = self.view.sync_store().is_ok();
         self.synced_at = now();
         is_synced
@@ -504,11 +508,6 @@ impl ViewUpdater {
 
     fn update_status(&mut self, cluster: &mut dyn StateMachine) {
         let view = Arc::clone(&self.view);
-        let metrics = view.metrics();
-        let unserved = cluster
-            .as_cluster()
-            .map_or(0, |cluster| cluster.unserved_requests());
-        (metrics.unserved).inc_by(unserved.saturating_sub(metrics.unserved.get()));
         let leases = view.leases();
         view.update_status(|status| self.write_status(status, cluster, leases.as_deref()));
         cluster.write_exchange(&view);
@@ -527,8 +526,8 @@ impl ViewUpdater {
         status.time = cluster.time_ms(cluster.now());
         status.elapsed_ms = (cluster.now() - cluster.started_at()) / MICROS_PER_MILLI;
         status.real_us = self.started_at.elapsed().as_micros() as u64;
-        status.tables = cluster.catalog().table_count() as u64;
-        status.groups = cluster.catalog().group_count();
+        status.tables = cluster.catalog().tables().count(GroupKind::Table);
+        status.groups = cluster.catalog().tables().group_count();
 
         let metrics = self.view.metrics();
         let writes = |result| metrics.writes.get_or_create(&[("result", result)]).get();
@@ -647,6 +646,11 @@ fn log_event(event: &ClusterEvent) {
         ClusterEvent::MemberState(node, state) => {
             info!(%node, state = state.name(), "node changed")
         }
+        ClusterEvent::SettingsChanged(values) => {
+            for (name, value) in values {
+                info!("the cluster's {name} is now {}", to_text(value));
+            }
+        }
         ClusterEvent::OperationRefused(reason) => warn!("operation refused: {reason}"),
         ClusterEvent::TablesCreated(groups) => info!(groups, "tables created"),
         ClusterEvent::TablesDropped(groups) => info!(groups, "tables dropped"),
@@ -699,6 +703,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
         }
         DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
+        DriverEvent::RecordRestored => warn!(
+            driver,
+            "the store had lost tables, nodes or settings: they are stored again"
+        ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
         DriverEvent::WaitingForNodes {
             nodes,

@@ -14,10 +14,10 @@ use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::command::AdminError;
 use crate::metastorage::store::StoreError;
 use crate::records::ReadError;
 use crate::server::api::Problem;
-use crate::sim::cluster::operations::AdminError;
 
 /// A status code, and what is wrong.
 #[derive(Debug)]

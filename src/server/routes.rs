@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
+use crate::catalog::command::NodeCommand;
 use crate::records::outages::OutageList;
 use crate::records::sizes::SizeReport;
 use crate::runtime::sockets::CONNECT_PATH;
@@ -30,7 +31,6 @@ use crate::server::extract::ApiError;
 use crate::server::memory::{self, Accounted, MemoryBudget};
 use crate::server::openapi::{self, RouteMethod, reference};
 use crate::server::{dashboard, metrics};
-use crate::sim::cluster::members::NodeCommand;
 
 /// Largest request body, bytes. Some routes have their own limit.
 const MAX_BODY_BYTES: usize = 64 * 1024;

@@ -209,12 +209,7 @@ impl MetricsCollector {
         }
         let metrics = &mut self.metrics;
         for (object, outage) in &mut metrics.object_outages {
-            outage.partitions = cluster
-                .catalog()
-                .objects()
-                .get(object)
-                .copied()
-                .unwrap_or(0);
+            outage.partitions = cluster.catalog().tables().partitions(*object);
         }
         for group in cluster.catalog().groups() {
             let total = self.unserved_per_group.get(&group);

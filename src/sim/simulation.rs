@@ -17,6 +17,7 @@ use crate::metastorage::store::{
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
+use crate::records::cluster::swap_record;
 use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::records::watch::WatchDecoder;
 use crate::records::{
@@ -60,6 +61,7 @@ impl Simulation {
             decoder: WatchDecoder::default(),
             last_batch_time: None,
         };
+        swap_record(&*simulation.store, None, simulation.cluster.catalog())?;
         if let Some(state) = initial_state {
             simulation.store_initial_leases(&state)?;
         }
@@ -193,8 +195,12 @@ impl Simulation {
             observer.on_request(&self.cluster, &*self.store, &call);
         }
         let scenario = self.cluster.scenario();
-        let is_batch = matches!(call.request, StoreRequest::Write(_));
-        let latency = match is_batch || !scenario.rules().store_elects_driver {
+        let has_latency = match call.request {
+            StoreRequest::Write(_) | StoreRequest::SwapRecord(..) => true,
+            StoreRequest::ReadRecord => false,
+            _ => !scenario.rules().store_elects_driver,
+        };
+        let latency = match has_latency {
             true => scenario.network.draw_store_us(&mut self.latency_rng),
             false => 0,
         };

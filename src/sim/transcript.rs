@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::catalog::command::RecordChange;
 use crate::driver::clock::ClockState;
 use crate::driver::messages::{DriverEvent, Input};
 use crate::metastorage::store::Metastorage;
@@ -82,9 +83,10 @@ impl<W: FnMut(&str)> Observer for Transcript<W> {
     fn on_reply(&mut self, cluster: &Cluster, _store: &dyn Metastorage, reply: &StoreReply) {
         let text = format!("reply: {}", describe_reply(reply));
         let entry = match reply {
-            StoreReply::Committed(_) | StoreReply::Read(_) | StoreReply::Expired(_) => {
-                Entry::routine(Process::Store, text)
-            }
+            StoreReply::Committed(_)
+            | StoreReply::Read(_)
+            | StoreReply::Record(_)
+            | StoreReply::Expired(_) => Entry::routine(Process::Store, text),
             _ => Entry::at(Process::Store, text),
         };
         self.write(cluster, cluster.now(), &entry);
@@ -216,9 +218,10 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             "{} left the topology",
             cluster.name_of(Process::Node(*index))
         )),
-        Event::ReplicasMoved(groups) => {
-            Entry::cluster(format!("replicas of {} groups moved", groups.len())).with_groups(groups)
+        Event::Command { index, command, .. } => {
+            Entry::at(Process::Driver(*index), format!("command: {command}"))
         }
+        Event::MemberChanged(_) => return None,
         Event::Upgraded {
             process,
             exchange_version,
@@ -270,9 +273,10 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
         Input::Reply(_, reply) => {
             let text = format!("received reply: {}", describe_reply(reply));
             match reply {
-                StoreReply::Unknown(_) | StoreReply::Committed(_) | StoreReply::Expired(_) => {
-                    Entry::routine(driver, text)
-                }
+                StoreReply::Unknown(_)
+                | StoreReply::Committed(_)
+                | StoreReply::Record(_)
+                | StoreReply::Expired(_) => Entry::routine(driver, text),
                 _ => Entry::at(driver, text),
             }
         }
@@ -376,6 +380,11 @@ fn request_entry(call: &StoreCall) -> Entry {
             format!("new epoch after epoch {expected_epoch}")
         }
         StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
+        StoreRequest::ReadRecord => "read the cluster record".to_owned(),
+        StoreRequest::SwapRecord(_, new) => format!(
+            "store version {} of the cluster record",
+            new.record().version().number
+        ),
         StoreRequest::Probe => "probe".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
@@ -391,6 +400,7 @@ fn request_entry(call: &StoreCall) -> Entry {
     match call.request {
         StoreRequest::Heartbeat { .. }
         | StoreRequest::Probe
+        | StoreRequest::ReadRecord
         | StoreRequest::WriteOutage { .. }
         | StoreRequest::FindExpired(_)
         | StoreRequest::MergeSizes { .. } => Entry::routine(Process::Store, text),
@@ -433,6 +443,7 @@ fn describe_reply(reply: &StoreReply) -> String {
         StoreReply::Unknown(reason) => format!("outcome unknown: {reason}"),
         StoreReply::Unavailable(reason) => format!("not executed: {reason}"),
         StoreReply::Unreadable(reason) => format!("stored leases not readable: {reason}"),
+        StoreReply::Record(_) => "the stored cluster record".to_owned(),
         StoreReply::Expired(None) => "no history has expired".to_owned(),
         StoreReply::Expired(Some(revision)) => {
             format!("history up to revision {revision} has expired")
@@ -523,6 +534,11 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::MemberState(name, state) => {
             Entry::cluster(format!("{name} is {} now", state.name()))
         }
+        ClusterEvent::ReplicasMoved => Entry::cluster("replicas move".to_owned()),
+        ClusterEvent::SettingsChanged(values) => {
+            Entry::cluster(RecordChange::Configure(values.clone()).to_string())
+        }
+        ClusterEvent::Answered(..) => return None,
         ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
         ClusterEvent::Ready(_)
         | ClusterEvent::StopRequested(_)
@@ -590,6 +606,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("{node} is stalled: it gets no renewals, or sends no reports")
         }
         DriverEvent::Resumed(node) => format!("{node} is no longer stalled"),
+        DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
         DriverEvent::WaitingForNodes {
             nodes,

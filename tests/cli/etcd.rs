@@ -1,4 +1,4 @@
-//! `leasehold run --store etcd://…`, and the queries that read such a store.
+//! `leasehold driver --store etcd://…`, and the queries that read such a store.
 
 use std::process::{Command, Output};
 
@@ -22,7 +22,7 @@ fn errors(output: &Output) -> String {
 #[cfg(not(feature = "etcd"))]
 #[test]
 fn build_without_etcd_refuses_etcd_stores() {
-    for command in ["run", "leases", "sizes", "verify", "store-bench"] {
+    for command in ["driver", "leases", "sizes", "verify", "store-bench"] {
         let output = leasehold(&[command, "--store", "etcd://127.0.0.1:1/x"]);
         assert_eq!(output.status.code(), Some(2));
         let errors = errors(&output);
@@ -34,6 +34,10 @@ fn build_without_etcd_refuses_etcd_stores() {
 fn invalid_store_arguments_are_refused() {
     for (arguments, wanted) in [
         (vec!["run", "--store", "etcd://"], "has no valid host"),
+        (
+            vec!["run", "--store", "etcd://a/b"],
+            "use `leasehold driver`",
+        ),
         (
             vec!["run", "--store", "redis://a"],
             "expected sled, memory or etcd://",
@@ -63,26 +67,35 @@ use crate::support::etcd;
 #[test]
 #[ignore = "needs etcd"]
 fn cluster_in_etcd_is_continued_and_queried() {
+    use crate::support::processes::{Instance, Node, start_run};
+
     let server = etcd::Etcd::start(&[]);
     drop(server.open("warm"));
     let address = server.address("prod");
     let run = |more: &[&str]| {
-        let common = [
-            "run",
-            "--listen",
-            "127.0.0.1:0",
-            "--speed",
-            "max",
-            "--for",
-            "1m",
-        ];
+        let common = ["driver", "--listen", "127.0.0.1:0", "--for", "100ms"];
         leasehold(&[&common, more].concat())
     };
     // A naive batch of 25,000 leases exceeds the request limit. The error names formats that fit.
     let naive = server.address("naive");
-    let refused = run(&["--store", &naive, "--format", "naive", "--layout", "full"]);
-    assert_eq!(refused.status.code(), Some(1));
-    let why = errors(&refused);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    command
+        .args([
+            "driver",
+            "--listen",
+            "127.0.0.1:0",
+            "--for",
+            "1m",
+            "--store",
+            &naive,
+        ])
+        .env_remove("ETCDCTL_USER");
+    let full = ["--format", "naive", "--layout", "full", "--nodes", "1"];
+    let (mut refused, url, log) = start_run(command.args(full));
+    let node = Node::start_at(&url, "node1", &[]);
+    assert_eq!(refused.0.wait().unwrap().code(), Some(1));
+    drop(node);
+    let why = log.join().unwrap().concat();
     for wanted in [
         "the naive batch of 4425018 bytes, 25000 leases",
         "limit of 1572864 bytes",
@@ -95,37 +108,25 @@ fn cluster_in_etcd_is_continued_and_queried() {
     }
 
     // If the limit is exceeded later, the cluster continues with another format.
-    let directory = tempfile::tempdir().unwrap();
-    let growing = directory.path().join("growing.toml");
-    let text = "[cluster]\ntables = 4\n[store]\nformat = 'naive'\nlayout = 'full'\n\
-                [[operation]]\nat = '20s'\ndo = 'create-tables'\ncount = 400\n";
-    std::fs::write(&growing, text).unwrap();
-    let grown = run(&[
-        "--store",
-        &server.address("growing"),
-        growing.to_str().unwrap(),
-    ]);
-    let printed = errors(&grown);
-    assert!(grown.status.success(), "{printed}");
-    assert!(
-        printed.contains("batches are stored as columnar, layout full"),
-        "{printed}"
-    );
+    let driver = Instance::start(&[&["--store", &address], &full[..]].concat());
+    let node = Node::start(&driver, "node1", &[]);
+    driver.until_held();
+    driver.create_tables(2_000);
+    driver.until("the format has changed", |it| {
+        it.format == "columnar" && it.accepted == 10_040
+    });
+    drop((driver, node));
 
-    let ran = run(&["--store", &address, "--tables", "4"]);
-    assert!(ran.status.success(), "{}", errors(&ran));
-    let again = run(&["--store", &address, "--tables", "4"]);
-    assert!(errors(&again).contains("continuing from the stored state"));
-    let more = ["--store", &address, "--tables", "5"];
+    let more = ["--store", &address, "--tables", "2009"];
     let refused = run(&more);
     assert_eq!(refused.status.code(), Some(2));
     assert!(errors(&refused).contains("--change-cluster"));
     let changed = run(&[&more[..], &["--change-cluster"]].concat());
-    assert!(errors(&changed).contains("creates 1 table with 25 partitions"));
+    assert!(errors(&changed).contains("creates 1 table with 5 partitions"));
     for (arguments, wanted) in [
         (vec!["leases", "table/1/0"], "accepted"),
         (vec!["leases", "--json"], "\"holder_name\""),
-        (vec!["sizes", "--last", "3"], "delta"),
+        (vec!["sizes", "--last", "3"], "snapshot"),
         (vec!["verify"], "no damage found"),
     ] {
         let output = leasehold(&[&arguments[..], &["--store", &address]].concat());

@@ -14,8 +14,7 @@ use leasehold::internals::model::ids::{Incarnation, NodeId};
 use leasehold::internals::model::lease::Lease;
 use leasehold::internals::model::topology::{Assignment, Replica};
 use leasehold::internals::records::BATCH_KEY;
-use leasehold::internals::runtime::imported::{ImportedCluster, PackedAssignments};
-use leasehold::internals::runtime::metadata::ClusterMetadata;
+use leasehold::internals::records::cluster::read_catalog;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
@@ -296,14 +295,14 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         "{text}"
     );
     let store = open(&folder.path().join(DATA));
-    let metadata = ClusterMetadata::read(&store).unwrap().unwrap();
+    let catalog = read_catalog(&store).unwrap().unwrap();
+    assert_eq!(json!(catalog.members().names()), json!(["n2", "n3", "n10"]));
     assert_eq!(
-        column(&json!(metadata.nodes), "name"),
-        json!(["n2", "n3", "n10"])
+        (catalog.tables().last_id, catalog.record().replicas),
+        (7, 1)
     );
-    assert_eq!(metadata.nodes[2].id, leases[1].holder_id);
-    assert_eq!((metadata.last_table, metadata.replicas), (7, Some(1)));
-    assert_eq!(column(&json!(metadata.tables), "partitions"), json!([2, 1]));
+    assert!(catalog.tables().iter().map(|it| it.1).eq([2, 1]));
+    assert!(catalog.has_replica_on(leases[1].group, &leases[1].holder_name));
     let replica = |name: &str, is_voter| Replica {
         name: name.into(),
         is_voter,
@@ -312,13 +311,14 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         stable: [replica("n10", true), replica("n2", false)].into(),
         pending: [].into(),
     };
-    let expected = ImportedCluster {
-        assignments: PackedAssignments::new(
-            &[(leases[2].group, zone.clone())].into_iter().collect(),
-        ),
-        lease_interval_ms: None,
-    };
-    assert_eq!(ImportedCluster::read(&store).unwrap(), Some(expected));
+    assert_eq!(catalog.assignment(leases[2].group), zone);
+    assert!(
+        catalog
+            .record()
+            .settings
+            .assumed
+            .contains_key("lease-interval")
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `leasehold node`: nodes as processes, which are killed, paused, stopped and upgraded.
 
+mod cluster_record;
 mod membership;
 mod refusals;
 

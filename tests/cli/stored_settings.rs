@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use leasehold::internals::catalog::record::ClusterRecord;
 use leasehold::internals::metastorage::sled::SledStore;
-use leasehold::internals::metastorage::store::Metastorage;
+use leasehold::internals::metastorage::store::{Metastorage, Transaction};
+use leasehold::internals::records::cluster::{RECORD_KEY, read_catalog};
 use leasehold::internals::records::size_range;
-use leasehold::internals::runtime::metadata::ClusterMetadata;
 use leasehold::internals::runtime::recovery::store_path;
 use serde_json::{Value, json};
 
@@ -44,17 +45,12 @@ fn store(folder: &Path) -> SledStore {
     SledStore::open_existing(store_path(&folder.join("d"))).unwrap()
 }
 
-fn metadata(folder: &Path) -> ClusterMetadata {
-    ClusterMetadata::read(&store(folder)).unwrap().unwrap()
-}
-
-/// Makes the directory one of a build that stored no settings.
-fn remove_settings(folder: &Path) {
-    let metadata = ClusterMetadata {
-        settings: None,
-        ..metadata(folder)
-    };
-    metadata.write(&store(folder)).unwrap();
+fn metadata(folder: &Path) -> ClusterRecord {
+    read_catalog(&store(folder))
+        .unwrap()
+        .unwrap()
+        .record()
+        .clone()
 }
 
 /// The revisions at which the batches and the size rows begin.
@@ -139,37 +135,31 @@ fn defaults_follow_another_model_but_history_is_kept() {
 
 #[test]
 fn history_of_unknown_retention_is_kept_until_retain_is_given() {
-    let (earlier, imported) = (folder(), folder());
-    run(earlier.path(), &format!("{UNUSUAL} --for 1m"));
-    remove_settings(earlier.path());
+    let imported = folder();
     fs::write(
         imported.path().join("dump"),
         include_bytes!("../data/metastorage/head-tables.ldb.txt"),
     )
     .unwrap();
     stdout_of(imported.path(), 0, "import dump --data d");
-    for (path, expected) in [
-        (earlier.path(), ["leasehold", "20s", "full", "10m"]),
-        (imported.path(), ["ignite-3", "5s", "full", "1h"]),
-    ] {
-        let start = history_start(path);
-        assert!(run(path, "--for 10s").contains("These are assumed"));
-        let forecast = settings(path, "");
-        let values =
-            ["model", "lease-interval", "layout", "retain"].map(|name| &forecast["values"][name]);
-        assert_eq!(values, expected);
-        assert!(is_assumed(&forecast, "retain"));
-        assert_eq!(is_assumed(&forecast, "detection"), path == imported.path());
+    let path = imported.path();
+    let start = history_start(path);
+    assert!(run(path, "--for 10s").contains("retention is unknown"));
+    let forecast = settings(path, "");
+    let values =
+        ["model", "lease-interval", "layout", "retain"].map(|name| &forecast["values"][name]);
+    assert_eq!(values, ["ignite-3", "5s", "full", "1h"]);
+    assert!(is_assumed(&forecast, "retain"));
+    assert!(is_assumed(&forecast, "detection"));
 
-        let messages = run(path, "--for 15m --model leasehold");
-        assert!(
-            messages.contains("no history is deleted") && !messages.contains("assumed"),
-            "{messages}"
-        );
-        assert_eq!(history_start(path), start);
-        assert!(run(path, "--for 2m --retain 30s").contains("retain from unknown to 30s"));
-        assert!(history_start(path).0 > start.0);
-    }
+    let messages = run(path, "--for 15m --model leasehold");
+    assert!(
+        messages.contains("no history is deleted") && !messages.contains("assumed"),
+        "{messages}"
+    );
+    assert_eq!(history_start(path), start);
+    assert!(run(path, "--for 2m --retain 30s").contains("retain from unknown to 30s"));
+    assert!(history_start(path).0 > start.0);
 }
 
 #[test]
@@ -193,15 +183,50 @@ fn saved_scenario_deletes_no_history_but_a_settings_file_does() {
 }
 
 #[test]
-fn directory_of_an_earlier_build_opens_with_short_leases() {
+fn directory_of_an_earlier_build_is_refused_and_not_changed() {
     let folder = folder();
-    run(
-        folder.path(),
-        "--tables 1 --for 10s --lease-interval 2s --max-skew 100ms",
-    );
-    remove_settings(folder.path());
-    assert!(is_assumed(&settings(folder.path(), ""), "max-skew"));
-    assert!(run(folder.path(), "--for 10s").contains("lease-interval 2s"));
+    let path = folder.path();
+    run(path, "--tables 1 --for 10s");
+    let old = Transaction::put(RECORD_KEY, br#"{"seed":1,"nodes":[]}"#.to_vec());
+    let revision = store(path).invoke(old).unwrap().revision;
+    for command in [
+        RUN,
+        "driver --data d --listen 127.0.0.1:0",
+        "check --data d",
+        "plan --data d",
+    ] {
+        let output = leasehold(path, command);
+        assert!(
+            output.status.code() == Some(1) && text(&output.stderr).contains("of another build"),
+            "{output:?}"
+        );
+    }
+    assert_eq!(store(path).revision().unwrap(), revision);
+}
+
+#[test]
+fn setting_without_an_effect_is_refused() {
+    let folder = folder();
+    for (command, setting) in [
+        ("driver", "clock-skew = '1ms'"),
+        ("driver", "drivers = 2"),
+        ("plan", "requests = 5"),
+        ("compare", "network-delay = '1ms'"),
+    ] {
+        fs::write(
+            folder.path().join("my.toml"),
+            format!("tables = 1\n{setting}"),
+        )
+        .unwrap();
+        let output = leasehold(folder.path(), &format!("{command} --config my.toml"));
+        let error = text(&output.stderr);
+        assert!(
+            output.status.code() == Some(2)
+                && error.contains("my.toml:2: ")
+                && error.contains("has no effect"),
+            "{error}"
+        );
+    }
 }
 
 #[test]
@@ -216,7 +241,7 @@ fn repeating_operations_keep_their_schedule_until_they_are_ended() {
     run(path, "my.toml --for 30s");
     for tables in [12, 12, 13] {
         assert!(run(path, "--for 30s").contains("`create-tables every 1m`"));
-        assert_eq!(metadata(path).last_table, tables);
+        assert_eq!(metadata(path).tables.last_id, tables);
     }
     let refused = leasehold(path, &format!("{RUN} --nodes 2 --change-cluster --for 1s"));
     assert!(
@@ -225,7 +250,7 @@ fn repeating_operations_keep_their_schedule_until_they_are_ended() {
     );
     assert!(run(path, "--end-operations --for 1s").contains("to none"));
     run(path, "--for 2m");
-    assert_eq!(metadata(path).last_table, 13);
+    assert_eq!(metadata(path).tables.last_id, 13);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::internals::catalog::balance::BalancePolicy;
+use leasehold::internals::catalog::settings::BalancePolicy;
 use leasehold::internals::model::diff::LeaseUpdate;
 use leasehold::internals::model::ids::GroupId;
 use leasehold::internals::model::tracker::{TrackerEvent, tracker_events};

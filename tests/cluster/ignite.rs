@@ -99,11 +99,10 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
         }
         // Times count from the arrival of the assignments at the driver. Nodes answer when the groups have leaders.
         "create-table-or-zone" => {
-            let arrival = number(at) + scenario.network.store_us / 1_000;
             let election_ms = number(&fault["leaders_after_ms"]).max(1);
             return Some(vec![
                 format!("clog nodes to drivers for {election_ms}ms at {at}ms"),
-                format!("create-tables at {arrival}ms"),
+                format!("create-tables at {at}ms"),
             ]);
         }
         "fail-next-offers" | "stop-prolongation" => return None,

@@ -13,6 +13,7 @@ mod faults {
     //! One test or more for each kind of fault.
     mod admin_operations;
     mod clocks;
+    mod cluster_record;
     mod drivers;
     mod handover;
     mod impaired;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use leasehold::internals::catalog::balance::{BalanceConfig, BalancePolicy};
+use leasehold::internals::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold::internals::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold::internals::codec::Format;
 use leasehold::internals::driver::messages::{
@@ -264,6 +264,8 @@ impl FakeStore {
             StoreRequest::Read => return StoreReply::Read(self.stored.clone().into()),
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
+            | StoreRequest::ReadRecord
+            | StoreRequest::SwapRecord(..)
             | StoreRequest::WriteOutage { .. }
             | StoreRequest::PruneOutages
             | StoreRequest::Compact(_)

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::mvcc::Limits;
+use leasehold::internals::records::cluster::read_catalog;
 use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::metadata::ClusterMetadata;
 use leasehold::internals::runtime::store_client::OpenStore;
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ fn node_with_a_wrong_clock_loses_its_leases() {
     let live = Live::start(&format!(
         "{SMALL}\n[clocks]\nclock-skew = '0s'\nclock-bound = '5s'"
     ));
-    let step = json!({"do": "step-clock", "target": "node3", "step_ms": 700});
+    let step = json!({"do": "step-clock", "target": "node3", "step": "700ms"});
     send(&live, "POST", "/v1/operations", &step, 202);
     live.until("the other nodes have its leases", |view| {
         let node = &view.status().nodes[2];
@@ -250,9 +250,8 @@ fn changed_format_is_stored() {
         202,
     );
     let store = &**live.server.view.store();
-    let metadata = ClusterMetadata::read(store).unwrap().unwrap();
-    let stored = metadata.to_settings(store).unwrap().to_scenario().unwrap();
-    assert_eq!(stored.store.format.name(), "naive");
+    let stored = read_catalog(store).unwrap().unwrap();
+    assert_eq!(stored.settings().store.format.name(), "naive");
 }
 
 #[test]

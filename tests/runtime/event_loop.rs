@@ -6,10 +6,10 @@ use std::time::Duration;
 use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::runtime::clock::Speed;
 use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
 use leasehold::internals::runtime::store_client::OpenStore;
 use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::sim::scenario::Scenario;
+
+use crate::support::live::recover_cluster;
 
 pub fn open_store(store: Arc<dyn Metastorage>) -> OpenStore {
     OpenStore {
@@ -26,8 +26,7 @@ pub fn event_loop(
     speed: Speed,
     run_for: Option<Duration>,
 ) -> (EventLoop, Arc<View>) {
-    let scenario = Scenario::parse(scenario).unwrap();
-    let recovered = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
+    let recovered = recover_cluster(&*store.store, scenario);
     let view = Arc::new(View::new(store.store.clone(), Status::default()));
     let event_loop =
         EventLoop::new(recovered, store.clone(), view.clone(), speed, run_for).unwrap();

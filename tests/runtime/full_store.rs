@@ -1,11 +1,12 @@
 //! A full disk: the daemon continues without storing, and stores again when there is space.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
+use leasehold::internals::model::ids::NodeId;
 use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::metadata::ClusterMetadata;
 use leasehold::internals::runtime::store_client::OpenStore;
 use leasehold::internals::runtime::view::Status;
 
@@ -14,10 +15,15 @@ use crate::event_loop;
 const SCENARIO: &str = "[cluster]\ntables = 2\npartitions = 5\n\
     [[operation]]\nat = '5s'\ndo = 'restart-node'\nnode = 'node1'\ndown = '1s'";
 
-fn run(store: &OpenStore, speed: Speed, seconds: u64) -> (Status, ClusterMetadata) {
+fn run(store: &OpenStore, speed: Speed, seconds: u64) -> (Status, BTreeSet<NodeId>) {
     let status = event_loop::run(store, SCENARIO, speed, seconds);
-    let metadata = ClusterMetadata::read(&*store.store).unwrap().unwrap();
-    (status, metadata)
+    let stored = leasehold::read_leases(&*store.store, None)
+        .unwrap()
+        .unwrap();
+    (
+        status,
+        stored.batch().leases().map(|it| it.holder_id).collect(),
+    )
 }
 
 #[test]
@@ -47,6 +53,5 @@ fn node_restart_during_a_full_disk_is_stored_when_there_is_space() {
     FREE_SPACE.store(u64::MAX, Ordering::Relaxed);
     let (status, after) = run(&store, Speed::Max, 60);
     assert_eq!((status.accepted, status.error), (10, None));
-    assert_ne!(after.nodes[0].id, before.nodes[0].id);
-    assert_eq!(after.nodes[1..], before.nodes[1..]);
+    assert_eq!((before.len(), after.intersection(&before).count()), (3, 2));
 }

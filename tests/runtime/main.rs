@@ -14,7 +14,6 @@ mod history_pins;
 mod key_statistics;
 mod node_and_drivers;
 mod recovery;
-mod registration;
 mod slow_store;
 #[path = "../support/mod.rs"]
 mod support;

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold::internals::catalog::storage_policy::RetentionConfig;
 use leasehold::internals::driver::clock::ClockState;
-use leasehold::internals::driver::ledger::lost::Members;
 use leasehold::internals::driver::messages::{Input, Output};
-use leasehold::internals::driver::placement::PlacementDriver;
 use leasehold::internals::driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
-use leasehold::internals::exchange::config::{BatchingConfig, ConnectionConfig};
+use leasehold::internals::exchange::config::BatchingConfig;
 use leasehold::internals::exchange::connection::CloseReason;
 use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
 use leasehold::internals::metastorage::memory::MemoryStore;
@@ -18,7 +15,6 @@ use leasehold::internals::model::hlc::HybridTimestamp;
 use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold::internals::model::lease::{Request, WINDOW_MS, window_at};
 use leasehold::internals::model::timings::Timings;
-use leasehold::internals::model::topology::Assignment;
 use leasehold::internals::node::{Node, NodeConfig, NodeOutput};
 use leasehold::internals::records::execute_request;
 use leasehold::internals::sim::scenario::Scenario;
@@ -89,33 +85,22 @@ impl Harness {
     }
 
     fn start_driver(&mut self, index: usize, start: u64) {
-        let (timings, format) = (self.timings, Scenario::default().store.storage_format());
-        let mut placement = PlacementDriver::new(timings, RetentionConfig::default(), format);
-        let assignments = (0..GROUPS).map(|it| (group(it), Assignment::stable(["a".into()])));
-        placement.set_assignments(Arc::new(assignments.collect()));
-        let config = DriverConfig {
-            timings,
-            connections: ConnectionConfig {
-                node_count: 1,
-                host: "there".to_owned(),
-                versions: SUPPORTED_VERSIONS,
-                batching: BatchingConfig::default(),
-                max_skew_ms: timings.max_skew_ms,
-                lease_interval_ms: timings.lease_interval_ms,
-                catch_up_ms: 20,
-                heartbeat_ms: 500,
-            },
-            detection_ms: 2_000,
-            members: Some(Members {
-                removed: Default::default(),
-                removals: 0,
-                nodes: ["a".into()].into(),
-                node_count: 1,
-                has_other_drivers: true,
-                min_wait_ms: 0,
-            }),
+        let scenario = Scenario {
+            timings: self.timings,
+            ..Scenario::parse(&format!(
+                "tables = 1\npartitions = {GROUPS}\nnodes = 1\ndetection = '2s'\nnode-names = ['a']"
+            ))
+            .unwrap()
         };
-        let driver = Driver::new(placement, config);
+        let config = DriverConfig {
+            host: "there".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            has_other_drivers: true,
+            nonce: 0,
+            known_joins: 0,
+        };
+        let driver = Driver::new(Arc::new(scenario.catalog()), config);
         self.drivers[index] = Some(Machine {
             driver,
             start,
@@ -314,7 +299,7 @@ fn driver_with_a_wrong_clock_does_not_become_active() {
         harness.run_for(20 * SECOND);
         let state = harness.machine(0).driver.clock_state();
         assert!(matches!(state, ClockState::Wrong(_)), "{state:?}");
-        assert_eq!(harness.store.revision(), Ok(0));
+        assert_eq!(harness.store.revision(), Ok(1), "only the cluster record");
         harness.start_driver(1, START);
         harness.run_until(|it| it.served() == GROUPS);
         // It does not take over either.

@@ -1,16 +1,14 @@
 //! A cluster in a store that is started again, with the same or other settings.
 
+use leasehold::internals::catalog::command::RecordChange;
+use leasehold::internals::catalog::record::ClusterKind;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::Metastorage;
+use leasehold::internals::records::cluster::{read_catalog, swap_record};
 use leasehold::internals::runtime::DaemonError;
-use leasehold::internals::runtime::metadata::ClusterMetadata;
-use leasehold::internals::runtime::recovery::{
-    Overrides, Recovered, check_settings, recover_cluster,
-};
-use leasehold::internals::runtime::stored_settings::{UNKNOWN_RETENTION, continue_with};
+use leasehold::internals::runtime::start::{Recovered, Start};
 use leasehold::internals::sim::cluster::Cluster;
-use leasehold::internals::sim::cluster::operations::AdminCommand;
-use leasehold::internals::sim::scenario::Scenario;
+use leasehold::internals::sim::settings::stored::{continue_with, to_layer};
 use leasehold::internals::sim::settings::{Origin, Settings, SettingsFile};
 
 /// Starts with the settings of a scenario file.
@@ -19,55 +17,59 @@ fn start(
     text: &str,
     change_cluster: bool,
 ) -> Result<Recovered<Cluster>, DaemonError> {
-    let scenario = Scenario::parse_unvalidated(text).unwrap();
-    let overrides = Overrides {
-        settings: SettingsFile::parse(text, Origin::File, &[])
-            .unwrap()
-            .settings,
-        change_cluster,
-        ..Overrides::default()
-    };
-    recover_cluster(store, scenario, overrides)
+    let start = plan(store, text, change_cluster)?;
+    assert!(start.commit(store)?);
+    Ok(start.into_cluster())
+}
+
+fn plan(store: &MemoryStore, text: &str, change_cluster: bool) -> Result<Start, DaemonError> {
+    let given = SettingsFile::parse(text, Origin::File, &[])
+        .unwrap()
+        .settings;
+    Start::plan(store, &given, ClusterKind::Simulated, change_cluster)
+}
+
+#[test]
+fn start_that_another_has_overtaken_stores_nothing() {
+    let store = MemoryStore::new();
+    let late = plan(&store, "tables = 1", false).unwrap();
+    start(&store, "tables = 2", false).unwrap();
+    assert!(!late.commit(&store).unwrap());
+    assert_eq!(tables(&start(&store, "", false).unwrap()).len(), 2);
 }
 
 #[test]
 fn only_a_flag_or_a_settings_file_shortens_a_retention() {
     let store = MemoryStore::new();
     start(&store, "retain = '7d'\nretain_sizes = '90d'", false).unwrap();
-    let known = ClusterMetadata::read(&store)
-        .unwrap()
-        .unwrap()
-        .to_settings(&store)
-        .unwrap();
-    let (unknown, forever) = (Settings::default(), UNKNOWN_RETENTION.as_secs() / 86_400);
+    let known = to_layer(read_catalog(&store).unwrap().unwrap().record()).unwrap();
+    let unknown = Settings::default();
     for (stored, retain, origin, days) in [
-        (&known, "1d", Origin::BuiltIn, [7, 90]),
-        (&known, "1d", Origin::File, [7, 90]),
-        (&known, "1d", Origin::Config, [1, 90]),
-        (&unknown, "1d", Origin::File, [forever; 2]),
-        (&unknown, "1d", Origin::BuiltIn, [forever; 2]),
-        (&unknown, "1d", Origin::Flag, [1, 1]),
-        (&unknown, "50d", Origin::Flag, [50, 50]),
+        (&known, "1d", Origin::BuiltIn, Some(7)),
+        (&known, "1d", Origin::File, Some(7)),
+        (&known, "1d", Origin::Config, Some(1)),
+        (&unknown, "1d", Origin::File, None),
+        (&unknown, "1d", Origin::BuiltIn, None),
+        (&unknown, "1d", Origin::Flag, Some(1)),
+        (&unknown, "50d", Origin::Flag, Some(50)),
     ] {
         let mut given = Settings::default();
         given.set("retain", retain, origin).unwrap();
-        let kept = continue_with(stored, &given)
-            .unwrap()
-            .to_scenario()
-            .unwrap()
-            .store;
+        let kept = continue_with(stored, &given).unwrap();
+        let store = kept.to_scenario().unwrap().store;
         assert_eq!(
-            [kept.retain, kept.retain_sizes].map(|it| it.as_secs() / 86_400),
+            (!kept.is_assumed("retain")).then_some(store.retain.as_secs() / 86_400),
             days
         );
+        assert!(*stored == unknown || store.retain_sizes.as_secs() == 90 * 86_400);
     }
 }
 
 /// Ids and partitions of the tables.
 fn tables(recovered: &Recovered<Cluster>) -> Vec<(i32, u32)> {
-    let objects = recovered.machine.catalog().objects().iter();
+    let objects = recovered.machine.catalog().tables().iter();
     objects
-        .map(|((_, id), partitions)| (*id, *partitions))
+        .map(|((_, id), partitions)| (id, partitions))
         .collect()
 }
 
@@ -76,23 +78,19 @@ const FIRST: &str = "seed = 7\n[cluster]\ntables = 3\npartitions = 2\nnodes = 4\
 /// A cluster with three tables, of which one was dropped while it ran, and of two new ones another.
 fn store_with_changed_tables() -> MemoryStore {
     let store = MemoryStore::new();
-    let mut first = start(&store, FIRST, false).unwrap();
-    let mut effects = Vec::new();
+    start(&store, FIRST, false).unwrap();
     for command in [
-        AdminCommand::CreateTables {
+        RecordChange::CreateTables {
             tables: 2,
             partitions: 7,
         },
-        AdminCommand::DropTable(2),
-        AdminCommand::DropTable(5),
+        RecordChange::DropTables(2..=2),
+        RecordChange::DropTables(5..=5),
     ] {
-        first
-            .machine
-            .execute_admin_command(0, command, &mut effects)
-            .unwrap();
+        let old = read_catalog(&store).unwrap().unwrap();
+        let new = old.apply(1, &command, &|_| true).unwrap();
+        swap_record(&store, Some(old.encoded().clone()), &new).unwrap();
     }
-    first.metadata.update_from(&first.machine);
-    first.metadata.write(&store).unwrap();
     store
 }
 
@@ -111,7 +109,7 @@ fn stored_cluster_continues_with_the_settings_of_its_first_start_or_none() {
         let again = start(&store, text, false).unwrap();
         assert_eq!(tables(&again), PRESENT, "{text}");
         assert_eq!(
-            again.machine.catalog().last_table(),
+            again.machine.catalog().tables().last_id,
             5,
             "ids are not reused"
         );
@@ -179,17 +177,10 @@ fn change_keeps_the_first_tables_and_reports_the_others() {
         ),
     ] {
         let store = store_with_changed_tables();
-        let overrides = Overrides {
-            settings: SettingsFile::parse(text, Origin::File, &[])
-                .unwrap()
-                .settings,
-            change_cluster: true,
-            ..Overrides::default()
-        };
-        let scenario = Scenario::parse_unvalidated(text).unwrap();
+        let notes = plan(&store, text, true).unwrap().notes.concat();
         assert_eq!(
-            check_settings(&store, &scenario, &overrides).unwrap(),
-            changes
+            notes.trim_start_matches("change of the stored cluster: "),
+            changes.join(", ")
         );
         assert_eq!(tables(&start(&store, text, true).unwrap()), after);
         // From now on these are the settings of the cluster.

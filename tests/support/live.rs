@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use leasehold::internals::catalog::record::ClusterKind;
 use leasehold::internals::metastorage::memory::MemoryStore;
+use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::runtime::clock::Speed;
 use leasehold::internals::runtime::commands::{self, CommandQueue};
 use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
+use leasehold::internals::runtime::start::{Recovered, Start};
 use leasehold::internals::runtime::store_client::OpenStore;
 use leasehold::internals::runtime::view::{Status, View};
 use leasehold::internals::server::auth::Access;
-use leasehold::internals::sim::scenario::Scenario;
+use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::settings::{Origin, SettingsFile};
 
 use super::eventually;
 use super::server::TestServer;
@@ -52,8 +55,7 @@ impl Live {
         speed: Speed,
         impair: impl FnOnce(OpenStore) -> OpenStore,
     ) -> Self {
-        let scenario = Scenario::parse(scenario).unwrap();
-        let cluster = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
+        let cluster = recover_cluster(&*store.store, scenario);
         let status = Status {
             speed: speed.to_string(),
             command: "run".to_owned(),
@@ -103,4 +105,14 @@ impl Drop for Live {
             let _ = thread.join();
         }
     }
+}
+
+/// Starts or continues the cluster of a scenario file.
+pub fn recover_cluster(store: &dyn Metastorage, scenario: &str) -> Recovered<Cluster> {
+    let given = SettingsFile::parse(scenario, Origin::File, &[])
+        .unwrap()
+        .settings;
+    let start = Start::plan(store, &given, ClusterKind::Simulated, false).unwrap();
+    assert!(start.commit(store).unwrap());
+    start.into_cluster()
 }

@@ -8,10 +8,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 use toml::Value;
 
-use crate::cli::args::settings::{COMMANDS, given_flags};
+use crate::cli::args::settings::given_flags;
 use crate::cli::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::cli::output::CommandError;
 use crate::cli::scenarios;
+use crate::model::setting::COMMANDS;
 use crate::sim::scenario::ScenarioError;
 use crate::sim::settings::{FileError, Origin, OtherKey, Settings, SettingsFile};
 
@@ -51,6 +52,12 @@ impl Given {
         let mut files = Vec::new();
         if let Some(path) = matches.get_one::<PathBuf>("config") {
             let (file, scenario) = read_config(path, &flags)?;
+            if let Some((key, line)) = file.lines.iter().find(|(key, _)| !key.affects(command)) {
+                let (path, name) = (path.display(), key.name);
+                return Err(CommandError::Usage(format!(
+                    "{path}:{line}: `{name}` has no effect on `leasehold {command}`: remove it"
+                )));
+            }
             given.scenario = given.scenario.or(scenario);
             given.config = Some(path.display().to_string());
             files.push((path.display().to_string(), file));

@@ -18,11 +18,11 @@ use crate::runtime::DaemonError;
 use crate::runtime::clock::Speed;
 use crate::runtime::recovery::{self, StoreKind};
 
-/// The store that `leasehold run` writes to.
+/// The store that `run` or `driver` writes to.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
     /// Store for the leases: sled (on disk, in the data directory), memory (lost when the process
-    /// ends) or etcd://HOST:PORT,HOST:PORT/PREFIX
+    /// ends) or, for `driver`, etcd://HOST:PORT,HOST:PORT/PREFIX
     #[arg(long, value_name = "STORE", default_value = "sled")]
     store: StoreChoice,
     #[command(flatten)]

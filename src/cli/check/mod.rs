@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::args::given::Given;
-use crate::cli::basis::{Basis, SIMULATED};
+use crate::cli::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::cli::check::progress::{Progress, explain, print_transcript};
 use crate::cli::check::report::{CampaignInfo, ViolationReport};
 use crate::cli::check::stores::SimulatedStore;
@@ -61,14 +61,14 @@ use crate::sim::transcript::Filter;
   leasehold check --nodes 5 --lease-interval 10s
   leasehold check my.toml --json
   leasehold check --data mine --do 'crash-node node-2'
+  leasehold check --url http://127.0.0.1:7117 --do 'crash-node a'
   leasehold check --do 'pause-driver for 3s at 1m every 61s'")]
 pub(crate) struct Check {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
     /// or --config a cluster without other faults]
     scenario: Option<String>,
-    /// Begin with the nodes, tables and leases of this data directory. It is not changed
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Add an operation: an action, then its process and its settings as in a scenario file. It happens
     /// when the partitions are served, unless it has `at`. Can be repeated
     #[arg(long = "do", value_name = "OPERATION")]
@@ -175,7 +175,7 @@ impl Check {
                 .validate(&scenario.process_names())
                 .map_err(invalid)?;
             // A new cluster has no leases yet.
-            if self.data.is_none() && !text.split_whitespace().any(|word| word == "at") {
+            if self.cluster.flag().is_none() && !text.split_whitespace().any(|word| word == "at") {
                 operation.at =
                     Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000));
             }
@@ -197,14 +197,14 @@ impl Check {
         let Basis {
             mut scenario,
             settings,
-        } = Basis::load(self.data.as_deref())?.with(&given)?;
+        } = self.cluster.load()?.with(&given)?;
         let name = self.scenario_name().unwrap_or(UNNAMED);
         // The limits of a built-in scenario are those of its own settings.
         if settings.origin("expect") == Origin::BuiltIn && !self.scenario_flags().is_empty() {
             scenario.expectations.clear();
         }
         let invalid = |error| self.given.error(error);
-        scenario.validate_timings().map_err(invalid)?;
+        scenario.validate_cluster_settings().map_err(invalid)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {
                 let min = output::short_duration(min);
@@ -297,7 +297,7 @@ impl Check {
             model: scenario.model,
             nodes: scenario.cluster.nodes,
             store_majority: scenario.store_majority(summary.measures.most_nodes_down),
-            show_objects: self.data.is_some() || !self.operations.is_empty(),
+            show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
             expectations: match summary.seeds > 0 && summary.failed.is_none() {
                 true => evaluate(&scenario.expectations, summary),
                 false => Vec::new(),
@@ -326,11 +326,7 @@ impl Check {
     fn scenario_flags(&self) -> String {
         let mut flags = self.given.flags.clone();
         flags.extend(self.given.config.clone().map(|file| ("config", file)));
-        flags.extend(
-            self.data
-                .as_ref()
-                .map(|data| ("data", data.display().to_string())),
-        );
+        flags.extend(self.cluster.flag());
         flags.extend(self.run_for.map(|time| ("for", duration_text(time))));
         flags.extend(self.operations.iter().map(|text| ("do", text.clone())));
         flags
@@ -341,7 +337,7 @@ impl Check {
 
     /// Those of them that a saved scenario can't replace.
     fn data_flags(&self) -> String {
-        let Some(data) = &self.data else {
+        let Some((source, place)) = self.cluster.flag() else {
             return String::new();
         };
         let replicas = self
@@ -350,7 +346,7 @@ impl Check {
             .iter()
             .find(|(name, _)| *name == "replicas");
         let replicas = replicas.map(|(name, value)| flag(name, value));
-        flag("data", &data.to_string_lossy()) + &replicas.unwrap_or_default()
+        flag(source, &place) + &replicas.unwrap_or_default()
     }
 
     fn print(

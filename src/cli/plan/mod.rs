@@ -16,10 +16,11 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::args::given::Given;
-use crate::cli::basis::{Basis, SIMULATED};
+use crate::cli::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::cli::live;
 use crate::cli::output::{self, CommandError, Context, StatusLineGuard, count, print_message};
 use crate::cli::plan::report::Report;
+use crate::model::setting::parse_bytes;
 use crate::plan::cliffs::{Cause, lapses_without_fault};
 use crate::plan::failures::{Failure, busiest_node};
 use crate::plan::margin::Margin;
@@ -29,7 +30,7 @@ use crate::plan::trial::Trial;
 use crate::runtime::clock::{monotonic, wall_clock};
 use crate::sim::SimulationError;
 use crate::sim::cluster::context::MICROS_PER_MILLI;
-use crate::sim::scenario::{Scenario, parse_bytes};
+use crate::sim::scenario::Scenario;
 use crate::sim::settings::Origin;
 
 const STORAGE: &str = "Stored bytes";
@@ -64,9 +65,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Plan {
     /// Scenario with the settings: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
-    /// Use the nodes, tables and leases of this data directory. It is not changed
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes", "age"])]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Nodes that fail together. Can be repeated [default: every third node, if there are more than 3]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
@@ -76,7 +76,7 @@ pub(crate) struct Plan {
 
     /// Maximum age of the tables. Leases of different ages take more bytes
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
-          default_value = "10d")]
+          default_value = "10d", conflicts_with_all = ["data", "url"])]
     age: Duration,
     /// Number of new tables per day, for the dates at which limits are reached
     #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
@@ -115,7 +115,7 @@ impl Plan {
         {
             return Err(output::already_exists(file));
         }
-        let stored = Basis::load(self.data.as_deref())?;
+        let stored = self.cluster.load()?;
         let models = given.for_each_model()?;
         let bases = models.iter().map(|given| Self::basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
@@ -197,7 +197,7 @@ impl Plan {
             basis,
             trial,
             has_given_zones: !self.availability_zone.is_empty(),
-            now_ms: match self.data {
+            now_ms: match self.cluster.flag() {
                 Some(_) => trial.state.time.physical(),
                 None => wall_clock() / MICROS_PER_MILLI,
             },

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::catalog::rules::{Model, StoreMajority};
+use crate::catalog::settings::Layout;
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
     Table, bytes, count, counted, decimal, short_duration, table, utc, wrapped_list,
@@ -17,7 +18,6 @@ use crate::plan::margin::{Margin, Term};
 use crate::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
 use crate::plan::trial::Trial;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::sim::scenario::Layout;
 
 /// No date is printed for a limit that is further away: 100 years.
 const MAX_DAYS: f64 = 36_525.0;
@@ -487,7 +487,7 @@ pub(crate) fn describe_cluster(trial: &Trial) -> String {
         "{} of {} on {}, {}\n",
         counted(trial.state.leases.len() as u64, "lease"),
         counted(
-            trial.state.objects.len() as u64,
+            trial.state.catalog.tables().iter().count() as u64,
             match (cluster.tables, cluster.zones) {
                 (_, 0) => "table",
                 (0, _) => "zone",
@@ -503,7 +503,7 @@ pub(crate) fn settings_to_json(trial: &Trial) -> Value {
     let scenario = &trial.scenario;
     json!({
         "leases": trial.state.leases.len(),
-        "tables_and_zones": trial.state.objects.len(),
+        "tables_and_zones": trial.state.catalog.tables().iter().count(),
         "nodes": scenario.process_names().nodes(),
         "drivers": scenario.cluster.drivers,
         "clock_skew_ms": trial.clock_skew_ms(),

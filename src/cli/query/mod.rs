@@ -32,11 +32,11 @@ use crate::cli::output::CommandError;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
+use crate::records::cluster::read_catalog;
 use crate::records::{HEARTBEAT_KEY, ReadError, decode_time};
 use crate::runtime::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
-use crate::runtime::metadata::ClusterMetadata;
 use crate::runtime::recovery::{Instance, store_path};
 use crate::runtime::tls::Tls;
 
@@ -91,11 +91,9 @@ impl Source {
     pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
         match self {
             Self::Instance(client) => client.nodes(),
-            Self::Store(store) => {
-                let metadata = ClusterMetadata::read(&**store)?;
-                let nodes = metadata.into_iter().flat_map(|it| it.nodes);
-                Ok(nodes.map(|node| node.name).collect())
-            }
+            Self::Store(store) => Ok(read_catalog(&**store)
+                .map_err(read_error)?
+                .map_or(Vec::new(), |it| it.members().names())),
         }
     }
 

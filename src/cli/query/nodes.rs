@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hyper::Method;
 
-use crate::catalog::balance::BalancePolicy;
+use crate::catalog::command::NodeCommand;
+use crate::catalog::members::{MemberState, list_groups};
+use crate::catalog::settings::BalancePolicy;
 use crate::cli::args::parse_name;
 use crate::cli::live::{self, progress_bar};
 use crate::cli::output::{
@@ -18,7 +20,6 @@ use crate::cli::query::{Client, InstanceArgs, percent_encode};
 use crate::runtime::clock::monotonic;
 use crate::runtime::view::NodeStatus;
 use crate::server::api;
-use crate::sim::cluster::members::{MemberState, NodeCommand, list_groups};
 use crate::sim::scenario::Scenario;
 
 /// How often the progress is fetched.

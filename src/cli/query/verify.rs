@@ -9,8 +9,8 @@ use crate::cli::query::{DataArgs, OpenStoreError};
 use crate::metastorage::store::Metastorage;
 use crate::model::duration::parse_millis;
 use crate::model::timings::Timings;
+use crate::records::cluster::read_catalog;
 use crate::records::verify::{Finding, VerifyReport, verify};
-use crate::runtime::metadata::ClusterMetadata;
 
 /// Check all stored data for damage
 ///
@@ -37,10 +37,12 @@ pub(crate) struct Verify {
 
 /// The default applies also to damaged metadata, so that the rest is still verified.
 fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
-    let settings = ClusterMetadata::read(store)
+    read_catalog(store)
         .ok()
-        .and_then(|metadata| metadata?.settings);
-    settings.map_or(Timings::default().max_skew_ms, |it| it.lowest_max_skew_ms)
+        .flatten()
+        .map_or(Timings::default().max_skew_ms, |it| {
+            it.record().settings.lowest_max_skew_ms
+        })
 }
 
 impl Verify {

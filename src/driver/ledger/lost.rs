@@ -31,10 +31,6 @@ pub struct Members {
     pub nodes: Arc<[NodeName]>,
     /// Number of nodes. It is above that of the names if nodes may exist whose names are not known.
     pub node_count: usize,
-    /// The names of the nodes that were removed. The active driver refuses them.
-    pub removed: Arc<[NodeName]>,
-    /// How often a node was removed. With `node_count` it gives the number of additions, which never decreases.
-    pub removals: usize,
     /// Whether other drivers may use the store.
     pub has_other_drivers: bool,
     /// The [`wait_ms`](Self::wait_ms) of timings that the cluster had before, or that other drivers have.
@@ -163,8 +159,7 @@ mod tests {
         let members = Members {
             nodes: ["node1".into()].into(),
             node_count: 1,
-            removed: [].into(),
-            removals: 0,
+
             has_other_drivers: true,
             min_wait_ms: 0,
         };

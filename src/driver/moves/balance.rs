@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::catalog::balance::{BalanceConfig, BalancePolicy};
+use crate::catalog::settings::{BalanceConfig, BalancePolicy};
 use crate::driver::leases::LeaseTable;
 use crate::driver::moves::shares::Move;
 use crate::driver::roster::{Roster, candidates, is_candidate};
@@ -159,7 +159,8 @@ impl Balancer {
         if !is_above(max_load, threshold) {
             return None;
         }
-        let min_cost = total * u128::from(config.min_gain) / (1_000 * count);
+        // A lease with less than a thousandth of the average load is not worth a move.
+        let min_cost = total / (1_000 * count);
         let min_cost = u64::try_from(min_cost).unwrap_or(u64::MAX).max(1);
         for node in nodes.values_mut() {
             node.leases.retain(|(cost, _)| *cost >= min_cost);

@@ -108,9 +108,7 @@ pub async fn get_hot_table(
         let groups = costs
             .tables()
             .find(|groups| groups.first().is_some_and(is_object));
-        if groups.is_none()
-            && !(view.objects().iter()).any(|(it, _)| *it == (object.kind, object.id))
-        {
+        if groups.is_none() && view.tables().partitions((object.kind, object.id)) == 0 {
             return Err(ApiError::not_found(format!("{object} does not exist")));
         }
         Ok(HotTableDetails {

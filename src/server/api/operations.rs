@@ -6,26 +6,33 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::catalog::command::{AdminCommand, AdminResult, NodeCommand, RecordChange};
+use crate::catalog::settings::Layout;
+use crate::catalog::tables::MAX_GROUPS;
 use crate::codec::Format;
 use crate::model::ids::{GroupId, NodeName};
 use crate::server::api::{Accepted, CreatedTables, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Path};
-use crate::sim::cluster::members::NodeCommand;
-use crate::sim::cluster::operations::{AdminCommand, AdminResult};
-use crate::sim::scenario::{Layout, MAX_GROUPS, Operation, StoreSettings};
+use crate::sim::cluster::operations::AdminRequest;
+use crate::sim::scenario::Operation;
 
 type AcceptedResult = Result<(StatusCode, Json<Accepted>), ApiError>;
 
-async fn execute(app: &App, command: AdminCommand) -> Result<AdminResult, ApiError> {
+async fn execute(app: &App, command: AdminRequest) -> Result<AdminResult, ApiError> {
     let commands = app.commands.as_ref();
     let commands =
         commands.ok_or_else(|| ApiError::internal("this server has no cluster to change"))?;
     Ok(commands.execute(command).await?)
 }
 
+fn change(change: RecordChange) -> AdminRequest {
+    AdminRequest::Command(AdminCommand::Change(change))
+}
+
 /// Executes a command and responds with 202 and its description.
-async fn accept(app: &App, command: AdminCommand, description: String) -> AcceptedResult {
+async fn accept(app: &App, command: AdminRequest) -> AcceptedResult {
+    let description = command.to_string();
     execute(app, command).await?;
     let accepted = Accepted {
         accepted: description,
@@ -47,17 +54,9 @@ pub async fn run_operation(
         return Err(ApiError::bad_request(detail));
     }
     body.insert("at".to_owned(), "0s".into());
-    if let Some(step) = body.remove("step_ms").filter(|step| !step.is_null()) {
-        let step = step
-            .as_i64()
-            .ok_or_else(|| ApiError::bad_request("`step_ms` must be a whole number"))?;
-        body.insert("step".to_owned(), format!("{step}ms").into());
-    }
     let operation: Operation = serde_json::from_value(Value::Object(body))
         .map_err(|error| ApiError::bad_request(format!("invalid operation: {error}")))?;
-    let description = operation.to_string();
-    let command = AdminCommand::RunOperation(Box::new(operation));
-    accept(&app, command, description).await
+    accept(&app, AdminRequest::Operation(Box::new(operation))).await
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -82,11 +81,11 @@ pub async fn create_tables(
     Json(new): Json<NewTables>,
 ) -> Result<(StatusCode, Json<CreatedTables>), ApiError> {
     let default_partitions = app.view.scenario().cluster.partitions;
-    let command = AdminCommand::CreateTables {
+    let command = RecordChange::CreateTables {
         tables: new.count,
         partitions: new.partitions.unwrap_or(default_partitions),
     };
-    match execute(&app, command).await? {
+    match execute(&app, change(command)).await? {
         AdminResult::Created(ids) => {
             let (first, last) = (*ids.start(), *ids.end());
             Ok((StatusCode::CREATED, Json(CreatedTables { first, last })))
@@ -97,12 +96,7 @@ pub async fn create_tables(
 
 /// `DELETE /v1/tables/{id}`
 pub async fn drop_table(State(app): State<App>, Path(id): Path<i32>) -> AcceptedResult {
-    accept(
-        &app,
-        AdminCommand::DropTable(id),
-        format!("drop table {id}"),
-    )
-    .await
+    accept(&app, change(RecordChange::DropTables(id..=id))).await
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -118,12 +112,11 @@ pub async fn release_lease(
     IdPath(group): IdPath<GroupId>,
     Json(ReleaseLease { candidate }): Json<ReleaseLease>,
 ) -> AcceptedResult {
-    let description = match &candidate {
-        Some(candidate) => format!("release {group} to {candidate}"),
-        None => format!("release {group}"),
-    };
-    let command = AdminCommand::ReleaseLease { group, candidate };
-    accept(&app, command, description).await
+    accept(
+        &app,
+        AdminRequest::Command(AdminCommand::ReleaseLease(group, candidate)),
+    )
+    .await
 }
 
 /// Drains, resumes, adds or removes the node of the path.
@@ -132,16 +125,12 @@ pub async fn change_node(
     State(app): State<App>,
     Path(node): Path<NodeName>,
 ) -> AcceptedResult {
-    let command = AdminCommand::Node(command, node);
-    let description = command.to_string();
-    accept(&app, command, description).await
+    accept(&app, change(RecordChange::Node(command, node))).await
 }
 
 /// `POST /v1/snapshot`: stores a full snapshot at the next tick.
 pub async fn request_snapshot(State(app): State<App>) -> AcceptedResult {
-    // The driver stores a snapshot whenever it gets store settings, even unchanged ones.
-    let command = AdminCommand::SetStoreSettings(app.view.scenario().store);
-    accept(&app, command, "store a full snapshot".to_owned()).await
+    accept(&app, AdminRequest::Command(AdminCommand::Snapshot)).await
 }
 
 /// New store settings. Absent ones do not change.
@@ -163,13 +152,13 @@ pub async fn update_store_settings(
     State(app): State<App>,
     Json(patch): Json<StoreSettingsPatch>,
 ) -> AcceptedResult {
-    let current = app.view.scenario().store;
-    let store = StoreSettings {
-        format: patch.format.unwrap_or(current.format),
-        layout: patch.layout.unwrap_or(current.layout),
-        snapshot_every: patch.snapshot_every.unwrap_or(current.snapshot_every),
-        ..current
-    };
-    let description = format!("store as {}, layout {}", store.format, store.layout.name());
-    accept(&app, AdminCommand::SetStoreSettings(store), description).await
+    let values = [
+        ("format", patch.format.map(|it| it.name().into())),
+        ("layout", patch.layout.map(|it| it.name().into())),
+        ("snapshot-every", patch.snapshot_every.map(Value::from)),
+    ];
+    let values = values
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    accept(&app, change(RecordChange::Configure(values.collect()))).await
 }

@@ -35,7 +35,7 @@ pub async fn list(
 }
 
 fn page(view: &View, parameters: &ListParameters) -> Tables {
-    let (update, objects, status) = (view.leases(), view.objects(), view.status());
+    let (update, objects, status) = (view.leases(), view.tables(), view.status());
     let limit = parameters.limit.map_or(usize::MAX, NonZeroUsize::get);
     let after = parameters.after.map(|object| (object.kind, object.id));
     let mut page = Tables {
@@ -59,7 +59,7 @@ fn page(view: &View, parameters: &ListParameters) -> Tables {
         .collect();
     let mut partitions = 0;
     let mut remaining = objects.iter().filter(|(object, _)| Some(*object) > after);
-    for &((kind, id), count) in remaining.by_ref() {
+    for ((kind, id), count) in remaining.by_ref() {
         let mut holders = vec![None; count as usize];
         let first = GroupId::first_of(kind, id);
         let rows = batch.rows().iter_from_group(first);

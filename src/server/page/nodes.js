@@ -21,7 +21,7 @@ const FAULTS = [
   ['Restart', 'Crash the node, and start it after 5 s', 'node', { do: 'restart-node', down: '5s' }],
   ['Pause 5 s', 'Stop the process for 5 s', 'node', { do: 'pause-node', for: '5s' }],
   ['Cut off 10 s', 'Drop all messages from and to the node for 10 s', 'from', { do: 'partition', to: 'all', for: '10s' }],
-  ['Clock +200 ms', 'Set the clock of the node forward by 200 ms', 'target', { do: 'step-clock', step_ms: 200 }],
+  ['Clock +200 ms', 'Set the clock of the node forward by 200 ms', 'target', { do: 'step-clock', step: '200ms' }],
 ];
 
 /** The node with a row, if the others are tiles. */

@@ -143,10 +143,6 @@ impl AvailabilityCheck {
             | Event::Heal => true,
             _ => false,
         };
-        if matches!(event, Event::ReplicasMoved(_)) {
-            self.have_replicas_moved = true;
-            self.allow_new_choice(cluster.now());
-        }
     }
 
     pub fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
@@ -196,7 +192,7 @@ impl AvailabilityCheck {
                     self.allow(now, None, self.budgets.recovery, *driver == self.active);
                 }
             }
-            ClusterEvent::MemberState(..) | ClusterEvent::Healed => {
+            ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved | ClusterEvent::Healed => {
                 self.have_replicas_moved = true;
                 self.may_change = true;
                 self.allow_new_choice(now);
@@ -236,7 +232,6 @@ impl AvailabilityCheck {
                 self.allow_lost_write(cluster)
             }
 
-            Action::MoveAssignments => self.allow_new_choice(now),
             Action::DriftClock => {
                 self.drift_ppm = self.drift_ppm.max(operation.ppm().max(0).unsigned_abs())
             }

@@ -80,7 +80,7 @@ impl Budgets {
             timings.takeover_ms,
             failures.detection_ms,
             failures.catch_up_ms,
-            scenario.connection_heartbeat_ms(),
+            scenario.cluster_settings().connection_heartbeat_ms(),
             scenario.exchange.flush_ms,
         ]
         .map(|ms| ms * MICROS_PER_MILLI);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::catalog::members::MemberState;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId, NodeName};
@@ -14,7 +15,6 @@ use crate::sim::check::violation::{
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::Micros;
 use crate::sim::cluster::event::{ClusterEvent, Event};
-use crate::sim::cluster::members::MemberState;
 use crate::sim::scenario::Process;
 use crate::sim::transcript::format_time;
 

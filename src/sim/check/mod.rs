@@ -11,12 +11,14 @@
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
+//! | `commands` | each stored cluster record, and the answers to commands |
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
 
 mod availability;
 mod budgets;
 mod clients;
+mod commands;
 mod faults;
 mod leadership;
 mod messages;
@@ -33,6 +35,7 @@ use crate::model::diff::LeaseUpdate;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::clients::Clients;
+use crate::sim::check::commands::CommandCheck;
 use crate::sim::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::quiet::QuietCheck;
@@ -89,6 +92,7 @@ pub struct Checker {
     /// The request that the store is executing, and its driver.
     request: Option<(usize, DriverRequest)>,
     quiet: QuietCheck,
+    commands: CommandCheck,
     availability: AvailabilityCheck,
     counts: CheckCounts,
     violation: Option<Violation>,
@@ -104,6 +108,7 @@ impl Checker {
                 .map(StoreModel::with_snapshot)
                 .unwrap_or_default(),
             clients: Clients::new(cluster),
+            commands: CommandCheck::new(cluster),
             availability: AvailabilityCheck::new(cluster),
             ..Self::default()
         }
@@ -171,6 +176,10 @@ impl Checker {
 impl Observer for Checker {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         self.message_log.before_event(event);
+        let result = self
+            .commands
+            .before_event(cluster, event, &self.availability);
+        self.record(cluster, result);
         self.clients.before_event(cluster, event);
         self.availability.before_event(cluster, event);
         match event {
@@ -190,6 +199,7 @@ impl Observer for Checker {
 
     fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
         self.store_model.on_request(store, call);
+        self.commands.on_request(call);
         self.availability.on_request(cluster, call);
         self.request = DriverRequest::of(call).map(|it| (call.driver, it));
         if let StoreRequest::Write(write) = &call.request {
@@ -205,6 +215,8 @@ impl Observer for Checker {
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
+        let result = self.commands.on_reply(store, reply, &self.counts);
+        self.record(cluster, result);
         let result = (self.store_model).on_reply(store, reply, &self.counts);
         self.record(cluster, result);
         if let (
@@ -249,6 +261,7 @@ impl Observer for Checker {
 
     fn on_store_crash(&mut self, cluster: &Cluster, store: &dyn Metastorage, kept: Revision) {
         self.leadership.on_writes_lost(kept);
+        self.commands.on_writes_lost(store);
         self.counts.count(Invariant::NothingLost);
         let result = if kept < self.acknowledged {
             check_failed(
@@ -269,6 +282,7 @@ impl Observer for Checker {
             .on_writes_lost(store.revision().unwrap_or(0));
         self.store_model.on_writes_lost(cluster, store);
         self.tracker_log.on_writes_lost(cluster);
+        self.commands.on_writes_lost(store);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
@@ -282,6 +296,10 @@ impl Observer for Checker {
                 self.quiet.on_node_down(cluster, name, &self.availability)
             }
             ClusterEvent::DriverUp(_) => self.quiet.on_driver_up(),
+            ClusterEvent::MemberState(..)
+            | ClusterEvent::ReplicasMoved
+            | ClusterEvent::TablesCreated(_)
+            | ClusterEvent::TablesDropped(_) => self.quiet.on_change(cluster.now()),
             _ => {}
         }
         self.availability.on_cluster_event(cluster, event);
@@ -309,6 +327,7 @@ impl Observer for Checker {
 
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
+            ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
             ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
             }

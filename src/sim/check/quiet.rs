@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::balance::BalancePolicy;
+use crate::catalog::members::MemberState;
+use crate::catalog::settings::BalancePolicy;
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::lease::Lease;
@@ -14,7 +15,6 @@ use crate::sim::check::violation::{
 };
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::sim::cluster::members::MemberState;
 use crate::sim::scenario::{Action, Operation, Process};
 
 /// No lease may move for even shares to a node for this time after its crash.
@@ -42,6 +42,11 @@ impl QuietCheck {
     pub fn on_operation(&mut self, now: Micros, operation: &Operation) {
         self.has_unknown_stops |=
             operation.action.is_fault() && operation.action.settings().contains(&"for");
+        self.on_change(now);
+    }
+
+    /// An operation has run, or a command has taken effect.
+    pub fn on_change(&mut self, now: Micros) {
         self.changed_at = now;
         self.moves.clear();
     }

@@ -97,6 +97,9 @@ invariants! {
         "each node reports a lease as elected once, after the end of the previous lease",
     NothingLost "nothing-lost"
         "a crash of the store loses no acknowledged write",
+    CommandsKept "commands-kept"
+        "an acknowledged command is applied once and stays in effect, and no table id is used twice, unless a \
+         restored store gets another command before a driver that knows this one stores it again",
     RenewedInTime "renewed-in-time"
         "without faults, a renewal is sent at the first tick after half of the lease interval",
     HealthyDriverKept "healthy-driver-kept"

@@ -6,10 +6,10 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 
+use crate::catalog::tables::Tables;
 use crate::model::ids::{GroupId, ObjectId};
 use crate::model::lease::{Request, window_at};
 use crate::model::workload::SplitMix64;
-use crate::sim::cluster::catalog::Objects;
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::sim::cluster::event::Event;
 use crate::sim::scenario::{Load, Operation};
@@ -75,7 +75,7 @@ impl Clients {
 
     /// Draws the requests that are due since the last call. After a gap, for example while the daemon was
     /// suspended, only those of the last second.
-    pub fn draw_requests(&mut self, ctx: &Context, objects: &Objects) -> Vec<Request> {
+    pub fn draw_requests(&mut self, ctx: &Context, objects: &Tables) -> Vec<Request> {
         self.hotspots.retain(|hotspot| hotspot.until > ctx.now);
         let load = &ctx.scenario.load;
         let elapsed = u128::from(ctx.now - ctx.started_at);
@@ -84,7 +84,7 @@ impl Clients {
         let first = self.due_requests.max(last_second);
         self.due_requests = due;
         let tables: Vec<_> = (objects.iter())
-            .map(|(&(kind, id), &partitions)| (ObjectId { kind, id }, partitions))
+            .map(|((kind, id), partitions)| (ObjectId { kind, id }, partitions))
             .collect();
         (first..due)
             .filter_map(|_| self.draw(load, &tables))
@@ -192,7 +192,8 @@ mod tests {
         let text = "[cluster]\ntables = 1\n[load]\nrequests = 1000";
         let start = 1_774_000_000_000_000;
         let mut ctx = Context::new(Scenario::parse(text).unwrap(), start);
-        let objects = Objects::from([((GroupKind::Table, 1), 25)]);
+        let mut objects = Tables::default();
+        objects.set(&[((GroupKind::Table, 1), 25)].into());
         let mut clients = Clients::new(1, start);
         ctx.now += 3_600_000 * MICROS_PER_MILLI;
         assert_eq!(clients.draw_requests(&ctx, &objects).len(), 1_000);

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde_json::{Map, Value};
 
+use crate::catalog::Catalog;
+use crate::catalog::command::{AdminCommand, Answer, CommandId};
+use crate::catalog::members::MemberState;
 use crate::driver::clock::ClockState;
 use crate::driver::messages::{self, DriverEvent, RequestId};
 use crate::exchange::connection::CloseReason;
@@ -19,7 +23,6 @@ use crate::model::topology::Topology;
 use crate::node::replica;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
-use crate::sim::cluster::members::MemberState;
 use crate::sim::cluster::queue::{Micros, TraceHash};
 use crate::sim::cluster::serving::{Guard, ServingStart, UnservedPeriod};
 use crate::sim::scenario::{Operation, Process};
@@ -119,8 +122,15 @@ pub enum Event {
     Resumed(Process),
     /// A network fault may have ended.
     FaultExpired,
-    /// The replicas of these groups have finished moving.
-    ReplicasMoved(Vec<GroupId>),
+    /// A command arrives at a driver.
+    Command {
+        index: usize,
+        generation: u64,
+        id: CommandId,
+        command: Box<AdminCommand>,
+    },
+    /// A node starts because it was added, or stops because it was removed.
+    MemberChanged(usize),
     /// All faults end.
     Heal,
 }
@@ -129,7 +139,9 @@ impl Event {
     /// The process that handles the event. `None` for events that a paused process does not delay.
     pub(crate) fn process(&self) -> Option<Process> {
         match self {
-            Self::Driver { index, .. } | Self::Tick { index, .. } => Some(Process::Driver(*index)),
+            Self::Driver { index, .. } | Self::Tick { index, .. } | Self::Command { index, .. } => {
+                Some(Process::Driver(*index))
+            }
             Self::Node { index, .. }
             | Self::RequestsEnd { index, .. }
             | Self::Watch { index, .. }
@@ -147,6 +159,7 @@ impl Event {
             self,
             Self::WatchSent { .. }
                 | Self::NodeUp(_)
+                | Self::MemberChanged(_)
                 | Self::NodeDown(_)
                 | Self::Operation(_)
                 | Self::Heal
@@ -222,10 +235,8 @@ impl Event {
             Self::StoreUp => hash.add_word(17),
             Self::Resumed(process) => hash.add_words(&[18, number(*process)]),
             Self::FaultExpired => hash.add_word(19),
-            Self::ReplicasMoved(groups) => {
-                hash.add_words(&[20, groups.len() as u64]);
-                (groups.iter()).for_each(|group| hash.add_word(group.packed()));
-            }
+            Self::Command { index, id, .. } => hash.add_words(&[20, *index as u64, *id]),
+            Self::MemberChanged(index) => hash.add_words(&[30, *index as u64]),
             Self::Heal => hash.add_word(21),
             Self::Upgraded {
                 process,
@@ -252,6 +263,7 @@ fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
         StoreReply::Conflict(stored) => [2, stored.revision],
         StoreReply::Read(stored) => [3, stored.revision],
         StoreReply::Unknown(_) => [4, 0],
+        StoreReply::Record(value) => [11, value.as_ref().map_or(0, |it| it.len() as u64)],
         StoreReply::Unavailable(_) => [5, 0],
         StoreReply::Unreadable(_) => [6, 0],
         StoreReply::Unencodable(_) => [7, 0],
@@ -452,6 +464,7 @@ impl StoreCall {
             driver: self.driver,
             generation: self.generation,
             id: self.id,
+            is_record_swap: matches!(self.request, StoreRequest::SwapRecord(..)),
             compact_revision,
             is_ack_dropped: self.is_ack_dropped,
         }
@@ -467,6 +480,7 @@ pub struct CallId {
     pub(crate) id: RequestId,
     /// For a compaction: its revision.
     pub(crate) compact_revision: Option<Revision>,
+    pub(crate) is_record_swap: bool,
     pub(crate) is_ack_dropped: bool,
 }
 
@@ -539,6 +553,12 @@ pub enum ClusterEvent {
     MemberState(NodeName, MemberState),
     /// An operation of the scenario was refused, for this reason.
     OperationRefused(String),
+    /// Some groups have other replicas.
+    ReplicasMoved,
+    /// These settings have changed, to these values.
+    SettingsChanged(Map<String, Value>),
+    /// A command was answered.
+    Answered(CommandId, Answer),
     /// Nodes serve groups that no node served before this event.
     ServingStarted(Vec<ServingStart>),
     /// All groups are served again that had been served before.
@@ -550,4 +570,28 @@ pub enum ClusterEvent {
     /// The watch of a process could not resume after a compaction, so the process read the stored leases
     /// again.
     WatchResynced(Process),
+}
+
+impl ClusterEvent {
+    /// The events between two versions of the cluster record.
+    pub(crate) fn of_catalogs(old: &Catalog, new: &Catalog) -> Vec<Self> {
+        let missing = |of: &Catalog, other: &Catalog| {
+            Some(of.tables().groups_not_in(Some(other.tables())).count()).filter(|it| *it > 0)
+        };
+        let members = new
+            .members()
+            .iter()
+            .filter(|(name, state)| old.members().get(name) != Some(*state));
+        let mut events: Vec<_> = members
+            .map(|(name, state)| Self::MemberState(name.clone(), state))
+            .collect();
+        events.extend(missing(new, old).map(Self::TablesCreated));
+        events.extend(missing(old, new).map(Self::TablesDropped));
+        events.extend((!new.has_placement_of(old)).then_some(Self::ReplicasMoved));
+        events.extend(
+            (new.settings() != old.settings())
+                .then(|| Self::SettingsChanged(new.settings().changes_since(old.settings()))),
+        );
+        events
+    }
 }

@@ -1,18 +1,13 @@
 //! Starts, stops and upgrades of processes, and their membership in the cluster.
 
-use std::sync::Arc;
-
-use crate::driver::ledger::lost::Members;
+use crate::catalog::members::MemberState;
 use crate::driver::messages::Input;
-use crate::driver::{Driver, DriverInput};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
-use crate::model::ids::{Incarnation, NodeId, NodeName};
-use crate::model::topology::Assignments;
+use crate::model::ids::{Incarnation, NodeId};
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::sim::cluster::event::{ClusterEvent, Event};
-use crate::sim::cluster::members::{MemberState, NodeCommand, NodeCommandError};
-use crate::sim::cluster::process::{NodeProcess, ProcessClock, node_index, report_interval};
+use crate::sim::cluster::process::report_interval;
 use crate::sim::scenario::{Operation, Process, ProcessSelector};
 
 impl Cluster {
@@ -138,7 +133,12 @@ impl Cluster {
 
     /// Whether a node is part of the cluster.
     pub(crate) fn is_member(&self, index: usize) -> bool {
-        self.member_states.of(&self.nodes[index].name) != MemberState::Removed
+        let node = &self.nodes[index];
+        // If the record has lost a node that runs, that node joins again.
+        self.catalog
+            .members()
+            .get(&node.name)
+            .map_or(node.id().is_some(), |it| it != MemberState::Removed)
     }
 
     /// Indexes of the nodes that are part of the cluster.
@@ -146,82 +146,6 @@ impl Cluster {
         (0..self.nodes.len())
             .filter(|it| self.is_member(*it))
             .collect()
-    }
-
-    /// Drains, resumes, adds or removes a node. An added node starts at once.
-    pub(super) fn change_node(
-        &mut self,
-        command: NodeCommand,
-        name: &str,
-    ) -> Result<(), NodeCommandError> {
-        let known = self.names.node(name).ok();
-        let name = known.map_or(name.into(), |index| self.nodes[index].name.clone());
-        let mut states = self.member_states.clone();
-        states.apply(command, &name, self.names.nodes())?;
-        if command == NodeCommand::Remove {
-            let is_up = |name: &NodeName| self.topology().id_of(name).is_some();
-            states.check_removal(&name, &self.catalog, is_up)?;
-        }
-        let state = states.of(&name);
-        let index = self.names.add_node(&name);
-        if index == self.nodes.len() {
-            let clock = ProcessClock::new(0, self.ctx.scenario.clock_bound_ms());
-            (self.nodes).push(NodeProcess::new(index, name, clock, &self.ctx.scenario));
-            self.network.add_receiver(Process::Node(index));
-        }
-        if state == MemberState::Joining {
-            self.set_member_state(index, MemberState::Member);
-            self.start_node(index);
-        } else {
-            self.set_member_state(index, state);
-        }
-        Ok(())
-    }
-
-    /// Completes the removal of the nodes that no lease names any more.
-    pub(super) fn finish_removals(&mut self) {
-        let driver = self.main_driver().map(Driver::placement);
-        let removing = self.member_states.with_state(MemberState::Removing);
-        let drained = removing.filter(|name| driver.is_some_and(|it| it.is_drained(name)));
-        let indexes: Vec<_> = drained
-            .filter_map(|name| node_index(&self.nodes, name))
-            .collect();
-        for index in indexes {
-            self.set_member_state(index, MemberState::Removed);
-            self.stop_node(index);
-        }
-    }
-
-    /// Sets the state of a node, places the replicas, and informs the drivers.
-    fn set_member_state(&mut self, index: usize, state: MemberState) {
-        let name = self.nodes[index].name.clone();
-        self.member_states.set(&name, state);
-        self.ctx.emit(ClusterEvent::MemberState(name, state));
-        for driver in 0..self.drivers.len() {
-            self.step_driver(driver, DriverInput::Members(self.members()));
-        }
-        self.stream_to_drivers(None, &Input::Draining(self.member_states.draining()));
-        let nodes = self.member_states.with_replicas(self.names.nodes());
-        let groups = self.catalog.set_nodes(nodes);
-        self.publish_assignments(&groups);
-    }
-
-    /// The processes of the cluster, for the drivers.
-    fn members(&self) -> Members {
-        let nodes = self.member_indexes().into_iter();
-        let nodes: Arc<[_]> = nodes.map(|index| self.nodes[index].name.clone()).collect();
-        Members {
-            node_count: nodes.len(),
-            nodes,
-            removed: self
-                .member_states
-                .with_state(MemberState::Removed)
-                .cloned()
-                .collect(),
-            removals: self.member_states.removals(),
-            has_other_drivers: self.drivers.len() > 1,
-            min_wait_ms: 0,
-        }
     }
 
     /// Removes nodes from the topology that have been unreachable for too long. They join again, under the
@@ -255,12 +179,11 @@ impl Cluster {
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
     }
 
-    pub(super) fn start_driver(&mut self, index: usize, assignments: Arc<Assignments>) {
+    pub(super) fn start_driver(&mut self, index: usize) {
         self.network.reset_stream(Process::Driver(index));
-        let members = self.members();
         let driver = &mut self.drivers[index];
-        driver.start(&self.ctx, assignments, members);
-        driver.schedule_first_inputs(&mut self.ctx, &self.topology, self.member_states.draining());
+        driver.start(&self.ctx, self.first_catalog.clone(), self.known_joins);
+        driver.schedule_first_inputs(&mut self.ctx, &self.topology);
     }
 
     pub(super) fn stop_driver(&mut self, index: usize) {
@@ -271,6 +194,7 @@ impl Cluster {
         self.close_connections(Process::Driver(index));
         self.network.reset_stream(Process::Driver(index));
         self.drivers[index].stop(&mut self.ctx);
+        self.fail_commands(index);
     }
 
     /// Stops a driver, and starts it again after its downtime.

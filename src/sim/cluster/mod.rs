@@ -14,22 +14,21 @@
 //! * [`process`]: drivers, nodes and the store process, with their clocks and pauses;
 //! * [`network`]: link faults, delays of messages, ordered streams from the store;
 //! * `connections`: connections between drivers and nodes that get their leases from a driver, not from the store;
-//! * [`catalog`]: tables, replicas and group leaders;
-//! * [`members`]: which nodes are draining or removed;
+//! * `leaders`: the leaders of the groups;
 //! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
-//! here and in four more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
-//! [`operations`] (faults, admin commands) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
+//! here and in five more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
+//! [`operations`] (faults), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
 //! and its operations.
 
-pub mod catalog;
 mod clients;
+mod commands;
 mod connections;
 pub mod context;
 pub mod event;
+mod leaders;
 mod lifecycle;
-pub mod members;
 pub mod network;
 pub mod operations;
 mod packets;
@@ -38,11 +37,15 @@ pub mod queue;
 mod routing;
 pub mod serving;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
+use crate::catalog::Catalog;
+use crate::catalog::command::CommandId;
+use crate::catalog::members::MemberStates;
 use crate::driver::election::Role;
 use crate::driver::messages::Input;
 use crate::driver::{Driver, DriverInput};
@@ -50,25 +53,26 @@ use crate::exchange::stats::{Peer, TrafficCounts};
 use crate::metastorage::store::Revision;
 use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::Node;
-use crate::model::ids::{GroupId, NodeId};
+use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
-use crate::model::topology::{Assignments, Topology};
+use crate::model::topology::Topology;
+use crate::model::workload::SplitMix64;
 use crate::node::replica;
 use crate::records::request::StoreReply;
 use crate::records::watch::LeaseEvent;
-use crate::sim::cluster::catalog::{Catalog, Objects};
 use crate::sim::cluster::clients::Clients;
 #[cfg(feature = "program")]
 pub(crate) use crate::sim::cluster::clients::{READ_COST, WRITE_COST};
 use crate::sim::cluster::connections::Connections;
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros, micros};
 use crate::sim::cluster::event::{CallId, ClusterEvent, ClusterOutput, Event, WatchedBatch};
-use crate::sim::cluster::members::{MemberState, MemberStates};
+use crate::sim::cluster::leaders::Leaders;
 use crate::sim::cluster::network::{MessageCounts, Network};
 use crate::sim::cluster::process::{
     Mailbox, NodeProcess, ProcessClock, SimulatedDriver, StoreProcess, node_index,
 };
 use crate::sim::cluster::serving::{Guard, ServingState};
+use crate::sim::scenario::holder_ids;
 use crate::sim::scenario::{Process, ProcessNames, ProcessSelector, Scenario, Trigger};
 
 /// Maximum number of events of one [`Cluster::step_until`].
@@ -79,6 +83,8 @@ pub struct Cluster {
     ctx: Context,
     /// Generator for node reports, so that they don't change other draws.
     report_rng: ChaCha8Rng,
+    /// The same for the reads of the cluster record.
+    poll_rng: ChaCha8Rng,
     network: Network,
     store: StoreProcess,
     names: ProcessNames,
@@ -86,9 +92,20 @@ pub struct Cluster {
     drivers: Vec<SimulatedDriver>,
     connections: Connections,
     clients: Clients,
-    catalog: Catalog,
-    /// Nodes that the scenario adds later count as removed until then.
-    member_states: MemberStates,
+    /// The record at the start. A driver has it until it has read the stored one.
+    first_catalog: Arc<Catalog>,
+    /// The record of the driver that has last become active or stored a batch, and the index of that driver.
+    catalog: Arc<Catalog>,
+    writing_driver: usize,
+    /// The highest number of joins in any record. It stands for `--nodes` of a starting driver.
+    known_joins: usize,
+    leaders: Leaders,
+    command_ids: SplitMix64,
+    /// The driver of each command without an answer.
+    unanswered: BTreeMap<CommandId, usize>,
+    /// The operations of the scenario among these.
+    operation_names: BTreeMap<CommandId, String>,
+    moves_end_at: Micros,
     serving: ServingState,
     /// Indexes of the nodes that have applied leases or stopped since `serving` was updated.
     changed_nodes: Vec<usize>,
@@ -106,55 +123,35 @@ pub struct Cluster {
     waiting_operations: Vec<(Micros, Trigger, usize)>,
 }
 
-/// State of an earlier run that a cluster continues.
-#[derive(Clone, Debug, Default)]
-pub struct RestoredState {
-    /// Ids of the nodes. Missing ids are drawn.
-    pub node_ids: Vec<NodeId>,
-    /// Tables and zones. By default those of the scenario.
-    pub objects: Option<Objects>,
-    /// Id of the last table that was created.
-    pub last_table: i32,
-    /// Replicas of groups that were not placed by the scenario's seed.
-    pub assignments: Arc<Assignments>,
-    /// Leases whose holders get a replica of their group, and lead it.
-    pub leases: LeaseBatch,
-    /// Number of operations that have chosen the next node in turn.
-    pub next_node_index: usize,
-    /// The nodes that are draining or being removed.
-    pub member_states: MemberStates,
-}
-
 // The caller takes and handles events in a loop, and carries out the outputs. It reports the results with
 // `complete_store_call` and `schedule_watch_event`.
 #[doc(hidden)]
 impl Cluster {
     /// Starts the cluster of a valid scenario. Time is in microseconds since the Unix epoch.
     pub fn new(scenario: Scenario, started_at: Micros) -> Self {
-        let state = scenario
-            .initial_state
-            .as_ref()
-            .map(|initial| RestoredState {
-                node_ids: initial.node_ids.clone(),
-                objects: Some(initial.objects.clone()),
-                last_table: initial.last_table,
-                assignments: initial.assignments.clone(),
-                leases: initial.leases.clone(),
-                ..RestoredState::default()
-            });
-        Self::restore(scenario, started_at, &state.unwrap_or_default())
+        let leases = scenario.initial_state.as_ref().map(|it| it.leases.clone());
+        Self::restore(
+            Arc::new(scenario.catalog()),
+            scenario,
+            started_at,
+            &leases.unwrap_or_default(),
+            0,
+        )
     }
 
-    /// Starts a cluster that continues an earlier run.
-    pub fn restore(scenario: Scenario, started_at: Micros, state: &RestoredState) -> Self {
+    /// Starts a cluster that continues an earlier run. The holders of `leases` keep their ids. `next_node_index` operations
+    /// have chosen a node in turn.
+    pub fn restore(
+        catalog: Arc<Catalog>,
+        scenario: Scenario,
+        started_at: Micros,
+        leases: &LeaseBatch,
+        next_node_index: usize,
+    ) -> Self {
         let mut ctx = Context::new(scenario, started_at);
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
         let names = scenario.all_process_names();
-        let mut member_states = state.member_states.clone();
-        for name in names.nodes().iter().skip(shape.nodes as usize) {
-            member_states.set(name, MemberState::Removed);
-        }
         let max_offset_ms = scenario.clocks.max_offset_ms;
         let bound_ms = scenario.clock_bound_ms();
         let mut clock = || ProcessClock::new(ctx.rng.random_range(0..=max_offset_ms), bound_ms);
@@ -164,19 +161,12 @@ impl Cluster {
         let drivers: Vec<_> = (0..shape.drivers as usize)
             .map(|index| SimulatedDriver::new(index, clock(), shape.exchange_version))
             .collect();
-        let mut catalog = Catalog::new(
-            scenario.seed,
-            member_states.with_replicas(names.nodes()),
-            shape.replicas as usize,
-        );
-        catalog.create_all(&state.objects.clone().unwrap_or_else(|| shape.objects()));
-        catalog.restore_placement(&state.assignments, &state.leases);
-        catalog.reserve_table_ids(state.last_table);
         let drivers_and_nodes = (0..drivers.len())
             .map(Process::Driver)
             .chain((0..nodes.len()).map(Process::Node));
         let mut cluster = Self {
             report_rng: ChaCha8Rng::seed_from_u64(scenario.seed ^ started_at),
+            poll_rng: ChaCha8Rng::seed_from_u64(!scenario.seed),
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
             names,
@@ -184,28 +174,38 @@ impl Cluster {
             drivers,
             connections: Connections::default(),
             clients: Clients::new(scenario.seed, started_at),
+            leaders: match scenario.rules().nodes_watch_store {
+                true => Leaders::of_holders(&catalog, leases),
+                false => Leaders::default(),
+            },
+            first_catalog: catalog.clone(),
             catalog,
-            member_states,
+            writing_driver: 0,
+            known_joins: 0,
+            command_ids: SplitMix64::new(scenario.seed ^ started_at),
+            unanswered: BTreeMap::new(),
+            operation_names: BTreeMap::new(),
+            moves_end_at: 0,
             serving: ServingState::new(ctx.scenario.timings.max_skew_ms),
             topology: Topology::default(),
             changed_nodes: Vec::new(),
             stopped_traffic: TrafficCounts::default(),
-            next_node_index: state.next_node_index,
+            next_node_index,
             healed_at: None,
             had_active_driver: false,
             waiting_operations: Vec::new(),
             ctx,
         };
-        cluster.start(state);
+        cluster.start(&holder_ids(leases));
         cluster
     }
 
     /// Starts all processes, and schedules the first periodic events and the operations.
-    fn start(&mut self, state: &RestoredState) {
+    fn start(&mut self, ids: &BTreeMap<&NodeName, NodeId>) {
         for index in self.member_indexes() {
             let node = &mut self.nodes[index];
             let drawn = self.ctx.draw_node_id();
-            let id = state.node_ids.get(index).copied().unwrap_or(drawn);
+            let id = ids.get(&node.name).copied().unwrap_or(drawn);
             let incarnation = node.start(&self.ctx, id);
             if !node.uses_push() {
                 self.topology.add_node(incarnation);
@@ -213,9 +213,8 @@ impl Cluster {
         }
         let now = self.ctx.now;
         self.serving.add(self.catalog.groups(), now);
-        let assignments = Arc::new(self.catalog.assignments());
         for index in 0..self.drivers.len() {
-            self.start_driver(index, assignments.clone());
+            self.start_driver(index);
         }
         for index in 0..self.nodes.len() {
             self.step_connected_node(index, |_, _| {});
@@ -373,8 +372,9 @@ impl Cluster {
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
-                let (ctx, network) = (&mut self.ctx, &mut self.network);
-                self.store.on_reply(ctx, network, call, reply);
+                self.send_with(matches!(reply, StoreReply::Record(_)), |it| {
+                    it.store.on_reply(&mut it.ctx, &mut it.network, call, reply)
+                });
             }
             Event::Synced { revision, .. } => self.store.on_sync(&self.ctx, revision),
             Event::WatchSent { event, .. } => self.on_watch(&event),
@@ -421,8 +421,7 @@ impl Cluster {
             Event::Left { index, id } => self.on_node_left(index, id),
             Event::DriverUp(index) => {
                 if self.drivers[index].running.is_none() {
-                    let assignments = Arc::new(self.catalog.assignments());
-                    self.start_driver(index, assignments);
+                    self.start_driver(index);
                 }
             }
             Event::Upgraded {
@@ -435,7 +434,11 @@ impl Cluster {
                 self.network.expire_faults(self.ctx.now);
                 self.resume_streams();
             }
-            Event::ReplicasMoved(groups) => self.finish_moves(&groups),
+            Event::Command {
+                index, id, command, ..
+            } => self.step_driver(index, DriverInput::Command(id, *command)),
+            Event::MemberChanged(index) if self.is_member(index) => self.start_node(index),
+            Event::MemberChanged(index) => self.stop_node(index),
             Event::Heal => self.heal(),
         }
         self.trigger_operations(first_output);
@@ -486,7 +489,10 @@ impl Cluster {
             Event::Driver {
                 index, generation, ..
             }
-            | Event::Tick { index, generation } => {
+            | Event::Tick { index, generation }
+            | Event::Command {
+                index, generation, ..
+            } => {
                 let driver = self.drivers.get(*index);
                 driver.is_some_and(|it| it.running.is_some() && it.generation == *generation)
             }
@@ -570,7 +576,7 @@ impl Cluster {
         self.ctx.started_at
     }
 
-    /// The scenario, with the current store settings.
+    /// The scenario, with the current settings.
     pub fn scenario(&self) -> &Scenario {
         &self.ctx.scenario
     }
@@ -596,7 +602,7 @@ impl Cluster {
 
     /// Which nodes are draining or removed.
     pub fn member_states(&self) -> &MemberStates {
-        &self.member_states
+        self.catalog.members()
     }
 
     /// The groups whose lease a draining node keeps, because no other node can take it.
@@ -621,7 +627,7 @@ impl Cluster {
     }
 
     /// Tables, zones and the replicas of their groups.
-    pub fn catalog(&self) -> &Catalog {
+    pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
@@ -657,7 +663,7 @@ impl Cluster {
 
     /// Number of groups.
     pub fn group_count(&self) -> u64 {
-        self.catalog.group_count()
+        self.catalog.tables().group_count()
     }
 
     /// Number of messages so far.

@@ -1,28 +1,23 @@
 //! Operations of a scenario, most of them faults, the end of all faults, and admin commands.
 
 use std::fmt;
-use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
-use thiserror::Error;
 
-use crate::model::ids::{GroupId, GroupKind, NodeName};
+use crate::catalog::command::{AdminCommand, AdminError, AdminResult, CommandId, RecordChange};
+use crate::model::ids::GroupId;
 use crate::model::row::Row;
 use crate::sim::cluster::Cluster;
-use crate::sim::cluster::catalog::Catalog;
 use crate::sim::cluster::context::{Micros, micros};
 use crate::sim::cluster::event::{ClusterEvent, ClusterOutput, Event};
-use crate::sim::cluster::members::{NodeCommand, NodeCommandError};
 use crate::sim::cluster::network::{FaultKind, LinkFault};
 use crate::sim::cluster::process::{ActiveFaults, CrashTrigger, SimulatedDriver};
 use crate::sim::scenario::{
-    ACTIVE, Action, CrashPoint, MAX_GROUPS, Operation, Process, ProcessSelector, STANDBY,
-    StoreSettings, Trigger,
+    ACTIVE, Action, CrashPoint, Operation, Process, ProcessSelector, STANDBY, Trigger,
 };
 
-use crate::driver::messages::{DriverEvent, Input};
+use crate::driver::messages::DriverEvent;
 use crate::node::replica;
 use crate::records::request::StoreRequest;
 
@@ -188,19 +183,6 @@ impl Cluster {
                     self.drivers[index].blocked_until = end;
                 }
             }
-            Action::CreateTables => {
-                let partitions = self.ctx.scenario.cluster.partitions;
-                let free_groups = MAX_GROUPS.saturating_sub(self.catalog.group_count());
-                let max_tables = free_groups / u64::from(partitions);
-                self.create_tables(max_tables.min(operation.count().into()), partitions);
-            }
-            Action::DropTables => {
-                let groups: Vec<_> = (0..operation.count())
-                    .flat_map(|_| self.catalog.drop_oldest())
-                    .collect();
-                self.on_tables_dropped(&groups);
-            }
-            Action::MoveAssignments => self.move_assignments(operation),
             Action::Resign => {
                 let node = self.select_node(operation);
                 self.resign(node, operation.count() as usize);
@@ -212,14 +194,15 @@ impl Cluster {
                     self.clients.add_hotspot(self.ctx.now, &held, operation);
                 }
             }
-            Action::DrainNode | Action::ResumeNode | Action::AddNode | Action::RemoveNode => {
-                if let (Some(command), Some(name)) =
-                    (operation.action.node_command(), &operation.node)
-                    && let Err(error) = self.change_node(command, name)
-                {
-                    (self.ctx).emit(ClusterEvent::OperationRefused(format!(
-                        "{operation}: {error}"
-                    )));
+            Action::CreateTables
+            | Action::DropTables
+            | Action::MoveAssignments
+            | Action::DrainNode
+            | Action::ResumeNode
+            | Action::AddNode
+            | Action::RemoveNode => {
+                if let Some(change) = self.change_of(operation) {
+                    self.send_operation(operation, change);
                 }
             }
             Action::LongRequests => {
@@ -255,7 +238,7 @@ impl Cluster {
     }
 
     /// Index of the driver that an operation names; otherwise the active one.
-    fn select_driver(&self, operation: &Operation) -> Option<usize> {
+    pub(super) fn select_driver(&self, operation: &Operation) -> Option<usize> {
         if operation.target.is_none() {
             return self.active_or_first_driver();
         }
@@ -380,55 +363,6 @@ impl Cluster {
         }
     }
 
-    /// Creates tables with the next free ids.
-    fn create_tables(&mut self, tables: u64, partitions: u32) {
-        let groups: Vec<_> = (0..tables)
-            .flat_map(|_| self.catalog.create_next(partitions))
-            .collect();
-        self.serving.add(groups.iter().copied(), self.ctx.now);
-        self.ctx.emit(ClusterEvent::TablesCreated(groups.len()));
-        self.publish_assignments(&groups);
-    }
-
-    fn on_tables_dropped(&mut self, groups: &[GroupId]) {
-        if let Some(outage) = self.serving.remove(groups, self.ctx.now) {
-            self.ctx.emit(ClusterEvent::AllServed(outage));
-        }
-        self.ctx.emit(ClusterEvent::TablesDropped(groups.len()));
-        self.publish_assignments(groups);
-    }
-
-    /// Starts to move the replicas of some groups, beginning with a random one.
-    fn move_assignments(&mut self, operation: &Operation) {
-        let all: Vec<GroupId> = self.catalog.groups().collect();
-        let first = self.ctx.rng.random_range(0..all.len().max(1));
-        let count = (operation.count() as usize).min(all.len());
-        let groups: Vec<GroupId> = all.into_iter().cycle().skip(first).take(count).collect();
-        for group in &groups {
-            self.catalog.start_move(*group);
-        }
-        self.publish_assignments(&groups);
-        let moved_at = self.ctx.now + micros(operation.duration());
-        self.ctx.schedule(moved_at, Event::ReplicasMoved(groups));
-    }
-
-    pub(super) fn finish_moves(&mut self, groups: &[GroupId]) {
-        for group in groups {
-            self.catalog.finish_move(*group);
-        }
-        self.publish_assignments(groups);
-    }
-
-    /// Sends the replicas of these groups to all drivers.
-    pub(super) fn publish_assignments(&mut self, groups: &[GroupId]) {
-        let change = |group: &GroupId| {
-            let exists = self.catalog.contains(*group);
-            (*group, exists.then(|| self.catalog.assignment(*group)))
-        };
-        let changes: Vec<_> = groups.iter().map(change).collect();
-        self.stream_to_drivers(None, &Input::Assignments(changes));
-    }
-
     /// Lets a node give up some of the groups that it serves. Half of them name a random replica as the next
     /// holder.
     fn resign(&mut self, index: usize, count: usize) {
@@ -463,7 +397,7 @@ impl Cluster {
         self.start_store();
         self.resume_all();
         self.resume_streams();
-        self.finish_moves(&self.catalog.moving_groups());
+        self.moves_end_at = 0;
         self.heal_nodes();
         self.heal_drivers();
     }
@@ -498,7 +432,6 @@ impl Cluster {
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
         let lost = self.draw_lost(count, 4);
-        let assignments = Arc::new(self.catalog.assignments());
         for index in 0..count {
             let driver = &mut self.drivers[index];
             driver.crash_trigger = None;
@@ -508,7 +441,7 @@ impl Cluster {
                 self.stop_driver(index);
             }
             if lost != Some(index) && self.drivers[index].running.is_none() {
-                self.start_driver(index, assignments.clone());
+                self.start_driver(index);
             }
         }
     }
@@ -538,152 +471,66 @@ fn is_trigger(trigger: Trigger, output: &ClusterOutput) -> bool {
     }
 }
 
-/// A command to a running cluster.
+/// A request of an administrator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum AdminCommand {
-    /// Run an operation once, now.
-    RunOperation(Box<Operation>),
-    /// Create tables with the next free ids.
-    CreateTables {
-        /// Number of tables.
-        tables: u32,
-        /// Number of partitions of each.
-        partitions: u32,
-    },
-    /// Drop the table with this id.
-    DropTable(i32),
-    /// Let the holder give up the lease of a group.
-    ReleaseLease {
-        /// The group.
-        group: GroupId,
-        /// The preferred next holder.
-        candidate: Option<NodeName>,
-    },
-    /// Drain, resume, add or remove a node.
-    Node(NodeCommand, NodeName),
-    /// Store the leases in full now, and use these settings from now on.
-    SetStoreSettings(StoreSettings),
+pub enum AdminRequest {
+    /// A command to the driver.
+    Command(AdminCommand),
+    /// An operation of a simulated cluster, once and now.
+    Operation(Box<Operation>),
 }
 
-impl fmt::Display for AdminCommand {
+impl fmt::Display for AdminRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::RunOperation(operation) => write!(f, "{operation}"),
-            Self::CreateTables { tables, partitions } => {
-                write!(
-                    f,
-                    "create {tables} tables with {partitions} partitions each"
-                )
-            }
-            Self::DropTable(id) => write!(f, "drop table {id}"),
-            Self::ReleaseLease { group, .. } => write!(f, "release the lease of {group}"),
-            Self::Node(command, name) => write!(f, "{command} {name}"),
-            Self::SetStoreSettings(store) => {
-                write!(
-                    f,
-                    "store batches as {}, layout {}",
-                    store.format,
-                    store.layout.name()
-                )
-            }
+            Self::Command(it) => it.fmt(f),
+            Self::Operation(it) => it.fmt(f),
         }
     }
 }
 
-/// Result of an admin command.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum AdminResult {
-    /// The command takes effect asynchronously.
-    Started,
-    /// Tables with these ids were created.
-    Created(RangeInclusive<i32>),
-}
-
-/// Reason why an admin command was rejected. The cluster is unchanged.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum AdminError {
-    /// The command is never valid.
-    #[error("{0}")]
-    Invalid(String),
-    /// A table or group does not exist.
-    #[error("{0}")]
-    NotFound(String),
-    /// The cluster's current state does not allow it.
-    #[error("{0}")]
-    Conflict(String),
-    /// The process or its store does not answer.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
-impl From<NodeCommandError> for AdminError {
-    fn from(error: NodeCommandError) -> Self {
-        match error {
-            NodeCommandError::InvalidName => Self::Invalid(error.to_string()),
-            NodeCommandError::Unknown(_) => Self::NotFound(error.to_string()),
-            NodeCommandError::Conflict(reason) => Self::Conflict(reason),
-        }
-    }
-}
-
-/// Admin commands.
 #[doc(hidden)]
 impl Cluster {
-    /// Executes a command at a time, but not after the next event. Appends the outputs that result at once.
-    ///
-    /// # Errors
-    /// If the command is invalid, or not possible in the current state.
-    pub fn execute_admin_command(
+    /// Executes a request at a time, but not after the next event. Returns the outputs that result at once. One of these or
+    /// of the later ones is its [`ClusterEvent::Answered`].
+    pub fn execute(
         &mut self,
         at: Micros,
-        command: AdminCommand,
-        outputs: &mut Vec<ClusterOutput>,
-    ) -> Result<AdminResult, AdminError> {
+        id: CommandId,
+        request: AdminRequest,
+    ) -> Vec<ClusterOutput> {
         self.advance_to(at.min(self.next_event_time()));
-        let result = self.apply_admin_command(command);
+        if let Err(error) = self.start_request(id, request) {
+            self.on_answer(id, Err(error));
+        }
         self.update_serving();
-
-        outputs.append(&mut self.ctx.outputs);
-        result
+        std::mem::take(&mut self.ctx.outputs)
     }
 
-    fn apply_admin_command(&mut self, command: AdminCommand) -> Result<AdminResult, AdminError> {
-        match command {
-            AdminCommand::RunOperation(operation) => {
+    fn start_request(&mut self, id: CommandId, request: AdminRequest) -> Result<(), AdminError> {
+        match request {
+            AdminRequest::Command(command) => {
+                if let AdminCommand::Change(RecordChange::CreateTables { .. }) = command {
+                    self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
+                }
+                self.send_command(self.active_or_first_driver(), id, command);
+            }
+            AdminRequest::Operation(operation) => {
                 self.check_operation(&operation)?;
-                match (operation.action.node_command(), &operation.node) {
-                    (Some(command), Some(name)) => self.change_node(command, name)?,
-                    _ => self.run_operation(&operation),
-                }
-            }
-            AdminCommand::Node(command, name) => {
-                if !self.ctx.scenario.rules().hands_over_leases {
-                    let reason = format!(
-                        "`{command}` needs --model leasehold: it is not simulated for Ignite"
+                if let Some(change) = self.change_of(&operation) {
+                    self.send_command(
+                        self.select_driver(&operation),
+                        id,
+                        AdminCommand::Change(change),
                     );
-                    return Err(AdminError::Conflict(reason));
+                    self.ctx.emit(ClusterEvent::OperationExecuted(operation));
+                } else {
+                    self.run_operation(&operation);
+                    self.on_answer(id, Ok(AdminResult::Started));
                 }
-                self.change_node(command, &name)?;
             }
-            AdminCommand::CreateTables { tables, partitions } => {
-                self.check_operation(&Operation::new(Duration::ZERO, Action::CreateTables))?;
-                let ids = new_table_ids(&self.catalog, tables, partitions)?;
-                self.create_tables(tables.into(), partitions);
-                return Ok(AdminResult::Created(ids));
-            }
-            AdminCommand::DropTable(id) => {
-                let groups = self.catalog.drop(GroupKind::Table, id);
-                if groups.is_empty() {
-                    return Err(AdminError::NotFound(format!("there is no table {id}")));
-                }
-                self.on_tables_dropped(&groups);
-            }
-            AdminCommand::ReleaseLease { group, candidate } => {
-                self.release_lease(group, candidate)?;
-            }
-            AdminCommand::SetStoreSettings(store) => self.set_store_settings(store)?,
         }
-        Ok(AdminResult::Started)
+        Ok(())
     }
 
     fn check_operation(&self, operation: &Operation) -> Result<(), AdminError> {
@@ -718,74 +565,5 @@ impl Cluster {
             }
             _ => Ok(()),
         }
-    }
-
-    fn release_lease(
-        &mut self,
-        group: GroupId,
-        candidate: Option<NodeName>,
-    ) -> Result<(), AdminError> {
-        if let Some(name) = &candidate {
-            let node = self.nodes.iter().find(|node| node.name == *name);
-            let no_node = || AdminError::Invalid(format!("there is no node `{name}`"));
-            if node.ok_or_else(no_node)?.id().is_none() {
-                return Err(AdminError::Conflict(format!("{name} is down")));
-            }
-        }
-        if !self.catalog.contains(group) {
-            return Err(AdminError::NotFound(format!("there is no {group}")));
-        }
-        if let Some(name) = &candidate
-            && !self.catalog.assignment(group).has_replica_on(name)
-        {
-            return Err(AdminError::Conflict(format!(
-                "{name} has no replica of {group}: name another candidate, or none"
-            )));
-        }
-        let not_served = || AdminError::Conflict(format!("no node serves {group} at the moment"));
-        let holder = self.nodes.iter().enumerate().find_map(|(index, node)| {
-            node.replica(self.ctx.now)
-                .filter(|(replica, physical)| replica.serves(group, *physical))?;
-            Some((index, node.id()?))
-        });
-        let (index, id) = holder.ok_or_else(not_served)?;
-        let inputs = vec![replica::Input::Resign(group, candidate)];
-        self.ctx
-            .schedule(self.ctx.now, Event::Node { index, id, inputs });
-        Ok(())
-    }
-
-    fn set_store_settings(&mut self, store: StoreSettings) -> Result<(), AdminError> {
-        let mut scenario = self.ctx.scenario.clone();
-        scenario.store = store;
-        let valid = scenario.validate();
-        valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
-        self.ctx.scenario.store = store;
-
-        self.stream_to_drivers(None, &Input::SetStorageFormat(store.storage_format()));
-        Ok(())
-    }
-}
-
-/// Checks whether tables can be created. Returns their ids.
-pub(crate) fn new_table_ids(
-    catalog: &Catalog,
-    tables: u32,
-    partitions: u32,
-) -> Result<RangeInclusive<i32>, AdminError> {
-    let invalid = |reason: String| Err(AdminError::Invalid(reason));
-    if tables == 0 || partitions == 0 {
-        return invalid(format!(
-            "tables = {tables}, partitions = {partitions}: both must be at least 1"
-        ));
-    }
-    let groups = catalog.group_count() + u64::from(tables) * u64::from(partitions);
-    let first = catalog.last_table().checked_add(1);
-    let last = first.and_then(|first| first.checked_add_unsigned(tables - 1));
-    match (first, last) {
-        (Some(first), Some(last)) if groups <= MAX_GROUPS => Ok(first..=last),
-        _ => invalid(format!(
-            "the cluster would have {groups} partitions, but a batch holds at most {MAX_GROUPS}"
-        )),
     }
 }

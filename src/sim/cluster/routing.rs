@@ -13,6 +13,7 @@ use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::LeaseGranted;
 use crate::model::tracker::route;
 use crate::node::replica::{self, DelayedInputs};
+use crate::records::request::StoreRequest;
 use crate::records::watch::LeaseEvent;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI};
@@ -36,6 +37,16 @@ impl Cluster {
                     self.ctx.emit(ClusterEvent::Topology(index, topology))
                 }
                 DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
+                DriverOutput::Catalog => {
+                    let is_main = match self.drivers[self.writing_driver].is_active() {
+                        true => index == self.writing_driver,
+                        false => Some(index) == self.active_or_first_driver(),
+                    };
+                    if is_main {
+                        self.adopt_catalog(index);
+                    }
+                }
+                DriverOutput::Answer(id, answer) => self.on_answer(id, answer),
                 DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
                 DriverOutput::Disconnected(node, reason) => {
                     self.ctx.emit(ClusterEvent::Disconnected(node, reason))
@@ -56,16 +67,34 @@ impl Cluster {
         }
     }
 
+    /// Sends a message. That of a poll draws its delay from a generator of its own.
+    pub(super) fn send_with(&mut self, is_poll: bool, send: impl FnOnce(&mut Self)) {
+        if !is_poll {
+            return send(self);
+        }
+        std::mem::swap(&mut self.ctx.rng, &mut self.poll_rng);
+        send(self);
+        std::mem::swap(&mut self.ctx.rng, &mut self.poll_rng);
+    }
+
     fn on_driver_output(&mut self, index: usize, output: Output) {
         match output {
             Output::Store(id, request) => {
-                let driver = &mut self.drivers[index];
-                driver.send_request(&mut self.ctx, &mut self.network, id, request);
+                self.send_with(matches!(request, StoreRequest::ReadRecord), |it| {
+                    it.drivers[index].send_request(&mut it.ctx, &mut it.network, id, request)
+                });
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
             // The node has no connection.
             Output::Prepare(..) => {}
             Output::Event(event) => {
+                if matches!(
+                    event,
+                    DriverEvent::Active { .. } | DriverEvent::BatchStored { .. }
+                ) {
+                    self.writing_driver = index;
+                    self.adopt_catalog(index);
+                }
                 if matches!(event, DriverEvent::Active { .. }) {
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
@@ -138,7 +167,7 @@ impl Cluster {
                 }
                 replica::Output::TakeLeadership(group) => {
                     let name = self.nodes[index].name.clone();
-                    self.catalog.set_leader(group, name);
+                    self.leaders.set(group, name);
                 }
                 other => delayed.add(other),
             }
@@ -240,7 +269,7 @@ impl Cluster {
         let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
         self.check_membership();
-        self.finish_removals();
+        self.finish_moves();
         let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
         let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
             return;
@@ -266,7 +295,7 @@ impl Cluster {
             }
         }
         let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
-        for request in (self.clients).draw_requests(&self.ctx, self.catalog.objects()) {
+        for request in (self.clients).draw_requests(&self.ctx, self.catalog.tables()) {
             let batch = self.store.latest().map(|latest| &latest.update.batch);
             let node = batch.and_then(|batch| route(batch, request.group, time));
             let index = node.and_then(|name| node_index(&self.nodes, name));
@@ -285,12 +314,11 @@ impl Cluster {
 
     /// The leader of a group's consensus; `None` during an election.
     pub(super) fn leader(&mut self, group: GroupId) -> Option<NodeName> {
-        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
         let away_since = |name: &str| match node_index(&self.nodes, name) {
             Some(index) => self.nodes[index].away_since(),
             None => Some(0),
         };
-        let elects_any = self.ctx.scenario.rules().elects_any_replica;
-        (self.catalog).leader(group, self.ctx.now, election, elects_any, away_since)
+        self.leaders
+            .get(&self.ctx, &self.catalog, group, away_since)
     }
 }

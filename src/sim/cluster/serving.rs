@@ -317,7 +317,11 @@ impl ServingState {
             was_served: false,
             last_server: None,
         };
-        (self.unserved).extend(groups.into_iter().map(|group| (group, unserved)));
+        // A restored record can bring back a group whose lease is still valid.
+        let groups = groups
+            .into_iter()
+            .filter(|group| !self.nodes.iter().any(|it| it.serves(*group)));
+        self.unserved.extend(groups.map(|group| (group, unserved)));
     }
 
     /// Removes groups that were dropped. Returns the outage if this has ended it.

@@ -1,73 +1,91 @@
-//! The settings of a driver and of a node that follow from a scenario.
+//! The cluster record and the options of processes that follow from a scenario.
 
-use crate::catalog::storage_policy::RetentionConfig;
+use crate::catalog::Catalog;
+use crate::catalog::members::MemberStates;
+use crate::catalog::record::{ClusterRecord, RecordVersion};
+use crate::catalog::settings::{ClusterSettings, StoredSettings};
 use crate::driver::DriverConfig;
-use crate::driver::ledger::lost::Members;
-use crate::driver::placement::PlacementDriver;
-use crate::exchange::config::ConnectionConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
-use crate::model::timings::Timings;
 use crate::node::NodeConfig;
-use crate::sim::scenario::Scenario;
-
-/// Maximum interval between the heartbeats of a connection, milliseconds.
-const MAX_HEARTBEAT_MS: u64 = 1_000;
+use crate::sim::scenario::{Scenario, keys};
 
 impl Scenario {
-    /// A placement driver without assignments.
-    pub(crate) fn placement_driver(&self) -> PlacementDriver {
-        let retention = RetentionConfig {
-            batches_ms: self.store.retain.as_millis() as u64,
-            sizes_ms: self.store.retain_sizes.as_millis() as u64,
-        };
-        let timings = Timings {
-            takeover_ms: self.takeover_ms(),
-            ..self.timings
-        };
-        let mut driver = PlacementDriver::new(timings, retention, self.store.storage_format());
-        driver.set_rules(self.rules());
-        driver.set_balance_config(self.balance);
-        driver
-    }
-
-    /// The settings of the driver with this index and release, in a cluster with these processes.
-    pub(crate) fn driver_config(
-        &self,
-        index: usize,
-        exchange_version: Version,
-        members: Members,
-    ) -> DriverConfig {
-        let versions = protocol_versions(exchange_version);
-        DriverConfig {
+    /// The settings that all drivers follow.
+    pub(crate) fn cluster_settings(&self) -> ClusterSettings {
+        ClusterSettings {
             timings: self.timings,
-            connections: ConnectionConfig {
-                node_count: self.cluster.nodes.into(),
-                host: host(index),
-                versions: VersionRange {
-                    min: versions.min.max(self.exchange.min_version),
-                    max: versions.max.min(self.exchange.max_version),
-                },
-                batching: self.exchange.batching_config(),
-                max_skew_ms: self.timings.max_skew_ms,
-                lease_interval_ms: self.timings.lease_interval_ms,
-                catch_up_ms: self.failures.catch_up_ms,
-                heartbeat_ms: self.connection_heartbeat_ms(),
-            },
-            detection_ms: self.failures.detection_ms,
-            members: self.rules().waits_for_lost_leases.then_some(members),
+            failures: self.failures,
+            store: self.store,
+            balance: self.balance,
+            model: self.model,
         }
     }
 
-    /// Interval between the heartbeats of a connection, milliseconds.
-    pub(crate) fn connection_heartbeat_ms(&self) -> u64 {
-        (self.failures.detection_ms / 4).clamp(1, MAX_HEARTBEAT_MS)
+    /// Replaces them.
+    pub(crate) fn set_cluster_settings(&mut self, settings: &ClusterSettings) {
+        ClusterSettings {
+            timings: self.timings,
+            failures: self.failures,
+            store: self.store,
+            balance: self.balance,
+            model: self.model,
+        } = *settings;
+    }
+
+    /// The record of a new cluster, without settings.
+    pub(crate) fn new_record(&self) -> ClusterRecord {
+        let mut record = ClusterRecord {
+            seed: self.seed,
+            replicas: self.cluster.replicas,
+            members: MemberStates::new(self.process_names().nodes()),
+            ..ClusterRecord::default()
+        };
+        record.tables.set(&self.cluster.objects());
+        record
+    }
+
+    /// The catalog with which a simulation begins.
+    #[doc(hidden)]
+    pub fn catalog(&self) -> Catalog {
+        let initial = self.initial_state.as_ref().map(|it| &it.catalog);
+        let mut record = initial.map_or_else(|| self.new_record(), |it| it.record().clone());
+        let values = serde_json::json!(self.cluster_settings());
+        let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
+        record.settings = StoredSettings {
+            chosen: chosen.collect(),
+            lowest_max_skew_ms: self.timings.max_skew_ms,
+            ..StoredSettings::default()
+        };
+        record.history = [RecordVersion::default()].into();
+        match initial {
+            Some(initial) => initial.with_record(record),
+            None => Catalog::new(record),
+        }
+    }
+
+    /// The options of the driver with this index and release.
+    pub(crate) fn driver_config(&self, index: usize, exchange_version: Version) -> DriverConfig {
+        DriverConfig {
+            host: host(index),
+            versions: VersionRange {
+                min: self.exchange.min_version,
+                max: exchange_version.min(self.exchange.max_version),
+            },
+            batching: self.exchange.batching_config(),
+            has_other_drivers: self.cluster.drivers > 1,
+            nonce: 100 * index as u16,
+            known_joins: 0,
+        }
     }
 
     /// The settings of the node with this index and release, if it has connections to the drivers.
     pub(crate) fn node_config(&self, index: usize, exchange_version: Version) -> NodeConfig {
         NodeConfig {
             host: host(index),
-            versions: protocol_versions(exchange_version),
+            versions: VersionRange {
+                max: exchange_version,
+                ..SUPPORTED_VERSIONS
+            },
             batching: self.exchange.batching_config(),
             sample_every: self.load.sample_every,
             drivers: self.cluster.drivers as usize,
@@ -78,12 +96,4 @@ impl Scenario {
 /// Host name of a simulated process. Driver and node with the same index share a host.
 fn host(index: usize) -> String {
     format!("host{}", index + 1)
-}
-
-/// The exchange versions of a release whose newest one is `max`.
-fn protocol_versions(max: Version) -> VersionRange {
-    VersionRange {
-        max,
-        ..SUPPORTED_VERSIONS
-    }
 }

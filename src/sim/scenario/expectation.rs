@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::setting::parse_bytes;
 use crate::sim::cluster::queue::micros;
 
 /// An `[[expect]]` table of a scenario file.
@@ -128,15 +129,6 @@ impl Measure {
             Self::Moves | Self::Expiries => Unit::Leases,
         }
     }
-}
-
-/// Parses a size such as `50MB` or `1.5MiB`.
-///
-/// # Errors
-/// If the text is no size.
-pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    parse_size::parse_size(text)
-        .map_err(|_| format!("`{text}` is not a size: write for example 50MB or 1.5MiB"))
 }
 
 #[cfg(test)]

@@ -107,6 +107,36 @@ impl<'a> Incident<'a> {
         self.add(CreateTables, 2 * down, BEGIN);
     }
 
+    /// Two drivers get commands at once, while one gets no replies. The store loses the record before the last ones.
+    pub fn racing_commands(&mut self) {
+        let (cut, down) = (self.time(20..=60), self.time(1..=2));
+        let lost_at = self.time(0..=150);
+        self.link(Action::Drop, ["store", STANDBY], BEGIN, cut)
+            .percent = Some(50);
+        for at in [BEGIN, cut / 4, lost_at + self.time(0..=60)] {
+            for target in [STANDBY, ACTIVE] {
+                let action = self.one_of(&[
+                    CreateTables,
+                    CreateTables,
+                    CreateTables,
+                    Action::DropTables,
+                    DrainNode,
+                    Action::ResumeNode,
+                    RemoveNode,
+                    Action::AddNode,
+                ]);
+                let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
+                let command = self.add(action, at, BEGIN);
+                (command.target, command.node) =
+                    (Some(target.to_owned()), action.node_command().map(|_| node));
+            }
+        }
+        match self.one_of(&[RestoreStore, RestoreStore, DeleteKeys]) {
+            RestoreStore => self.add(RestoreStore, lost_at, down).age = Some(lost_at + down),
+            action => self.add(action, lost_at, down).prefix = Some("cluster/".to_owned()),
+        }
+    }
+
     /// Other writes overtake several batches, and acknowledgements are lost.
     fn contended_writes(&mut self) {
         let mut at = BEGIN;

@@ -1,25 +1,19 @@
 //! [`InitialState`]: the tables, replicas and leases of an existing cluster, from which a simulation continues.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::NodeId;
+use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::LeaseId;
-use crate::model::topology::Assignments;
-use crate::sim::cluster::catalog::Objects;
 
 /// The state of an existing cluster. All its nodes are up.
 #[derive(Clone, PartialEq, Debug)]
 pub struct InitialState {
-    /// Ids of the nodes, in the order of their names in the scenario.
-    pub node_ids: Vec<NodeId>,
-    /// Tables and zones.
-    pub objects: Objects,
-    /// Id of the last table that was created.
-    pub last_table: i32,
-    /// Replicas of the groups. A group that is missing here gets replicas that include its leaseholder.
-    pub assignments: Arc<Assignments>,
+    /// Tables, members and replicas. The settings are those of the scenario.
+    pub catalog: Arc<Catalog>,
     /// The leases.
     pub leases: LeaseBatch,
     /// Time of this state on the cluster's clocks.
@@ -55,4 +49,22 @@ impl InitialState {
             rows.collect(),
         )
     }
+}
+
+/// The id under which each holder has got its newest lease.
+pub(crate) fn holder_ids(leases: &LeaseBatch) -> BTreeMap<&NodeName, NodeId> {
+    let mut newest = BTreeMap::new();
+    for row in leases.rows() {
+        let start = newest.entry(row.holder()).or_insert(row.start());
+        *start = row.start().max(*start);
+    }
+    let mut holders: Vec<_> = newest
+        .into_iter()
+        .map(|(holder, start)| (start, leases.dictionary().node(holder)))
+        .collect();
+    holders.sort_unstable();
+    holders
+        .into_iter()
+        .map(|(_, (id, name))| (name, id))
+        .collect()
 }

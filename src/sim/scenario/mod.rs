@@ -18,118 +18,105 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::catalog::balance::{BalanceConfig, BalancePolicy};
 use crate::catalog::rules::{Model, Rules, StoreMajority};
-use crate::model::duration::millis_text;
+use crate::catalog::settings::{BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings};
+use crate::catalog::tables::Objects;
+use crate::model::duration::optional_text;
 use crate::model::ids::NodeName;
+use crate::model::setting::{Key, check_ranges, settings};
 use crate::model::timings::Timings;
-use crate::sim::cluster::catalog::Objects;
-use crate::sim::scenario::operation::MAX_PPM;
-use crate::sim::scenario::settings::{check_range, check_time};
 
-pub use crate::sim::scenario::expectation::{Expectation, Limit, Measure, Unit, parse_bytes};
+pub use crate::sim::scenario::expectation::{Expectation, Limit, Measure, Unit};
 pub use crate::sim::scenario::initial_state::InitialState;
+pub(crate) use crate::sim::scenario::initial_state::holder_ids;
 pub use crate::sim::scenario::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
 pub(crate) use crate::sim::scenario::process::{ACTIVE, STANDBY};
 pub use crate::sim::scenario::process::{Process, ProcessNames, ProcessSelector};
 pub use crate::sim::scenario::settings::{
-    Clocks, ClusterShape, Exchange, Failures, Layout, Load, MAX_GROUPS, NetworkSettings,
-    ScenarioError, StoreSettings, nearest_name,
+    Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError, nearest_name,
 };
 pub(crate) use crate::sim::scenario::settings::{TableError, from_table};
 
 /// Shortest detection time of a driver process, milliseconds.
 const MIN_PROCESS_DETECTION_MS: u64 = 100;
 
-/// Maximum offset of a clock, milliseconds: one hour.
-const MAX_CLOCK_BOUND_MS: u64 = 3_600_000;
-
-/// A scenario.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Scenario {
-    /// Purpose of the scenario, in one line.
-    pub description: String,
-    /// Length of the run in cluster time. By default it does not end.
-    #[serde(
-        with = "settings::optional_duration",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub duration: Option<Duration>,
-    /// Whose placement driver is simulated.
-    pub model: Model,
-    /// Seed of all random draws.
-    pub seed: u64,
-    /// Time at which all faults end. The cluster must then recover within a bound.
-    #[serde(
-        with = "settings::optional_duration",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub heal: Option<Duration>,
-    /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub crash_at_heal: bool,
-    /// Names of the first nodes. The others are numbered.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub node_names: Vec<NodeName>,
-    /// Size of the cluster.
-    pub cluster: ClusterShape,
-    /// Timings of the protocol.
-    pub timings: Timings,
-    /// How batches are stored, and for how long.
-    pub store: StoreSettings,
-    /// Delays of messages and of store requests.
-    pub network: NetworkSettings,
-    /// Packets between drivers and nodes.
-    pub exchange: Exchange,
-    /// Requests of clients.
-    pub load: Load,
-    /// Balancing of leases.
-    pub balance: BalanceConfig,
-    /// Clocks of nodes and drivers.
-    pub clocks: Clocks,
-    /// Times that follow a failure.
-    pub failures: Failures,
-    /// Faults and settings that each seed draws for itself.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub swarm: Option<Swarm>,
-    /// What happens.
-    #[serde(rename = "operation", skip_serializing_if = "Vec::is_empty")]
-    pub operations: Vec<Operation>,
-    /// What the measured values of a simulation must fulfil.
-    #[serde(rename = "expect", skip_serializing_if = "Vec::is_empty")]
-    pub expectations: Vec<Expectation>,
-    /// The tables and leases that a simulation begins with. By default the cluster is new.
-    #[serde(skip)]
-    pub initial_state: Option<Arc<InitialState>>,
+/// All settings, in the order of a written file.
+pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
+    [
+        Scenario::KEYS,
+        ClusterShape::KEYS,
+        Timings::KEYS,
+        Failures::KEYS,
+        StoreSettings::KEYS,
+        NetworkSettings::KEYS,
+        Clocks::KEYS,
+        Exchange::KEYS,
+        Load::KEYS,
+        BalanceConfig::KEYS,
+        Swarm::KEYS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
-impl Default for Scenario {
-    fn default() -> Self {
-        Self {
-            description: String::new(),
-            duration: None,
-            model: Model::default(),
-            seed: 1,
-            heal: None,
-            crash_at_heal: false,
-            cluster: ClusterShape::default(),
-            timings: Timings::default(),
-            store: StoreSettings::default(),
-            network: NetworkSettings::default(),
-            exchange: Exchange::default(),
-            load: Load::default(),
-            balance: BalanceConfig::default(),
-            clocks: Clocks::default(),
-            failures: Failures::default(),
-            swarm: None,
-            operations: Vec::new(),
-            node_names: Vec::new(),
-            expectations: Vec::new(),
-            initial_state: None,
-        }
+/// The setting with this name.
+pub fn key_named(name: &str) -> Option<&'static Key> {
+    keys().find(|key| key.name == name)
+}
+
+settings! {
+    /// A scenario.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Scenario in "" {
+        /// Purpose of the scenario, in one line.
+        description: String = String::new() => key("description", Plain, Process);
+        /// Length of the run in cluster time. By default it does not end.
+        #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
+        duration: Option<Duration> = None => key("duration", Time, World);
+        /// Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows
+        /// ignite-3,leasehold side by side.
+        model: Model = Model::default() => key("model", Plain, Cluster).flag("MODEL", SIMULATED);
+        /// Seed of the random numbers.
+        seed: u64 = 1 => key("seed", Number, World).flag("SEED", RUN);
+        /// Time at which all faults end. The cluster must then recover within a bound.
+        #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
+        heal: Option<Duration> = None => key("heal", Time, Workload);
+        /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        crash_at_heal: bool = false => key("crash-at-heal", Plain, World);
+        /// Names of the first nodes. The others are numbered.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        node_names: Vec<NodeName> = Vec::new() => key("node-names", Plain, World);
+        /// Size of the cluster.
+        cluster: ClusterShape = ClusterShape::default();
+        /// Timings of the protocol.
+        timings: Timings = Timings::default();
+        /// How batches are stored, and for how long.
+        store: StoreSettings = StoreSettings::default();
+        /// Delays of messages and of store requests.
+        network: NetworkSettings = NetworkSettings::default();
+        /// Packets between drivers and nodes.
+        exchange: Exchange = Exchange::default();
+        /// Requests of clients.
+        load: Load = Load::default();
+        /// Balancing of leases.
+        balance: BalanceConfig = BalanceConfig::default();
+        /// Clocks of nodes and drivers.
+        clocks: Clocks = Clocks::default();
+        /// Times that follow a failure.
+        failures: Failures = Failures::default();
+        /// Faults and settings that each seed draws for itself.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        swarm: Option<Swarm> = None;
+        /// What happens.
+        #[serde(rename = "operation", skip_serializing_if = "Vec::is_empty")]
+        operations: Vec<Operation> = Vec::new() => key("operation", Plain, Workload).fields(&["operation"]);
+        /// What the measured values of a simulation must fulfil.
+        #[serde(rename = "expect", skip_serializing_if = "Vec::is_empty")]
+        expectations: Vec<Expectation> = Vec::new() => key("expect", Plain, Check).fields(&["expect"]);
+        /// The tables and leases that a simulation begins with. By default the cluster is new.
+        #[serde(skip)]
+        initial_state: Option<Arc<InitialState>> = None;
     }
 }
 
@@ -178,7 +165,7 @@ impl Scenario {
     /// The number of partitions of each table and zone at the start.
     pub fn objects(&self) -> Objects {
         match &self.initial_state {
-            Some(state) => state.objects.clone(),
+            Some(state) => state.catalog.tables().iter().collect(),
             None => self.cluster.objects(),
         }
     }
@@ -233,19 +220,19 @@ impl Scenario {
         until_expiration_us.saturating_sub_unsigned(early_ms.saturating_mul(1_000))
     }
 
-    /// Checks the timings of the protocol and the times that follow a failure.
-    pub(crate) fn validate_timings(&self) -> Result<(), ScenarioError> {
-        let timings = self.timings.validate_with(self.rules().restricts_timings);
-        timings.map_err(|error| ScenarioError(error.to_string()))?;
-        self.failures.validate()
+    /// Checks the settings that the drivers share.
+    pub(crate) fn validate_cluster_settings(&self) -> Result<(), ScenarioError> {
+        self.cluster_settings()
+            .validate(self.cluster.zones as usize)
+            .map_err(ScenarioError)
     }
 
     /// Checks ranges, and settings that depend on each other.
     pub fn validate(&self) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError(reason));
+        check_ranges(keys(), self).map_err(ScenarioError)?;
         self.cluster.validate()?;
-        self.store.validate(&self.cluster)?;
-        self.validate_timings()?;
+        self.validate_cluster_settings()?;
 
         self.network.validate()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
@@ -260,26 +247,7 @@ impl Scenario {
                 humantime::format_duration(duration)
             ));
         }
-        let bound_ms = self.clock_bound_ms();
-        check_time(
-            "clock-skew",
-            self.clocks.max_offset_ms,
-            0..=MAX_CLOCK_BOUND_MS,
-            millis_text,
-        )?;
-        check_time("clock-bound", bound_ms, 0..=MAX_CLOCK_BOUND_MS, millis_text)?;
-        check_range(
-            "clock-drift",
-            self.clocks.drift_ppm,
-            0..=MAX_PPM.unsigned_abs(),
-        )?;
         self.exchange.validate()?;
-        self.load.validate()?;
-        let balance = self.balance.validate();
-        balance.map_err(|reason| ScenarioError(format!("balance: {reason}")))?;
-        if self.balance.by == BalancePolicy::Count && !self.rules().hands_over_leases {
-            return invalid("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
-        }
         if let Some(swarm) = &self.swarm {
             swarm.validate(self.heal)?;
         }
@@ -292,10 +260,12 @@ impl Scenario {
             }
         }
         let (mut ids, mut seen) = (
-            self.initial_state.iter().flat_map(|state| &state.node_ids),
+            self.initial_state
+                .iter()
+                .flat_map(|state| holder_ids(&state.leases).into_values()),
             BTreeSet::new(),
         );
-        if let Some(id) = ids.find(|id| !seen.insert(**id)) {
+        if let Some(id) = ids.find(|id| !seen.insert(*id)) {
             return invalid(format!("several nodes have the id {id}"));
         }
         for (expectation, number) in self.expectations.iter().zip(1..) {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::command::NodeCommand;
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
-use crate::model::duration::millis_text;
-use crate::sim::cluster::members::NodeCommand;
+use crate::model::duration::{millis_text, optional_text, text};
+use crate::model::setting::settings;
 use crate::sim::scenario::process::{Process, ProcessNames, ProcessSelector};
 use crate::sim::scenario::settings::{
     self, ScenarioError, TableError, check_range, check_time, from_table,
@@ -35,12 +36,12 @@ pub(super) const MAX_PPM: i64 = 100_000;
 #[serde(deny_unknown_fields)]
 pub struct Operation {
     /// Cluster time since the start.
-    #[serde(with = "settings::duration")]
+    #[serde(with = "text")]
     pub at: Duration,
     /// Period of a repeated operation.
     #[serde(
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub every: Option<Duration>,
@@ -50,7 +51,7 @@ pub struct Operation {
     /// Time from that event until the operation.
     #[serde(
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub after: Option<Duration>,
@@ -73,21 +74,21 @@ pub struct Operation {
     #[serde(
         rename = "for",
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub duration: Option<Duration>,
     /// Downtime of a process.
     #[serde(
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub down: Option<Duration>,
     /// Added delay.
     #[serde(
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub delay: Option<Duration>,
@@ -117,7 +118,7 @@ pub struct Operation {
     /// Age of a backup.
     #[serde(
         default,
-        with = "settings::optional_duration",
+        with = "optional_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub age: Option<Duration>,
@@ -245,8 +246,8 @@ impl Operation {
             let max = humantime::format_duration(MAX_DELAY);
             return invalid(format!("`delay` is at most {max}"));
         }
-        if !self.prefix().starts_with("lease/") {
-            return invalid("`prefix` must begin with lease/".to_owned());
+        if !self.prefix().starts_with("lease/") && self.prefix() != "cluster/" {
+            return invalid("`prefix` must be cluster/, or begin with lease/".to_owned());
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
         check_range("operation.percent", self.percent(), 1..=100)?;
@@ -279,7 +280,9 @@ impl Operation {
         let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
         let needed = match select(&self.target)? {
             ProcessSelector::One(Process::Driver(_)) => return Ok(()),
-            _ if self.action.targets_driver() && self.target.is_some() => {
+            _ if (self.action.targets_driver() || self.action.is_command())
+                && self.target.is_some() =>
+            {
                 "one driver: write driver1, or no target for the active one"
             }
             ProcessSelector::One(Process::Store) => "nodes or drivers as its target",
@@ -372,11 +375,6 @@ impl FromStr for Operation {
                     return Err(ScenarioError(reason.to_owned()));
                 }
             };
-            if name == "step_ms" {
-                return Err(ScenarioError(format!(
-                    "`step_ms` was replaced: write `step {value}ms`"
-                )));
-            }
             let number = value.parse::<i64>().ok();
             let number = number.filter(|_| ["count", "percent", "ppm", "version"].contains(&name));
             let value = number.map_or(value.into(), Into::into);
@@ -568,9 +566,9 @@ actions! {
     /// A driver is paused.
     PauseDriver "pause-driver" ["target", "for"],
     /// Tables are created.
-    CreateTables "create-tables" ["count"],
+    CreateTables "create-tables" ["count", "target"],
     /// The oldest tables are dropped.
-    DropTables "drop-tables" ["count"],
+    DropTables "drop-tables" ["count", "target"],
     /// The replicas of `count` groups move to other nodes. The move takes `for`.
     MoveAssignments "move-assignments" ["count", "for"],
     /// A node gives up `count` of the groups that it serves.
@@ -588,13 +586,13 @@ actions! {
     /// The keys with a prefix are deleted from the store.
     DeleteKeys "delete-keys" ["prefix"],
     /// The leases of a node move to other nodes, and it gets no new ones.
-    DrainNode "drain-node" ["node"],
+    DrainNode "drain-node" ["node", "target"],
     /// A node that is draining gets leases again.
-    ResumeNode "resume-node" ["node"],
+    ResumeNode "resume-node" ["node", "target"],
     /// A new node starts, and gets replicas.
-    AddNode "add-node" ["node"],
+    AddNode "add-node" ["node", "target"],
     /// The replicas and leases of a node move to other nodes. Then it stops for good.
-    RemoveNode "remove-node" ["node"],
+    RemoveNode "remove-node" ["node", "target"],
     /// A node begins a request to each group that it serves, which takes `for`.
     LongRequests "long-requests" ["node", "for"],
     /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock does not.
@@ -628,6 +626,11 @@ impl Action {
             self,
             Self::CrashDriver | Self::RestartDriver | Self::PauseDriver | Self::BlockBatches
         )
+    }
+
+    /// Whether the action is a command to one driver.
+    pub const fn is_command(self) -> bool {
+        matches!(self, Self::CreateTables | Self::DropTables) || self.node_command().is_some()
     }
 
     /// Whether the action is a fault. Otherwise it is a change that an operator could make.
@@ -664,45 +667,31 @@ impl fmt::Display for Action {
     }
 }
 
-/// Faults and settings that each seed draws for itself.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Swarm {
-    /// Earliest start of a fault.
-    #[serde(with = "settings::duration")]
-    pub from: Duration,
-    /// Latest start of a fault.
-    #[serde(with = "settings::duration")]
-    pub until: Duration,
-    /// Maximum number of faults of one kind.
-    pub max_per_kind: u32,
-    /// Whether each seed has one operation only, of any kind.
-    pub single: bool,
-    /// Kinds that are never drawn.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub without: Vec<Action>,
-    /// Kinds that every seed has.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub always: Vec<Action>,
-    /// Whether delays, clocks, layout, format and replicas are drawn, too.
-    pub settings: bool,
-    /// Names of the settings that keep the scenario's value nevertheless.
-    #[serde(skip)]
-    pub fixed: Vec<&'static str>,
-}
-
-impl Default for Swarm {
-    fn default() -> Self {
-        Self {
-            from: Duration::from_secs(20),
-            until: Duration::from_secs(9 * 60),
-            max_per_kind: 4,
-            single: false,
-            without: Vec::new(),
-            always: Vec::new(),
-            settings: true,
-            fixed: Vec::new(),
-        }
+settings! {
+    /// Faults and settings that each seed draws for itself.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Swarm in "swarm" {
+        /// Earliest start of a fault.
+        #[serde(with = "text")]
+        from: Duration = Duration::from_secs(20) => key("swarm-from", Time, Check);
+        /// Latest start of a fault.
+        #[serde(with = "text")]
+        until: Duration = Duration::from_secs(9 * 60) => key("swarm-until", Time, Check);
+        /// Maximum number of faults of one kind.
+        max_per_kind: u32 = 4 => key("swarm-max-per-kind", Number, Check).range(1, 1_000);
+        /// Whether each seed has one operation only, of any kind.
+        single: bool = false => key("swarm-single", Plain, Check);
+        /// Kinds that are never drawn.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        without: Vec<Action> = Vec::new() => key("swarm-without", Plain, Check);
+        /// Kinds that every seed has.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        always: Vec<Action> = Vec::new() => key("swarm-always", Plain, Check);
+        /// Whether delays, clocks, layout, format and replicas are drawn, too.
+        settings: bool = true => key("swarm-settings", Plain, Check);
+        /// Names of the settings that keep the scenario's value nevertheless.
+        #[serde(skip)]
+        fixed: Vec<&'static str> = Vec::new();
     }
 }
 
@@ -719,6 +708,6 @@ impl Swarm {
         if let Some(action) = always.find(|action| self.without.contains(action)) {
             return invalid(&format!("`{action}` is in `always` and in `without`"));
         }
-        check_range("swarm.max_per_kind", self.max_per_kind, 1..=1000)
+        Ok(())
     }
 }

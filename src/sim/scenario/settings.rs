@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
@@ -12,38 +11,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use crate::catalog::storage_policy::StorageFormat;
-use crate::codec::Format;
+use crate::catalog::tables::{MAX_GROUPS, Objects};
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version};
-use crate::model::duration::{micros_text, millis_text, parse_duration, parse_millis};
+use crate::model::duration::{micros_text, parse_millis};
 use crate::model::ids::GroupKind;
-use crate::sim::cluster::catalog::Objects;
-
-/// Maximum number of groups: the limit of the readers of batches.
-pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
-
-/// Maximum number of batches from one snapshot to the next. One transaction deletes them.
-const MAX_SNAPSHOT_EVERY: u32 = 1_024;
+use crate::model::setting::settings;
 
 /// Maximum delay of a message or of a store request, microseconds.
 pub const MAX_DELAY_US: u64 = 15_000_000;
-
-/// Maximum time-out of a store request, milliseconds.
-const MAX_TIMEOUT_MS: u64 = 600_000;
-
-/// Maximum of each time that follows a failure, milliseconds.
-const MAX_FAILURE_MS: u64 = 600_000;
-
-/// Maximum number of client requests per second.
-const MAX_REQUESTS: u32 = 1_000_000;
-
-/// Maximum number of keys of a table.
-const MAX_KEYS: u64 = 1_000_000_000_000;
-
-/// Maximum Zipf exponent. With it, one key gets more than half of all requests.
-const MAX_SKEW: f64 = 4.0;
 
 /// Reason why a scenario is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -130,40 +107,27 @@ pub(super) fn check_time(
     )))
 }
 
-/// Size of the cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ClusterShape {
-    /// Number of tables at the start. Their ids begin at 1.
-    pub tables: u32,
-    /// Number of partitions of each table.
-    pub partitions: u32,
-    /// Number of distribution zones at the start. Their ids begin at 1.
-    pub zones: u32,
-    /// Number of partitions of each zone.
-    pub zone_partitions: u32,
-    /// Number of nodes. By default they are named node1, node2, …
-    pub nodes: u32,
-    /// Number of replicas of each partition; at most the number of nodes.
-    pub replicas: u32,
-    /// Number of placement drivers. One is active, the others are standbys.
-    pub drivers: u32,
-    /// Newest exchange version of all nodes and drivers at the start.
-    pub exchange_version: Version,
-}
-
-impl Default for ClusterShape {
-    fn default() -> Self {
-        Self {
-            tables: 1000,
-            partitions: 25,
-            zones: 0,
-            zone_partitions: 25,
-            nodes: 3,
-            replicas: 3,
-            drivers: 1,
-            exchange_version: SUPPORTED_VERSIONS.max,
-        }
+settings! {
+    /// Size of the cluster.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct ClusterShape in "cluster" {
+        /// Number of tables.
+        tables: u32 = 1000 => key("tables", Number, Shape).range(0, 10_000_000).flag("N", COMMANDS);
+        /// Partitions per table.
+        partitions: u32 = 25 => key("partitions", Number, Shape).range(1, 1_000_000).flag("N", COMMANDS);
+        /// Number of zones. With ignite-3, --tables then counts only tables with leases of their own, by default none.
+        zones: u32 = 0 => key("zones", Number, Shape).range(0, 10_000_000).flag("N", COMMANDS);
+        /// Partitions per zone.
+        zone_partitions: u32 = 25 => key("zone-partitions", Number, Shape).range(1, 1_000_000).flag("N", COMMANDS);
+        /// Number of nodes. For `driver` the minimum: more can join, and while fewer are connected, new leases wait 6 s
+        /// after a takeover.
+        nodes: u32 = 3 => key("nodes", Number, Shape).range(1, 1_000).flag("N", COMMANDS);
+        /// Replicas per partition. At most the number of nodes.
+        replicas: u32 = 3 => key("replicas", Number, Shape).range(1, 1_000).flag("N", COMMANDS);
+        /// Number of placement drivers. One is active, the others are on standby.
+        drivers: u32 = 1 => key("drivers", Number, StoredWorld).range(1, 100).flag("N", SIMULATED);
+        /// Newest exchange version of all nodes and drivers at the start.
+        exchange_version: Version = SUPPORTED_VERSIONS.max => key("exchange-version", Number, World);
     }
 }
 
@@ -177,18 +141,6 @@ impl ClusterShape {
     }
 
     pub(super) fn validate(&self) -> Result<(), ScenarioError> {
-        check_range("nodes", self.nodes, 1..=1_000)?;
-        check_range("replicas", self.replicas, 1..=1_000)?;
-        check_range("drivers", self.drivers, 1..=100)?;
-        check_range(
-            "exchange-version",
-            self.exchange_version,
-            0..=SUPPORTED_VERSIONS.max,
-        )?;
-        check_range("tables", self.tables, 0..=10_000_000)?;
-        check_range("partitions", self.partitions, 1..=1_000_000)?;
-        check_range("zones", self.zones, 0..=10_000_000)?;
-        check_range("zone_partitions", self.zone_partitions, 1..=1_000_000)?;
         let groups = u64::from(self.tables) * u64::from(self.partitions)
             + u64::from(self.zones) * u64::from(self.zone_partitions);
         if groups > MAX_GROUPS {
@@ -206,136 +158,31 @@ impl ClusterShape {
     }
 }
 
-/// How batches are stored, and for how long.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct StoreSettings {
-    /// Format of new batches.
-    #[serde(with = "format")]
-    pub format: Format,
-    /// Whether batches are stored as deltas.
-    pub layout: Layout,
-    /// With the layout `delta`: one of this many batches is a full snapshot.
-    pub snapshot_every: u32,
-    /// How long replaced batches are kept, in cluster time.
-    #[serde(with = "duration")]
-    pub retain: Duration,
-    /// How long size rows are kept before they are merged, in cluster time. At least as long as their batches.
-    #[serde(with = "duration")]
-    pub retain_sizes: Duration,
-}
-
-impl Default for StoreSettings {
-    fn default() -> Self {
-        let StorageFormat {
-            format,
-            snapshot_every,
-        } = StorageFormat::default();
-        Self {
-            format,
-            layout: Layout::Delta,
-            snapshot_every,
-            retain: Duration::from_secs(10 * 60),
-            retain_sizes: Duration::from_secs(24 * 60 * 60),
-        }
-    }
-}
-
-impl StoreSettings {
-    /// The storage format that drivers use if all readers support it.
-    pub fn storage_format(&self) -> StorageFormat {
-        StorageFormat {
-            format: self.format,
-            snapshot_every: self.batches_per_snapshot(),
-        }
-    }
-
-    /// Number of batches from one snapshot to the next; 1 if every batch is stored in full.
-    pub fn batches_per_snapshot(&self) -> u32 {
-        match self.layout {
-            Layout::Full => 1,
-            Layout::Delta => self.snapshot_every,
-        }
-    }
-
-    pub(super) fn validate(&self, shape: &ClusterShape) -> Result<(), ScenarioError> {
-        if !(2..=MAX_SNAPSHOT_EVERY).contains(&self.snapshot_every) {
-            return Err(ScenarioError(format!(
-                "snapshot-every = {} is outside 2..={MAX_SNAPSHOT_EVERY}: to store every batch in full, \
-                 choose the layout `full`",
-                self.snapshot_every
-            )));
-        }
-        if shape.zones > 0 && has_tables_only(self.format) {
-            return Err(ScenarioError(format!(
-                "zones = {}, but {} carries tables only: use columnar or compact-v2",
-                shape.zones, self.format
-            )));
-        }
-        Ok(())
-    }
-}
-
-/// Whether a format can't store the leases of zones.
-pub(super) fn has_tables_only(format: Format) -> bool {
-    matches!(format, Format::Naive | Format::CompactV1TablesOnly)
-}
-
-/// Whether batches are stored as deltas.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum Layout {
-    /// Each batch is stored in full.
-    Full,
-    /// Snapshots, with deltas between them.
-    Delta,
-}
-
-impl Layout {
-    /// All layouts.
-    pub const ALL: [Self; 2] = [Self::Full, Self::Delta];
-
-    /// Name in settings and reports.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Full => "full",
-            Self::Delta => "delta",
-        }
-    }
-}
-
-/// Delays of messages and of store requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct NetworkSettings {
-    /// Minimum delay of a message, microseconds.
-    pub min_us: u64,
-    /// Maximum delay of a message, microseconds. Delays are uniformly distributed.
-    pub max_us: u64,
-    /// Time that a simulated store needs for a request, microseconds. The median if the time varies.
-    pub store_us: u64,
-    /// The 99th percentile of this time. By default `store_us`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub store_p99_us: Option<u64>,
-    /// The maximum of this time. By default `store_p99_us`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub store_max_us: Option<u64>,
-    /// Time-out of a store request, milliseconds. After it the outcome is unknown, but a late reply still
-    /// counts.
-    pub timeout_ms: u64,
-}
-
-impl Default for NetworkSettings {
-    fn default() -> Self {
-        Self {
-            min_us: 200,
-            max_us: 2_000,
-            store_us: 1_000,
-            store_p99_us: None,
-            store_max_us: None,
-            timeout_ms: 1_000,
-        }
+settings! {
+    /// Delays of messages and of store requests.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct NetworkSettings in "network" {
+        /// Delay of a message, one way, or a range.
+        ///
+        /// Minimum delay of a message, microseconds.
+        min_us: u64 = 200
+            => key("network-delay", Range, World).fields(&["min_us", "max_us"]).flag("DURATION", SIMULATIONS);
+        /// Maximum delay of a message, microseconds. Delays are uniformly distributed.
+        max_us: u64 = 2_000;
+        /// Time of a write: 20ms, or p50=5ms,p99=200ms,max=1s, or a file from `store-bench --json`.
+        ///
+        /// Time that a simulated store needs for a request, microseconds. The median if the time varies.
+        store_us: u64 = 1_000
+            => key("store-latency", Percentiles, World).fields(&["store_us", "store_p99_us", "store_max_us"]).flag("LATENCY", SIMULATIONS);
+        /// The 99th percentile of this time. By default `store_us`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        store_p99_us: Option<u64> = None;
+        /// The maximum of this time. By default `store_p99_us`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        store_max_us: Option<u64> = None;
+        /// Time-out of a store request, milliseconds. After it the outcome is unknown, but a late reply still
+        /// counts.
+        timeout_ms: u64 = 1_000 => key("store-timeout", Millis, World).range(1, 600_000);
     }
 }
 
@@ -376,48 +223,29 @@ impl NetworkSettings {
         check("the minimum of network-delay", self.min_us, 0..=self.max_us)?;
         let (p99, max) = (self.store_p99_us(), self.store_max_us());
         check("store-latency", max, 0..=MAX_DELAY_US)?;
-        check("p99 of store-latency", p99, self.store_us..=max)?;
-        check_time(
-            "store-timeout",
-            self.timeout_ms,
-            1..=MAX_TIMEOUT_MS,
-            millis_text,
-        )
+        check("p99 of store-latency", p99, self.store_us..=max)
     }
 }
 
-/// Packets between drivers and nodes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Exchange {
-    /// Compression of packets to other hosts.
-    pub compression: CompressionLevel,
-    /// A packet is sent when this number of rows is pending; −1 leaves it to the writer.
-    pub min_rows: i64,
-    /// A packet is sent when this number of bytes is pending; −1 leaves it to the writer.
-    pub min_bytes: i64,
-    /// Pending rows are sent after this time at the latest, milliseconds.
-    pub flush_ms: u64,
-    /// Maximum number of bytes in flight to one node.
-    pub queue_bytes: u64,
-    /// Oldest packet version that drivers support.
-    pub min_version: Version,
-    /// Newest packet version that drivers support.
-    pub max_version: Version,
-}
-
-impl Default for Exchange {
-    fn default() -> Self {
-        let batching = BatchingConfig::default();
-        Self {
-            compression: batching.compression,
-            min_rows: batching.min_rows,
-            min_bytes: batching.min_bytes,
-            flush_ms: batching.flush_ms,
-            queue_bytes: batching.queue_bytes,
-            min_version: SUPPORTED_VERSIONS.min,
-            max_version: SUPPORTED_VERSIONS.max,
-        }
+settings! {
+    /// Packets between drivers and nodes.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Exchange in "exchange" {
+        /// Compression of packets to other hosts.
+        compression: CompressionLevel = BatchingConfig::default().compression
+            => key("exchange-compression", Plain, Process);
+        /// A packet is sent when this number of rows is pending; −1 leaves it to the writer.
+        min_rows: i64 = BatchingConfig::default().min_rows => key("exchange-min-rows", Number, Process);
+        /// A packet is sent when this number of bytes is pending; −1 leaves it to the writer.
+        min_bytes: i64 = BatchingConfig::default().min_bytes => key("exchange-min-bytes", Size, Process);
+        /// Pending rows are sent after this time at the latest, milliseconds.
+        flush_ms: u64 = BatchingConfig::default().flush_ms => key("exchange-flush", Millis, Process);
+        /// Maximum number of bytes in flight to one node.
+        queue_bytes: u64 = BatchingConfig::default().queue_bytes => key("exchange-queue", Size, Process);
+        /// Oldest packet version that drivers support.
+        min_version: Version = SUPPORTED_VERSIONS.min => key("exchange-min-version", Number, Process);
+        /// Newest packet version that drivers support.
+        max_version: Version = SUPPORTED_VERSIONS.max => key("exchange-max-version", Number, Process);
     }
 }
 
@@ -446,116 +274,33 @@ impl Exchange {
     }
 }
 
-/// Requests of simulated clients. Each table's keys are divided into ranges, one for each partition.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Load {
-    /// Number of requests per second of cluster time, over all tables. With 0 there are no clients.
-    pub requests: u32,
-    /// Number of keys of each table.
-    pub keys: u64,
-    /// Exponent of the Zipf distribution of tables and keys. With 0 all are requested equally often.
-    pub skew: f64,
-    /// Key statistics sample one of this many cost units.
-    pub sample_every: u64,
-}
-
-impl Default for Load {
-    fn default() -> Self {
-        Self {
-            requests: 0,
-            keys: 1_000_000,
-            skew: 0.8,
-            sample_every: 10,
-        }
+settings! {
+    /// Requests of simulated clients. Each table's keys are divided into ranges, one for each partition.
+    #[derive(Clone, Copy, PartialEq, Debug)]
+    pub struct Load in "load" {
+        /// Simulated client requests per second of cluster time. `leasehold hot` shows their cost.
+        requests: u32 = 0 => key("requests", Number, Workload).range(0, 1_000_000).flag("N", RUN);
+        /// Number of keys of each table.
+        keys: u64 = 1_000_000 => key("load-keys", Number, Workload).range(1, 1_000_000_000_000);
+        /// Exponent of the Zipf distribution of tables and keys. With 0 all are requested equally often.
+        skew: f64 = 0.8 => key("load-skew", Number, Workload).range(0, 4);
+        /// Key statistics sample one of this many cost units.
+        sample_every: u64 = 10 => key("load-sample-every", Number, Workload).range(1, 1_000_000);
     }
 }
 
-impl Load {
-    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
-        check_range("load.requests", self.requests, 0..=MAX_REQUESTS)?;
-        check_range("load.keys", self.keys, 1..=MAX_KEYS)?;
-        check_range("load.skew", self.skew, 0.0..=MAX_SKEW)?;
-        check_range("load.sample_every", self.sample_every, 1..=1_000_000)
-    }
-}
-
-/// Clocks of nodes and drivers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Clocks {
-    /// Maximum initial offset of a clock, milliseconds. Each clock is ahead by a random offset.
-    pub max_offset_ms: u64,
-    /// Maximum offset of a clock whatever happens to it, milliseconds. The default is the protocol's
-    /// `max_skew_ms`; with a larger offset leases are not safe.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bound_ms: Option<u64>,
-    /// The monotonic clock of each node is fast or slow by this rate, parts per million.
-    pub drift_ppm: u64,
-}
-
-/// Times that follow a failure, in milliseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Failures {
-    /// Time until a node that is down leaves the topology.
-    pub detection_ms: u64,
-    /// Time until a node that has started joins the topology.
-    pub join_ms: u64,
-    /// Time until a group that lost its leader has a new one.
-    pub election_ms: u64,
-    /// Maximum time that a replica needs to catch up before it accepts a lease.
-    pub catch_up_ms: u64,
-}
-
-impl Failures {
-    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
-        let check = |name, time| check_time(name, time, 0..=MAX_FAILURE_MS, millis_text);
-        check("detection", self.detection_ms)?;
-        check("join", self.join_ms)?;
-        check("election", self.election_ms)?;
-        check("catch-up", self.catch_up_ms)
-    }
-}
-
-impl Default for Failures {
-    fn default() -> Self {
-        Self {
-            detection_ms: 1_000,
-            join_ms: 100,
-            election_ms: 500,
-            catch_up_ms: 20,
-        }
-    }
-}
-
-/// Durations as text, for example `2500ms` or `10m`.
-pub(super) mod duration {
-    use super::*;
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(from)?;
-        parse_duration(&text).map_err(D::Error::custom)
-    }
-
-    pub fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(&humantime::format_duration(*value))
-    }
-}
-
-/// Optional durations as text.
-pub(super) mod optional_duration {
-    use super::*;
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
-        duration::deserialize(from).map(Some)
-    }
-
-    pub fn serialize<S: Serializer>(value: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
-        match value {
-            Some(value) => duration::serialize(value, to),
-            None => to.serialize_none(),
-        }
+settings! {
+    /// Clocks of nodes and drivers.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Clocks in "clocks" {
+        /// Largest actual difference between the clocks. For leasehold, `plan` assumes all that --max-skew allows.
+        max_offset_ms: u64 = 0 => key("clock-skew", Millis, World).range(0, 3_600_000).flag("DURATION", SIMULATIONS);
+        /// Maximum offset of a clock whatever happens to it, milliseconds. The default is the protocol's
+        /// `max_skew_ms`; with a larger offset leases are not safe.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        bound_ms: Option<u64> = None => key("clock-bound", Millis, Workload).range(0, 3_600_000);
+        /// The monotonic clock of each node is fast or slow by this rate, parts per million.
+        drift_ppm: u64 = 0 => key("clock-drift", Number, World).range(0, 100_000);
     }
 }
 
@@ -575,19 +320,5 @@ pub(super) mod signed_millis {
 
     pub fn serialize<S: Serializer>(value: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
         value.map(|millis| format!("{millis}ms")).serialize(to)
-    }
-}
-
-/// Formats by name.
-mod format {
-    use super::*;
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Format, D::Error> {
-        let text = String::deserialize(from)?;
-        text.parse().map_err(D::Error::custom)
-    }
-
-    pub fn serialize<S: Serializer>(value: &Format, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(value.name())
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use crate::catalog::balance::BalancePolicy;
+use crate::catalog::settings::{BalancePolicy, Layout, has_tables_only};
 use crate::codec::Format;
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::config::MIN_QUEUE_BYTES;
@@ -20,10 +20,8 @@ use crate::exchange::packet::SUPPORTED_VERSIONS;
 use crate::model::timings::{MAX_DRIFT_PPM, Timings};
 use crate::sim::scenario::generator::Generator;
 use crate::sim::scenario::incident::Incident;
-use crate::sim::scenario::settings::has_tables_only;
 use crate::sim::scenario::{
-    Action, CrashPoint, Layout, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm,
-    Trigger,
+    Action, CrashPoint, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm, Trigger,
 };
 
 /// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
@@ -208,6 +206,17 @@ impl Scenario {
                         Incident::short,
                     ));
                 }
+                // Its own generator leaves the other draws as they are.
+                let mut generator = Generator::new(seed ^ 0x5265_636F_7264_0000);
+                if generator.is_one_in(4) {
+                    let (at, _) = generator.draw_burst(&swarm);
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        at,
+                        Incident::racing_commands,
+                    ));
+                }
             }
             if drawn
                 .iter()
@@ -390,6 +399,8 @@ impl Generator {
                         number as usize - 1,
                     ))));
                 }
+                // An incident sends commands to standbys.
+                "target" if action.is_command() => {}
                 "target" => {
                     let target = match action {
                         Action::Upgrade => self.upgrade_target(scenario),

@@ -10,10 +10,11 @@ use thiserror::Error;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use crate::model::setting::Key;
 use crate::sim::scenario::{
-    Expectation, Operation, Scenario, ScenarioError, TableError, from_table, nearest_name,
+    Expectation, Operation, Scenario, ScenarioError, TableError, from_table, key_named, keys,
+    nearest_name,
 };
-use crate::sim::settings::key::{KEYS, Key};
 use crate::sim::settings::layers::{Origin, Settings};
 
 /// The content of a file.
@@ -21,6 +22,8 @@ use crate::sim::settings::layers::{Origin, Settings};
 pub struct SettingsFile {
     /// The settings of the scenario.
     pub settings: Settings,
+    /// The key of each, and its line.
+    pub lines: Vec<(&'static Key, usize)>,
     /// The other keys that the caller allows.
     pub others: Vec<OtherKey>,
 }
@@ -83,7 +86,7 @@ impl<'a> Parser<'a> {
         for (written, item) in entries {
             let name = written.get_ref().replace('_', "-");
             let is_section = section.is_empty() && sections().any(|it| it == name);
-            let key = KEYS.iter().find(|key| key.name_in(section) == Some(&name));
+            let key = keys().find(|key| key.name_in(section) == Some(&name));
             let other = self
                 .other_names
                 .iter()
@@ -128,6 +131,10 @@ impl<'a> Parser<'a> {
 
     fn set(&mut self, name: &'a str, value: Value, item: &Item<'_>) -> Result<(), FileError> {
         self.add_name(name, item)?;
+        let line = self.line(item.span());
+        self.file
+            .lines
+            .extend(key_named(name).map(|key| (key, line)));
         let result = self.file.settings.set(name, value, self.origin);
         result.map_err(|error| self.error(item.span(), format!("{name}: {error}")))
     }
@@ -135,14 +142,9 @@ impl<'a> Parser<'a> {
     /// Checks the tables of operations and expectations here, where the line of each of their keys is known.
     fn check_tables(&self, key: &Key, item: &Item<'_>) -> Result<(), FileError> {
         for table in item.get_ref().as_array().into_iter().flatten() {
-            match (key.name, table.get_ref().get("step_ms")) {
-                ("operation", Some(step)) => {
-                    let value: Value = self.deserialize(step)?;
-                    let reason = format!("`step_ms` was replaced: write step = \"{value}ms\"");
-                    return Err(self.error(step.span(), reason));
-                }
-                ("operation", None) => drop(self.read_table::<Operation>(table)?),
-                ("expect", _) => {
+            match key.name {
+                "operation" => drop(self.read_table::<Operation>(table)?),
+                "expect" => {
                     let limits = self.read_table::<Expectation>(table)?.limits();
                     limits.map_err(|reason| {
                         self.error(table.span(), format!("[[expect]]: {reason}"))
@@ -166,11 +168,11 @@ impl<'a> Parser<'a> {
     }
 
     fn describe_unknown(&self, section: &str, name: &str) -> String {
-        let mut valid: Vec<&str> = KEYS.iter().filter_map(|key| key.name_in(section)).collect();
+        let mut valid: Vec<&str> = keys().filter_map(|key| key.name_in(section)).collect();
         if section.is_empty() {
             valid.extend(sections());
             valid.extend(self.other_names);
-        } else if Key::named(name).is_some() || self.other_names.contains(&name) {
+        } else if key_named(name).is_some() || self.other_names.contains(&name) {
             return format!(
                 "`{name}` does not belong in [{section}]: move it above the first section"
             );
@@ -221,9 +223,7 @@ impl<'a> Parser<'a> {
 
 /// The names of the sections, with repetitions.
 fn sections<'a>() -> impl Iterator<Item = &'a str> {
-    KEYS.iter()
-        .map(|key| key.section)
-        .filter(|it| !it.is_empty())
+    keys().map(|key| key.section).filter(|it| !it.is_empty())
 }
 
 impl Scenario {
@@ -254,10 +254,7 @@ impl Scenario {
     /// If the scenario can't be written as TOML. A valid scenario can.
     pub fn to_toml(&self) -> Result<String, ScenarioError> {
         let (fields, mut text, mut section) = (json!(self), String::new(), "");
-        for key in KEYS
-            .iter()
-            .filter(|key| !matches!(key.name, "operation" | "expect"))
-        {
+        for key in keys().filter(|key| !matches!(key.name, "operation" | "expect")) {
             if let (Some(name), Some(value)) = (key.name_in(key.section), key.read(&fields)) {
                 if section != key.section {
                     section = key.section;
@@ -316,7 +313,6 @@ mod tests {
     #[test]
     fn errors_have_their_line_and_a_remedy() {
         for (text, remedy) in [
-            ("[[operation]]\nstep_ms = -5", "write step = \"-5ms\""),
             ("[[operation]]\nat = 'x'", "not a duration"),
             (
                 "[[operation]]\ndo = 'clg'\nat = '1s'",

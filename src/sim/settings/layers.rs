@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::model::setting::Key;
 use crate::model::timings::SHORT_LEASE_MS;
-use crate::sim::scenario::{Scenario, ScenarioError};
-use crate::sim::settings::key::{KEYS, Key};
+use crate::sim::scenario::{Scenario, ScenarioError, key_named, keys};
 
 /// Where the value of a setting comes from. A later origin overrides an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,31 +42,27 @@ impl Settings {
         value: impl Into<Value>,
         origin: Origin,
     ) -> Result<(), ScenarioError> {
-        let key = Key::named(name)
+        let key = key_named(name)
             .ok_or_else(|| ScenarioError(format!("there is no setting `{name}`")))?;
         let value = value.into();
-        key.check(&value).map_err(ScenarioError)?;
+        // This checks the type. Ranges are checked in the complete scenario.
+        let mut alone = json!({});
+        key.write(&value, &mut alone).map_err(ScenarioError)?;
+        serde_json::from_value::<Scenario>(alone)
+            .map_err(|error| ScenarioError(error.to_string()))?;
         self.0.insert(key.name, (value, origin));
         Ok(())
-    }
-
-    /// Sets a setting to its value in a scenario.
-    pub fn copy_from(&mut self, scenario: &Scenario, key: &Key, origin: Origin) {
-        match key.value(scenario) {
-            Some(value) => self.0.insert(key.name, (value, origin)),
-            None => self.0.remove(key.name),
-        };
     }
 
     /// Removes the selected settings.
     pub fn remove(&mut self, is_selected: impl Fn(&Key) -> bool) {
         self.0
-            .retain(|name, _| !Key::named(name).is_some_and(&is_selected));
+            .retain(|name, _| !key_named(name).is_some_and(&is_selected));
     }
 
     /// The origin of a setting.
     pub fn origin(&self, name: &str) -> Origin {
-        debug_assert!(Key::named(name).is_some(), "there is no setting {name}");
+        debug_assert!(key_named(name).is_some(), "there is no setting {name}");
         self.0
             .get(name)
             .map_or(Origin::Assumed, |(_, origin)| *origin)
@@ -108,7 +104,7 @@ impl Settings {
         let before = without_defaults(self)?;
         self.0.extend(layer.0.clone());
         let after = without_defaults(self)?;
-        for key in KEYS {
+        for key in keys() {
             if self.origin(key.name) == Origin::StoredDefault
                 && key.read(&before) != key.read(&after)
             {
@@ -124,7 +120,7 @@ impl Settings {
         let mut scenario = self.apply_to(&Scenario::of_model(model, cluster.nodes))?;
         self.fit_to_later_layers(&mut scenario);
         if let Some(swarm) = &mut scenario.swarm {
-            let names = KEYS.iter().map(|key| key.name);
+            let names = keys().map(|key| key.name);
             swarm.fixed = names.filter(|name| !self.is_assumed(name)).collect();
         }
         Ok(scenario)
@@ -132,7 +128,7 @@ impl Settings {
 
     fn apply_to(&self, defaults: &Scenario) -> Result<Scenario, ScenarioError> {
         let mut scenario = json!(defaults);
-        for key in KEYS {
+        for key in keys() {
             if let Some((value, _)) = self.0.get(key.name) {
                 key.write(value, &mut scenario).map_err(ScenarioError)?;
             }

@@ -1,9 +1,9 @@
 //! Planned moves, even shares, and nodes that come and go.
 
+use leasehold::internals::catalog::members::MemberState;
 use leasehold::internals::driver::messages::DriverEvent;
 use leasehold::internals::outages::OutageCause;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
-use leasehold::internals::sim::cluster::members::MemberState;
 use leasehold::internals::sim::scenario::{Action, Scenario};
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with};

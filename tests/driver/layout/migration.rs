@@ -3,6 +3,8 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use leasehold::internals::catalog::record::ClusterKind;
+use leasehold::internals::catalog::settings::Layout;
 use leasehold::internals::codec::Format;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::Range;
@@ -11,10 +13,11 @@ use leasehold::internals::records::verify::verify;
 use leasehold::internals::records::{self, DELTA_PREFIX, SizeRow, decode_batch, size_range};
 use leasehold::internals::runtime::clock::Speed;
 use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
+use leasehold::internals::runtime::start::Start;
 use leasehold::internals::runtime::store_client::OpenStore;
 use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::sim::scenario::{Layout, Scenario};
+use leasehold::internals::sim::scenario::Scenario;
+use leasehold::internals::sim::settings::{Origin, SettingsFile};
 
 const SNAPSHOT_EVERY: u32 = 4;
 
@@ -34,7 +37,12 @@ fn run(store: &OpenStore, setting: Setting, seconds: u64) -> Status {
     scenario.store.format = setting.format;
     scenario.store.layout = setting.layout;
     scenario.store.snapshot_every = SNAPSHOT_EVERY;
-    let recovered = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
+    let given = SettingsFile::parse(&scenario.to_toml().unwrap(), Origin::File, &[])
+        .unwrap()
+        .settings;
+    let start = Start::plan(&*store.store, &given, ClusterKind::Simulated, false).unwrap();
+    assert!(start.commit(&*store.store).unwrap());
+    let recovered = start.into_cluster();
     let view = Arc::new(View::new(store.store.clone(), Status::default()));
     let run_for = Some(Duration::from_secs(seconds));
     let mut event_loop =

@@ -11,13 +11,12 @@ use leasehold::internals::records;
 use leasehold::internals::records::verify::verify;
 use leasehold::internals::runtime::clock::Speed;
 use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::recovery::{Overrides, recover_cluster};
 use leasehold::internals::runtime::store_client::OpenStore;
 use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::sim::scenario::Scenario;
 
 use super::put;
 use crate::support::etcd::Etcd;
+use crate::support::live::recover_cluster;
 use crate::support::{eventually, wait_until};
 
 /// Runs a cluster with ten leases. Returns its last status.
@@ -28,8 +27,7 @@ fn run_cluster(store: &Arc<dyn Metastorage>, speed: Speed, time: Duration) -> St
         is_shared: true,
     };
     let scenario = "[cluster]\ntables = 2\npartitions = 5\n[store]\nsnapshot_every = 5";
-    let scenario = Scenario::parse(scenario).unwrap();
-    let cluster = recover_cluster(&*store.store, scenario, Overrides::default()).unwrap();
+    let cluster = recover_cluster(&*store.store, scenario);
     let view = Arc::new(View::new(store.store.clone(), Status::default()));
     let mut event_loop = EventLoop::new(cluster, store, view.clone(), speed, Some(time)).unwrap();
     let (_sender, commands) = mpsc::channel();

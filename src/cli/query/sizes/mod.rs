@@ -7,17 +7,18 @@ use std::io::{self, Write};
 
 use clap::Args;
 
+use crate::catalog::record::ClusterKind;
 use crate::cli::output::{CommandError, counted, print, print_with, utc, warn, write_json_array};
 use crate::cli::query::outages::read_list;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs};
 use crate::model::duration::{millis_text, parse_millis};
 use crate::records::SizeRow;
+use crate::records::cluster::read_catalog;
 use crate::records::outages::OutageFilter;
 use crate::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
-use crate::runtime::imported::ImportedCluster;
 
 /// A table of a range with more batches has buckets.
 const MAX_TABLE_ROWS: u64 = 100;
@@ -217,7 +218,7 @@ impl Sizes {
             ))?;
         }
         match source {
-            Source::Store(store) if matches!(ImportedCluster::read(&**store), Ok(Some(_))) => {
+            Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(it)) if it.record().kind == ClusterKind::Imported) => {
                 print("Size rows and heartbeats are leasehold's: Ignite stores none.\n")
             }
             _ => Ok(()),

@@ -1,15 +1,13 @@
 //! A placement driver as a process: its clock, its requests to the store, and its crashes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::driver::election::Role;
-use crate::driver::ledger::lost::Members;
 use crate::driver::messages::{Input, Output, RequestId};
-use crate::driver::{Driver, DriverClocks, DriverInput, DriverOutput};
+use crate::driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
 use crate::exchange::packet::Version;
-use crate::model::ids::NodeName;
-use crate::model::topology::{Assignments, Topology};
+use crate::model::topology::Topology;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
@@ -105,31 +103,21 @@ impl SimulatedDriver {
     }
 
     /// Starts a new generation.
-    pub fn start(&mut self, ctx: &Context, assignments: Arc<Assignments>, members: Members) {
+    pub fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, known_joins: usize) {
         (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
-        let mut placement = ctx.scenario.placement_driver();
-        placement.set_assignments(assignments);
-        placement.set_nonce(100 * self.index as u16);
-        self.running = Some(Driver::new(
-            placement,
-            ctx.scenario
-                .driver_config(self.index, self.exchange_version, members),
-        ));
+        let config = DriverConfig {
+            known_joins,
+            ..ctx
+                .scenario
+                .driver_config(self.index, self.exchange_version)
+        };
+        self.running = Some(Driver::new(catalog, config));
         self.generation += 1;
     }
 
     /// Queues the first inputs of a generation.
-    pub fn schedule_first_inputs(
-        &mut self,
-        ctx: &mut Context,
-        topology: &Topology,
-        draining: BTreeSet<NodeName>,
-    ) {
-        let draining = (!draining.is_empty()).then_some(Input::Draining(draining));
-        for input in draining
-            .into_iter()
-            .chain([Input::Topology(topology.clone().into()), Input::Start])
-        {
+    pub fn schedule_first_inputs(&mut self, ctx: &mut Context, topology: &Topology) {
+        for input in [Input::Topology(topology.clone().into()), Input::Start] {
             ctx.schedule(ctx.now, self.event(input));
         }
         self.schedule_tick(ctx);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::exchange::packet::Version;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
@@ -10,7 +11,6 @@ use crate::node::Node;
 use crate::node::load_meter::LoadMeter;
 use crate::node::pause::PauseDetector;
 use crate::node::replica::Replica;
-use crate::sim::cluster::catalog::Catalog;
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{ClusterEvent, Event, WatchedBatch};
 use crate::sim::cluster::network::Network;

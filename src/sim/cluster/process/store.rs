@@ -25,6 +25,8 @@ pub(crate) struct StoreProcess {
     /// Time at which all accepted requests have been served.
     busy_until: Micros,
     durable_revision: Revision,
+    /// Time at which the last change of the cluster record is durable.
+    record_durable_at: Micros,
     compacted_revision: Revision,
     /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
     synced: VecDeque<(Micros, Revision)>,
@@ -103,6 +105,7 @@ impl StoreProcess {
                 call.request,
                 StoreRequest::Heartbeat { .. }
                     | StoreRequest::TakeEpoch { .. }
+                    | StoreRequest::SwapRecord(..)
                     | StoreRequest::WriteOutage { .. }
             );
         let store_us = ctx.scenario.network.store_us;
@@ -142,7 +145,16 @@ impl StoreProcess {
             StoreReply::Written { revision, .. } => Some(*revision),
             _ => None,
         };
-        let done = self.occupy(ctx, duration, revision);
+        let done = match reply {
+            // A read of the record and the writes of leases don't wait for each other.
+            StoreReply::Record(_) => self
+                .record_durable_at
+                .max(ctx.now + duration + self.injected_delay(ctx.now)),
+            _ => self.occupy(ctx, duration, revision),
+        };
+        if call.is_record_swap {
+            self.record_durable_at = done;
+        }
         let sent_at = match bug_enabled(Bug::AckBeforeFlush) {
             true => ctx.now,
             false => done,
@@ -244,7 +256,7 @@ impl StoreProcess {
         if !self.is_down {
             self.incarnation += 1;
             self.is_down = true;
-            self.busy_until = 0;
+            (self.busy_until, self.record_durable_at) = (0, 0);
             self.mailbox = Mailbox::default();
             let crashed = ClusterOutput::StoreCrashed(self.durable_revision);
             ctx.outputs.push(crashed);

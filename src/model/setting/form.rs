@@ -5,11 +5,10 @@ use serde_json::Value;
 use crate::model::duration::{
     duration_text, micros_text, millis_text, parse_duration, parse_micros, parse_millis,
 };
-use crate::sim::scenario::parse_bytes;
 
 /// How the value of a setting is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Form {
+pub enum Form {
     /// As its field is serialized.
     Plain,
     /// A number, also in quotes.
@@ -68,7 +67,7 @@ impl Form {
 }
 
 /// A value as on the command line.
-pub(super) fn to_text(value: &Value) -> String {
+pub fn to_text(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
@@ -94,6 +93,15 @@ fn parse_percentiles(text: &str) -> Result<[u64; 3], String> {
         true => Ok(values),
         false => Err("p50, p99 and max must ascend".to_owned()),
     }
+}
+
+/// Parses a size such as `50MB` or `1.5MiB`.
+///
+/// # Errors
+/// If the text is no size.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    parse_size::parse_size(text)
+        .map_err(|_| format!("`{text}` is not a size: write for example 50MB or 1.5MiB"))
 }
 
 #[cfg(test)]

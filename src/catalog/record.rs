@@ -1,0 +1,173 @@
+//! [`ClusterRecord`]: the tables, members and settings of a cluster, as the store keeps them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::catalog::command::CommandId;
+use crate::catalog::members::MemberStates;
+use crate::catalog::placement::Placement;
+use crate::catalog::settings::StoredSettings;
+use crate::catalog::tables::Tables;
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::batch::LeaseBatch;
+use crate::model::ids::GroupId;
+use crate::model::topology::{Assignment, Assignments, Replica};
+
+/// Number of versions that a record lists.
+pub(crate) const MAX_HISTORY: usize = 64;
+
+/// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterRecord {
+    /// Where its nodes come from.
+    pub kind: ClusterKind,
+    /// Determines the placement of replicas.
+    pub seed: u64,
+    /// Replicas of each group, if there are enough nodes.
+    pub replicas: u32,
+    /// Whether the replicas are a guess, because a dump has none.
+    pub has_assumed_replicas: bool,
+    /// The tables and zones.
+    pub tables: Tables,
+    /// The nodes.
+    pub members: MemberStates,
+    /// The settings.
+    pub settings: StoredSettings,
+    /// The groups whose replicas are not placed by hash, because they were imported or moved.
+    #[serde(serialize_with = "pack", deserialize_with = "unpack")]
+    pub pinned: Arc<Assignments>,
+    /// The latest versions, oldest first. Each command makes one; a node that joins or leaves does not.
+    pub history: VecDeque<RecordVersion>,
+}
+
+/// Where the nodes of a cluster come from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterKind {
+    /// From a scenario.
+    #[default]
+    Simulated,
+    /// They are processes that have connected.
+    Real,
+    /// From a dump.
+    Imported,
+}
+
+/// A version of the record. A restored store uses revisions again, so these can't identify it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct RecordVersion {
+    /// Number of commands since the creation.
+    pub number: u64,
+    /// The command that made it. For number 0, the time of the creation in microseconds.
+    pub command: CommandId,
+    /// CRC-32 of the record that it replaced.
+    pub parent: u32,
+    /// Id of the last table after the command.
+    pub last_table: i32,
+}
+
+impl ClusterRecord {
+    /// The latest version.
+    pub fn version(&self) -> RecordVersion {
+        self.history.back().copied().unwrap_or_default()
+    }
+
+    /// Makes this the version after the record with the encoding `parent`, or the first one.
+    pub fn add_version(&mut self, command: CommandId, parent: &[u8]) {
+        self.history.push_back(RecordVersion {
+            number: self
+                .history
+                .back()
+                .map_or(0, |it| it.number.saturating_add(1)),
+            command,
+            parent: crc32fast::hash(parent),
+            last_table: self.tables.last_id,
+        });
+        if self.history.len() > MAX_HISTORY {
+            self.history.pop_front();
+        }
+    }
+
+    /// Whether this record has all commands of another, and more. A driver that starts on an emptied store creates a
+    /// record without commands, which every earlier record supersedes.
+    fn supersedes(&self, other: &Self) -> bool {
+        let (own, other) = (self.version(), other.version());
+        match (own.number, other.number) {
+            (0, 0) => own.command < other.command,
+            (_, 0) => true,
+            _ => {
+                own.number > other.number
+                    && self
+                        .history
+                        .iter()
+                        .all(|it| it.number != other.number || *it == other)
+            }
+        }
+    }
+
+    /// What the store must have if it has `stored`, and a driver has seen this record there.
+    ///
+    /// If the store has lost commands and accepted others since, the lost ones stay lost. Their table ids and their nodes
+    /// are kept in any case.
+    #[must_use]
+    pub fn merge(&self, stored: &Self) -> Self {
+        let (mut merged, other) =
+            match self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored) {
+                true => (self.clone(), stored),
+                false => (stored.clone(), self),
+            };
+        merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
+        merged
+            .members
+            .merge(&other.members, self.version() == stored.version());
+        merged
+    }
+
+    pub(super) fn placement(&self) -> Placement {
+        Placement::new(self.seed, self.members.with_replicas(), self.replicas)
+    }
+
+    /// Gives each leaseholder a replica of its group, unless the group is pinned already.
+    pub fn pin_holders(&mut self, leases: &LeaseBatch) {
+        let (placement, pinned) = (self.placement(), Arc::make_mut(&mut self.pinned));
+        for row in leases.rows() {
+            let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
+            let hashed = placement.replicas(group).iter().map(|it| &it.name);
+            if hashed.clone().all(|it| it != holder)
+                && placement.nodes.binary_search(holder).is_ok()
+            {
+                pinned.get_or_insert_with(group, || {
+                    Assignment::stable([holder].into_iter().chain(hashed.skip(1)).cloned())
+                });
+            }
+        }
+    }
+}
+
+/// Each distinct pair of stable and pending replicas, with the packed ids of its groups.
+type Packed = Vec<([Arc<[Replica]>; 2], Vec<u64>)>;
+
+fn pack<S: Serializer>(pinned: &Assignments, to: S) -> Result<S::Ok, S::Error> {
+    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    for (group, it) in pinned.iter() {
+        sets.entry([&it.stable, &it.pending])
+            .or_default()
+            .push(group.packed());
+    }
+    to.collect_seq(sets)
+}
+
+fn unpack<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Assignments>, D::Error> {
+    let mut pinned = BTreeMap::new();
+    for ([stable, pending], groups) in Packed::deserialize(from)? {
+        let assignment = Assignment { stable, pending };
+        for group in groups {
+            let group = GroupId::from_packed(group)
+                .ok_or_else(|| serde::de::Error::custom("invalid group"))?;
+            pinned.insert(group, assignment.clone());
+        }
+    }
+    Ok(Arc::new(pinned.into_iter().collect()))
+}

@@ -1,0 +1,393 @@
+//! [`Start`]: the stored cluster with the settings of a starting process.
+
+use std::sync::Arc;
+
+use crate::catalog::Catalog;
+use crate::catalog::record::{ClusterKind, ClusterRecord};
+use crate::catalog::settings::StoredSettings;
+use crate::driver::{Driver, DriverConfig};
+use crate::exchange::packet::SUPPORTED_VERSIONS;
+use crate::metastorage::store::{Bytes, Entry, Metastorage, Range, Revision};
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{LeaseUpdate, diff};
+use crate::model::hlc::HybridTimestamp;
+use crate::model::setting::Scope;
+use crate::records::cluster::{RECORD_KEY, read_catalog, swap_record};
+use crate::records::request::StoreReply;
+use crate::records::watch::LeaseEvent;
+use crate::records::{
+    self, HEARTBEAT_KEY, ReadError, RecordError, StoredState, decode_time, outages,
+};
+use crate::runtime::driver::DriverRuntime;
+use crate::runtime::node::random_seed;
+use crate::runtime::resize::resize;
+use crate::runtime::{DaemonError, clock};
+use crate::sim::cluster::Cluster;
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
+use crate::sim::scenario::{ClusterShape, InitialState, Scenario, ScenarioError};
+use crate::sim::settings::{Origin, Settings, stored};
+
+/// What a start will do.
+pub struct Start {
+    /// The given settings on top of the stored ones.
+    pub settings: Settings,
+    /// Their scenario.
+    pub scenario: Scenario,
+    /// What changes in the stored cluster, for the user.
+    pub notes: Vec<String>,
+    catalog: Arc<Catalog>,
+    /// The record that the store has.
+    replaced: Option<Bytes>,
+    data: StoredData,
+    /// The time at which a simulated cluster continues.
+    time: Micros,
+}
+
+impl Start {
+    /// Reads the store, and writes nothing. `kind` is `Simulated` or `Real`.
+    ///
+    /// # Errors
+    /// If the store can't be read, or the settings are invalid. Unless `may_resize`, also if they have another size.
+    pub fn plan(
+        store: &dyn Metastorage,
+        given: &Settings,
+        kind: ClusterKind,
+        may_resize: bool,
+    ) -> Result<Self, DaemonError> {
+        let (old, data) = (read_catalog(store)?, StoredData::read(store)?);
+        // An outage can be stored long after the last batch.
+        let outage_time =
+            HybridTimestamp::MIN.plus_millis(outages::read_stored(store)?.progress.time_ms);
+        let time = data
+            .time
+            .map_or_else(wall_clock, |time| next_cluster_time(time.max(outage_time)));
+        let mut notes = Vec::new();
+        let (settings, mut record) = match &old {
+            Some(old) => continue_record(old.record(), given, kind, may_resize, &mut notes)?,
+            None => {
+                let scenario = valid_scenario(given, kind)?;
+                (
+                    given.clone(),
+                    ClusterRecord {
+                        settings: stored::to_stored(&scenario, given, |_| false),
+                        ..scenario.new_record()
+                    },
+                )
+            }
+        };
+        let scenario = settings.to_scenario()?;
+        if settings.origin("operation") != Origin::Stored
+            && scenario.operations.iter().any(|it| it.every.is_some())
+        {
+            record.settings.operations_from = time;
+        }
+        if kind == ClusterKind::Real {
+            let nodes = given
+                .is_given("nodes")
+                .then_some(given.to_scenario()?.cluster.nodes);
+            expect_real_nodes(&mut record, nodes, &mut notes);
+        } else if record.members.names().is_empty() {
+            (record.kind, record.members) = (kind, scenario.new_record().members);
+        }
+        match &old {
+            Some(old) if *old.record() == record => {}
+            Some(old) => record.add_version(random_seed(), old.encoded()),
+            None => record.add_version(clock::wall_clock(), &[]),
+        }
+        // A size that fits the scenario can be too large together with the stored tables.
+        let catalog =
+            Catalog::decode(Catalog::new(record).encoded().clone()).map_err(ScenarioError)?;
+        Ok(Self {
+            settings,
+            scenario,
+            notes,
+            catalog: Arc::new(catalog),
+            replaced: old.map(|it| it.encoded().clone()),
+            data,
+            time,
+        })
+    }
+
+    /// Stores the record. Returns false if another driver has changed it since [`plan`](Self::plan).
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn commit(&self, store: &dyn Metastorage) -> Result<bool, DaemonError> {
+        store.set_lease_interval(self.scenario.timings.lease_interval_ms);
+        Ok(self.replaced.as_ref() == Some(self.catalog.encoded())
+            || matches!(
+                swap_record(store, self.replaced.clone(), &self.catalog)?,
+                StoreReply::Committed(_)
+            ))
+    }
+
+    /// Starts the simulated cluster.
+    pub fn into_cluster(self) -> Recovered<Cluster> {
+        let (mut scenario, record) = (self.scenario.clone(), self.catalog.record());
+        let turns = match self.settings.origin("operation") {
+            Origin::Stored => stored::continue_operations(
+                &mut scenario,
+                self.time.saturating_sub(record.settings.operations_from),
+            ),
+            _ => 0,
+        };
+        // Processes may still run under the ids of real nodes.
+        let leases = self
+            .data
+            .leases()
+            .filter(|_| record.kind != ClusterKind::Real)
+            .cloned();
+        let mut cluster = Cluster::restore(
+            self.catalog.clone(),
+            scenario,
+            self.time,
+            &leases.unwrap_or_default(),
+            turns,
+        );
+        let event = self.data.to_event();
+        if let Some(update) = &event.update {
+            cluster.schedule_watch_event(self.time, &event);
+            cluster.on_stored_leases(&update.batch, 0);
+        }
+        self.recovered(cluster, event)
+    }
+
+    /// Starts a driver on the machine `host`.
+    pub fn into_driver(self, host: String, has_other_drivers: bool) -> Recovered<DriverRuntime> {
+        let config = DriverConfig {
+            host,
+            has_other_drivers,
+            nonce: random_seed() as u16,
+            ..self.scenario.driver_config(0, SUPPORTED_VERSIONS.max)
+        };
+        let driver = DriverRuntime::start(
+            self.scenario.clone(),
+            Driver::new(self.catalog.clone(), config),
+        );
+        let event = self.data.to_event();
+        self.recovered(driver, event)
+    }
+
+    fn recovered<M>(self, machine: M, event: LeaseEvent) -> Recovered<M> {
+        Recovered {
+            machine,
+            revision: self.data.revision,
+            state: self.data.state,
+            update: event.update,
+            resumed: self.replaced.is_some(),
+        }
+    }
+}
+
+fn valid_scenario(settings: &Settings, kind: ClusterKind) -> Result<Scenario, ScenarioError> {
+    let scenario = settings.to_scenario()?;
+    scenario.validate().map_err(|error| {
+        match settings.origin("operation") == Origin::Stored && error.is_about_operation() {
+            true => ScenarioError(format!(
+                "stored {error}. To end the stored operations, add --end-operations"
+            )),
+            false => error,
+        }
+    })?;
+    scenario.validate_for_real_store()?;
+    if kind == ClusterKind::Real {
+        scenario.validate_for_several_processes()?;
+    }
+    Ok(scenario)
+}
+
+/// The given settings on top of those of a record, and the record with them.
+fn continue_record(
+    old: &ClusterRecord,
+    given: &Settings,
+    kind: ClusterKind,
+    may_resize: bool,
+    notes: &mut Vec<String>,
+) -> Result<(Settings, ClusterRecord), DaemonError> {
+    let (mut before, mut given, mut record) = (stored::to_layer(old)?, given.clone(), old.clone());
+    before.set("seed", old.seed, Origin::Stored)?;
+    given.remove(|key| key.name == "node-names");
+    if kind == ClusterKind::Real {
+        // Further nodes can always join, so any number fits.
+        given.remove(|key| key.name == "nodes");
+        before.set(
+            "nodes",
+            old.members.count().max(old.replicas as usize),
+            Origin::Stored,
+        )?;
+        before.set("replicas", old.replicas, Origin::Stored)?;
+    }
+    let settings = stored::continue_with(&before, &given)?;
+    let (first, mut scenario) = (before.to_scenario()?, valid_scenario(&settings, kind)?);
+    match &resize(&mut record, [&first, &scenario], &given, may_resize)?[..] {
+        // The size of the first start continues to fit.
+        [] => {
+            scenario.cluster = ClusterShape {
+                drivers: scenario.cluster.drivers,
+                ..first.cluster
+            }
+        }
+        changes => notes.push(format!(
+            "change of the stored cluster: {}",
+            changes.join(", ")
+        )),
+    }
+    record.settings = StoredSettings {
+        lowest_max_skew_ms: old
+            .settings
+            .lowest_max_skew_ms
+            .min(scenario.timings.max_skew_ms),
+        operations_from: old.settings.operations_from,
+        ..stored::to_stored(&scenario, &settings, |name| {
+            old.settings.assumed.contains_key(name)
+        })
+    };
+    notes.extend(
+        stored::describe_changes(&before, &settings)?
+            .iter()
+            .map(|change| format!("changing {change}")),
+    );
+    if record.settings.keeps_history() {
+        notes.push(
+            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
+        );
+    }
+    let unused = ["retain", "retain-sizes"]
+        .into_iter()
+        .filter(|name| given.is_given(name) && !settings.is_given(name));
+    notes.extend(unused.map(|name| {
+        format!("`{name}` of the scenario is not used: it could delete stored history")
+    }));
+    Ok((settings, record))
+}
+
+/// Makes a record that of real processes, of which `--nodes` are expected.
+fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut Vec<String>) {
+    if std::mem::replace(&mut record.kind, ClusterKind::Real) != ClusterKind::Real {
+        record.members.min_nodes = std::mem::take(&mut record.members).count() as u32;
+        record.pinned = Arc::default();
+    }
+    let members = &mut record.members;
+    members.min_nodes = nodes.unwrap_or(members.min_nodes);
+    let (expected, known) = (members.count(), members.names().len());
+    if expected > known && members.joins() > known {
+        notes.push(format!("--nodes is {expected}, but the cluster has {known} after a removal, so new leases wait after each takeover: \
+             start the driver with --nodes {known}"));
+    }
+}
+
+/// The stored cluster as the scenario of a simulation, and its settings. `None` if no leases are stored.
+///
+/// # Errors
+/// If the store can't be read.
+pub fn load_scenario(store: &dyn Metastorage) -> Result<Option<(Scenario, Settings)>, DaemonError> {
+    let mut entries = store.range(&Range::prefix(records::LEASE_PREFIX))?;
+    entries.extend(store.get(RECORD_KEY, None)?);
+    scenario_of_entries(&entries)
+}
+
+/// The same for the entries of one revision, with the deltas in ascending order.
+///
+/// # Errors
+/// If an entry is damaged or a delta is missing.
+pub fn scenario_of_entries(entries: &[Entry]) -> Result<Option<(Scenario, Settings)>, DaemonError> {
+    let get = |key: &[u8]| entries.iter().find(|it| *it.key == *key);
+    let mut batches = vec![get(records::BATCH_KEY).cloned()];
+    batches.extend(
+        entries
+            .iter()
+            .filter(|it| it.key.starts_with(records::DELTA_PREFIX))
+            .cloned()
+            .map(Some),
+    );
+    let state = StoredState::from_entries(&batches)?.filter(|it| !it.batch().is_empty());
+    let (Some(record), Some(state), Some(heartbeat)) = (get(RECORD_KEY), state, get(HEARTBEAT_KEY))
+    else {
+        return Ok(None);
+    };
+    let catalog = Catalog::decode(record.value.clone()).map_err(RecordError::Cluster)?;
+    let mut settings = stored::to_layer(catalog.record())?;
+    settings.remove(|key| key.scope == Scope::Workload);
+    let mut scenario = settings.to_scenario()?;
+    scenario.initial_state = Some(Arc::new(InitialState {
+        catalog: Arc::new(catalog),
+        leases: state.batch().clone(),
+        time: decode_time(heartbeat)?,
+    }));
+    Ok(Some((scenario, settings)))
+}
+
+/// A cluster or a driver that is ready to run, new or from stored data.
+pub struct Recovered<M> {
+    /// The cluster or the driver.
+    pub machine: M,
+    /// The revision of the store before its data was read. The watch starts after it, so that no write of another
+    /// process is missed.
+    pub revision: Revision,
+    /// The stored leases.
+    pub state: Option<StoredState>,
+    /// The stored leases as an update from an empty batch.
+    pub update: Option<Arc<LeaseUpdate>>,
+    /// Whether the cluster was stored before.
+    pub resumed: bool,
+}
+
+/// The first cluster time after a stored time.
+fn next_cluster_time(time: HybridTimestamp) -> Micros {
+    time.physical() * MICROS_PER_MILLI + MICROS_PER_MILLI
+}
+
+/// The wall clock in whole milliseconds, like the times of clocks and stored batches.
+fn wall_clock() -> Micros {
+    clock::wall_clock() / MICROS_PER_MILLI * MICROS_PER_MILLI
+}
+
+/// The leases in a store when the process starts.
+struct StoredData {
+    revision: Revision,
+    state: Option<StoredState>,
+    /// The latest time of the cluster.
+    time: Option<HybridTimestamp>,
+}
+
+impl StoredData {
+    fn read(store: &dyn Metastorage) -> Result<Self, DaemonError> {
+        let revision = store.revision()?;
+        // A driver replaces leases whose keys are missing.
+        let state = match records::read(store, None) {
+            Err(ReadError::Record(error)) if error.is_missing_key() => None,
+            state => state?,
+        };
+        let heartbeat = store.get(HEARTBEAT_KEY, None)?;
+        let time = heartbeat.as_ref().map(decode_time).transpose()?;
+        Ok(Self {
+            revision,
+            state,
+            time,
+        })
+    }
+
+    fn leases(&self) -> Option<&LeaseBatch> {
+        self.state.as_ref().map(|state| state.delta_log.batch())
+    }
+
+    /// The stored leases, as the watch would deliver them.
+    fn to_event(&self) -> LeaseEvent {
+        let Some(state) = &self.state else {
+            return LeaseEvent::default();
+        };
+        let batch = state.delta_log.batch();
+        let update = LeaseUpdate {
+            revision: state.revision,
+            previous_revision: 0,
+            time: self.time.unwrap_or(HybridTimestamp::MIN),
+            changes: diff(&LeaseBatch::default(), batch).into(),
+            batch: batch.clone(),
+        };
+        LeaseEvent {
+            revision: update.revision,
+            update: Some(Arc::new(update)),
+            ..LeaseEvent::default()
+        }
+    }
+}

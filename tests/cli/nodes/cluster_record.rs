@@ -1,0 +1,97 @@
+//! The record of a cluster of real processes: forecasts from it, and restarts with it.
+
+use std::collections::BTreeSet;
+
+use crate::queries::{json, run, text};
+use crate::support::eventually;
+use crate::support::processes::{Instance, Node};
+
+#[test]
+fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
+    // With one partition in each table, the tables of the forecast identify the partitions.
+    let driver = Instance::start(&["--nodes", "6", "--tables", "200", "--partitions", "1"]);
+    let mut nodes: Vec<_> = ["a", "b", "c", "d", "e", "f"]
+        .map(|name| Node::start(&driver, name, &[]))
+        .into();
+    driver.until("all nodes serve", |it| {
+        it.served == 200 && it.nodes.iter().filter(|node| node.leases > 0).count() == 6
+    });
+    let crashes = [
+        "--do",
+        "crash-node d",
+        "--do",
+        "crash-node e",
+        "--do",
+        "crash-node f",
+    ];
+    let forecast = json(&run(&[
+        &["check", "--url", &driver.url, "--json"],
+        &crashes[..],
+    ]
+    .concat()));
+    let objects = forecast["measures"]["affected_objects"]
+        .as_array()
+        .unwrap()
+        .iter();
+    let expected: BTreeSet<_> = objects
+        .filter(|it| it["unserved_at_end"] != 0)
+        .map(|it| it["object_id"].as_i64().unwrap())
+        .collect();
+    assert!(!expected.is_empty());
+    assert!(text(&run(&["plan", "--url", &driver.url])).contains("nodes 6,"));
+
+    nodes.truncate(3);
+    driver.until("the others serve all that they can", |it| {
+        it.without_candidate == expected.len() as u64 && it.served == 200 - expected.len() as u64
+    });
+    eventually("the same partitions are unserved", || {
+        let tables = driver.get("/v1/tables");
+        let unserved = tables["tables"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["holders"][0].is_null());
+        let unserved: BTreeSet<_> = unserved.map(|it| it["id"].as_i64().unwrap()).collect();
+        (unserved == expected)
+            .then_some(())
+            .ok_or(format!("{unserved:?} instead of {expected:?}"))
+    });
+}
+
+#[test]
+fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ["--store", "sled", "--data", folder.path().to_str().unwrap()];
+    let mut driver = Instance::start(&[&store[..], &["--nodes", "2", "--balance", "off"]].concat());
+    let nodes = ["a", "b"].map(|name| Node::start(&driver, name, &[]));
+    driver.until("both are up", |it| {
+        it.served == 40 && it.nodes.iter().filter(|node| node.state == "up").count() == 2
+    });
+    text(&run(&[
+        "nodes",
+        "drain",
+        "b",
+        "--no-wait",
+        "--url",
+        &driver.url,
+    ]));
+    driver.kill();
+    drop(nodes);
+    assert!(
+        run(&[
+            &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
+            &store[..]
+        ]
+        .concat())
+        .status
+        .success()
+    );
+    let driver = Instance::start(&store);
+    driver.until("b is draining", |it| {
+        it.nodes
+            .iter()
+            .map(|node| node.membership.name())
+            .eq(["member", "draining"])
+    });
+    assert_eq!(driver.get("/v1/scenario")["balance"]["by"], "off");
+}
