@@ -84,7 +84,7 @@ impl Live {
     pub fn until_held(&self) {
         self.until("all leases are held", |view| {
             let status = view.status();
-            status.groups > 0 && status.accepted == status.groups
+            status.groups > 0 && status.accepted == status.groups && status.served == status.groups
         });
     }
 
