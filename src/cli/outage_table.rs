@@ -38,7 +38,9 @@ pub(crate) fn outage_table(
         .right("#", |it| it.number.to_string())
         .left(begin.0, |it| begin.1(it.from_ms))
         .right("duration", |it| marked_duration(it, now))
-        .right("partitions", |it| count(it.partitions))
+        .right("partitions", |it| {
+            count(it.to_ms.map_or(it.unserved, |_| it.partitions))
+        })
         .left("cause", |it| it.cause.to_string())
         .left("nodes", |it| match it.nodes.join(",") {
             names if names.chars().count() <= MAX_NODES_WIDTH => names,
@@ -51,7 +53,7 @@ pub(crate) fn outage_table(
         });
     let mut text = table.text();
     if outages.iter().any(|it| it.to_ms.is_none()) {
-        text.push_str(">: has not ended\n");
+        text.push_str(">: has not ended. Its partitions are those that are still not served\n");
     }
     if outages.iter().any(|it| it.at_least && it.to_ms.is_some()) {
         text.push_str("≥: at least. When a node failed, or how slow the store was, is not known\n");
@@ -81,6 +83,7 @@ mod tests {
             partitions: 10_000_000,
             nodes: nodes.iter().map(|name| (*name).into()).collect(),
             cause: OutageCause::StoreLostWrites,
+            unserved: 0,
             at_least: true,
         };
         let outages = [

@@ -22,7 +22,7 @@ use crate::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting}
 use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, StepKind};
 
 /// A planned move of leases is an outage only if it takes longer than this, milliseconds.
-const MAX_PLANNED_MOVE_MS: u64 = 1_000;
+pub const MAX_PLANNED_MOVE_MS: u64 = 1_000;
 
 /// What a node reports counts only if it is at least this long after its last outage, milliseconds. Its clock can differ
 /// from the driver's, and the batch that has ended the outage needs time to reach it. It shrinks with short leases.
@@ -659,6 +659,9 @@ impl OutageDetector {
         if outage.waiting.len() < count {
             self.expirations = None;
         }
+        let unserved = outage.waiting.len() as u64;
+        outage.is_changed |=
+            std::mem::replace(&mut outage.record.outage.unserved, unserved) != unserved;
         outage.is_idle = is_idle;
         outage.obstacle = obstacle.map(|cause| match outage.obstacle {
             Some((before, since)) if before == cause => (cause, since),
@@ -730,7 +733,7 @@ impl OutageDetector {
         record.timeline.retain(|step| step.time_ms <= to);
         let text = "all partitions served again";
         record.add_step(self.evidence.step(to, StepKind::Served, text, None));
-        record.outage.to_ms = Some(to);
+        (record.outage.to_ms, record.outage.unserved) = (Some(to), 0);
         self.last_end_ms = self.last_end_ms.max(to);
         self.enqueue(Arc::new(record));
     }
@@ -797,6 +800,7 @@ impl OpenOutage {
                 from_ms: diagnosis.from,
                 to_ms: None,
                 partitions: 0,
+                unserved: 0,
                 nodes: Vec::new(),
                 cause: diagnosis.cause,
                 at_least: false,
@@ -840,6 +844,7 @@ impl OpenOutage {
         Arc::make_mut(&mut self.record.groups).extend(groups.iter().copied());
         self.record.outage.partitions = self.record.groups.len() as u64;
         self.waiting.extend(groups);
+        self.record.outage.unserved = self.waiting.len() as u64;
         (self.is_idle, self.is_changed) = (false, true);
     }
 

@@ -408,5 +408,10 @@ impl Evidence {
         } else {
             OutageCause::Unknown
         };
+        // The node was up, but may have stopped serving long before the stored leases expired.
+        diagnosis.at_least |= matches!(
+            diagnosis.cause,
+            OutageCause::WrongClock | OutageCause::NodeStalled | OutageCause::Unknown
+        );
     }
 }

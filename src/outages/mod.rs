@@ -11,6 +11,8 @@ mod detector;
 mod evidence;
 mod outage;
 
-pub use crate::outages::detector::{GroupState, Groups, OutageDetector, StoredOutages};
+pub use crate::outages::detector::{
+    GroupState, Groups, MAX_PLANNED_MOVE_MS, OutageDetector, StoredOutages,
+};
 pub use crate::outages::evidence::DriverState;
 pub use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, Step};

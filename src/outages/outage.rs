@@ -21,6 +21,9 @@ pub struct Outage {
     pub to_ms: Option<u64>,
     /// Number of partitions that were not served for some time.
     pub partitions: u64,
+    /// Number of those that are still not served. 0 after the end.
+    #[serde(default)]
+    pub unserved: u64,
     /// The nodes that held their leases.
     pub nodes: Vec<NodeName>,
     /// The cause.

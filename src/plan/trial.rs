@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use crate::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use crate::driver::messages::DriverEvent;
+use crate::driver::negotiation::hash;
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, Incarnation, NodeId};
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::Lease;
+use crate::model::topology::Assignments;
 use crate::model::workload::SplitMix64;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
@@ -281,17 +283,12 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
         .map(|(object, _)| (object, now - random.below(max_age_ms + 1)))
         .collect();
     let expiration = state.time.plus_millis(scenario.timings.lease_interval_ms);
-    let leases = assignments.iter().filter_map(|(group, assignment)| {
+    let holders = choose_holders(scenario, &assignments, &state.leases);
+    let leases = holders.iter().filter_map(|(group, name)| {
         let stored = state.leases.get(*group).map(|row| state.leases.lease(row));
-        let voters = assignment.stable.iter().filter(|replica| replica.is_voter);
-        let holder = voters.min_by_key(|voter| {
-            stored
-                .as_ref()
-                .is_none_or(|it| it.holder_name != voter.name)
-        })?;
         let holder = Incarnation {
-            name: holder.name.clone(),
-            id: *ids.get(&holder.name)?,
+            name: NodeName::clone(name),
+            id: *ids.get(*name)?,
         };
         let created =
             HybridTimestamp::MIN.plus_millis(*starts.get(&(group.kind(), group.object()))?);
@@ -305,6 +302,48 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     // No group occurs twice.
     state.leases = LeaseBatch::from_leases(&leases.collect::<Vec<_>>()).unwrap_or_default();
     state
+}
+
+/// The holder of each group, as the driver of the model chooses it. A stored holder stays if it is a voter.
+fn choose_holders<'a>(
+    scenario: &Scenario,
+    assignments: &'a Assignments,
+    stored: &LeaseBatch,
+) -> GroupMap<&'a NodeName> {
+    let (mut holders, mut shares) = (
+        GroupMap::<&NodeName>::new(),
+        BTreeMap::<&NodeName, usize>::new(),
+    );
+    let (is_even, is_hashed) = (
+        scenario.balance.by == BalancePolicy::Count,
+        !scenario.rules().nodes_watch_store,
+    );
+    // The second pass stands for the moves that even out the first choices.
+    for _ in 0..=u8::from(is_even) {
+        for (group, assignment) in assignments.iter() {
+            let kept = stored
+                .get(*group)
+                .map(|row| stored.dictionary().node(row.holder()).1);
+            let previous = holders.get(group).copied();
+            if let Some(share) = previous.and_then(|it| shares.get_mut(it)) {
+                *share -= 1;
+            }
+            let voters = assignment.stable.iter().filter(|it| it.is_voter);
+            let holder = voters.map(|it| &it.name).min_by_key(|name| {
+                (
+                    Some(*name) != kept,
+                    is_even.then(|| shares.get(name).copied().unwrap_or(0)),
+                    Some(*name) != previous,
+                    is_hashed.then(|| hash(name, *group)),
+                )
+            });
+            if let Some(holder) = holder {
+                *shares.entry(holder).or_default() += 1;
+                holders.insert(*group, holder);
+            }
+        }
+    }
+    holders
 }
 
 #[cfg(test)]

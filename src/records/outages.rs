@@ -374,6 +374,7 @@ mod tests {
                 nodes: vec!["a".into()],
                 cause: OutageCause::NodeLost,
                 at_least: false,
+                unserved: 0,
             },
             timeline: Vec::new(),
             is_imported: false,

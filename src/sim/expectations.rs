@@ -61,6 +61,7 @@ fn measured(summary: &Summary, measure: Measure, percentile: f64) -> Option<u64>
         Measure::Unserved => {
             let mut times = metrics.unserved.clone();
             times.add(&metrics.never_served);
+            times.add(&metrics.planned_moves);
             Some(times.percentile(percentile).unwrap_or(0))
         }
         Measure::Margin => metrics.renewal_margins.percentile(percentile),

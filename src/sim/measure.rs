@@ -14,7 +14,7 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::LoadReport;
-use crate::outages::Outage;
+use crate::outages::{MAX_PLANNED_MOVE_MS, Outage};
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::{BATCH_KEY, delta_key};
 use crate::sim::cluster::Cluster;
@@ -32,8 +32,10 @@ use crate::sketch::statistics::KeySnapshot;
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunMetrics {
     /// Duration of each time in which no node served a group, microseconds: from the moment at which its last
-    /// server stopped until the next one serves, or until the end of the run.
+    /// server stopped until the next one serves, or until the end of the run. Planned moves do not count.
     pub unserved: Distribution,
+    /// The same for the planned moves of leases. As for drivers, one that takes more than a second is an outage instead.
+    pub planned_moves: Distribution,
     /// For each group that exists at the end, the sum of these times, microseconds.
     pub unserved_per_group: Distribution,
     /// Number of groups that no node served at the end of their run.
@@ -118,6 +120,7 @@ impl RunMetrics {
     /// Adds the values of other runs. The order of additions does not matter.
     pub fn add(&mut self, other: &Self) {
         self.unserved.add(&other.unserved);
+        self.planned_moves.add(&other.planned_moves);
         self.unserved_per_group.add(&other.unserved_per_group);
         self.unserved_at_end += other.unserved_at_end;
         self.first_served.add(&other.first_served);
@@ -372,7 +375,11 @@ impl Observer for MetricsCollector {
             }
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
-                    if start.was_served {
+                    if start.last_server.is_some_and(|it| it.is_planned)
+                        && start.unserved_for <= MAX_PLANNED_MOVE_MS * MICROS_PER_MILLI
+                    {
+                        self.metrics.planned_moves.record(start.unserved_for);
+                    } else if start.was_served {
                         self.record_unserved(start.group, start.unserved_for);
                     } else {
                         self.metrics.first_served.record(start.unserved_for);

@@ -294,3 +294,28 @@ fn wrong_flags_are_usage_errors() {
         assert!(text(&output.stderr).contains(reason), "{output:?}");
     }
 }
+
+#[test]
+fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
+    let text = |command: &str| {
+        stdout_of(
+            Path::new("."),
+            0,
+            &format!("{command} --nodes 6 --tables 10"),
+        )
+    };
+    let report = text("plan --availability-zone node1,node2,node3,node4");
+    let row = |name| report.lines().find(|it| it.starts_with(name)).unwrap();
+    let crash: Vec<_> = row("crash of").split_whitespace().collect();
+    assert_eq!(crash[3], "42");
+    // The moves back to the node are no outage.
+    let check = text(&format!(
+        "check --for 3m --do restart-node+{}+down+20s+at+30s",
+        crash[2]
+    ));
+    assert!(
+        check.contains("not served 42 times") && check.contains("planned move"),
+        "{check}"
+    );
+    assert_eq!(row("availability zone 1").matches("no end").count(), 2);
+}

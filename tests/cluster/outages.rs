@@ -243,3 +243,36 @@ fn changes_of_tables_planned_moves_and_takeovers_are_no_outages() {
     let run = run_with_operations(&operations);
     assert_eq!(run.result.measures.outages, []);
 }
+
+#[test]
+fn outage_of_a_stalled_node_is_a_lower_bound() {
+    let cut = "at = '20s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'node1'\nfor = '1m'";
+    let measures = run_with("[failures]\ndetection = '20s'", &[cut])
+        .result
+        .measures;
+    assert_eq!(
+        (measures.outages[0].cause, measures.outages[0].at_least),
+        (NodeStalled, true)
+    );
+}
+
+#[test]
+fn crash_is_recorded_in_full_while_drivers_have_no_watch() {
+    let cut = "at = '30s'\ndo = 'cut-watch'\ntarget = 'drivers'\nfor = '1m'";
+    assert_outage(
+        &run_with("", &[cut, "at = '31s'\ndo = 'crash-node'"]),
+        NodeLost,
+    );
+}
+
+#[test]
+fn open_outage_counts_the_partitions_that_are_still_not_served() {
+    let crash = "at = '30s'\ndo = 'crash-node'";
+    let measures = run_with("replicas = 2", &[crash, crash]).result.measures;
+    let outage = &measures.outages[0];
+    assert_eq!(outage.unserved, measures.unserved_at_end);
+    assert!(
+        (1..outage.partitions).contains(&outage.unserved),
+        "{outage:?}"
+    );
+}

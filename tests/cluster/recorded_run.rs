@@ -131,6 +131,16 @@ fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
 }
 
 impl RecordedRun {
+    /// The longest time without a server, in an outage or in a planned move.
+    pub fn longest_gap(&self) -> Micros {
+        let measures = &self.result.measures;
+        measures
+            .unserved
+            .max()
+            .max(measures.planned_moves.max())
+            .unwrap_or(0)
+    }
+
     /// Counts the events that match.
     pub fn count(&self, matches: impl Fn(&ClusterEvent) -> bool) -> usize {
         let events = self.log.events.iter();
@@ -212,7 +222,7 @@ impl RecordedRun {
     pub fn assert_served_within(&self, limit: f64) {
         let measures = &self.result.measures;
         assert_eq!(measures.unserved_at_end, 0, "groups are not served");
-        let outage = seconds(measures.unserved.max().unwrap_or(0));
+        let outage = seconds(self.longest_gap());
         assert!(outage <= limit, "not served for {outage} s");
     }
 

@@ -97,7 +97,10 @@ fn partitions_of_a_crashed_node_are_not_served_until_other_nodes_have_their_leas
     let measures = run.result.measures;
     let (unserved, gaps) = (&measures.unserved, &measures.lease_gaps);
     assert!(unserved.count() > 50);
-    assert_eq!(unserved.count(), gaps.count());
+    assert_eq!(
+        unserved.count() + measures.planned_moves.count(),
+        gaps.count()
+    );
     // The lease of the crashed node must expire first.
     assert!(seconds(unserved.max().unwrap()) > seconds(gaps.max().unwrap()) + 2.5);
     assert!(seconds(unserved.max().unwrap()) < 8.5);

@@ -15,13 +15,18 @@ const MAX_BAR_WIDTH: u64 = 40;
 const MAX_OBJECT_ROWS: usize = 10;
 
 /// Label, JSON key and values (microseconds) of each distribution.
-fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 5] {
+fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 6] {
     [
         ("not served, each time", "unserved_us", &measures.unserved),
         (
             "not served, per partition",
             "unserved_per_group_us",
             &measures.unserved_per_group,
+        ),
+        (
+            "planned move of a lease",
+            "planned_moves_us",
+            &measures.planned_moves,
         ),
         (
             "until first served",
@@ -203,7 +208,13 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
                 "No outage, but new partitions waited up to {} for a lease.",
                 precise_duration(wait)
             ),
-            None => "All partitions were served all the time.".to_owned(),
+            None => match measures.planned_moves.max() {
+                Some(max) => format!(
+                    "No outage. A planned move of a lease took at most {}.",
+                    precise_duration(max)
+                ),
+                None => "All partitions were served all the time.".to_owned(),
+            },
         },
         Some(max) => format!(
             "Partitions were not served {}, for at most {}.{}",

@@ -166,11 +166,15 @@ impl Report<'_> {
         let outages = table(
             &header,
             rows(&|FailureCost { best, worst, .. }| {
+                let outage = |it: &Impact| match it.lost {
+                    0 => outage_time(it.unserved_us),
+                    _ => "no end".to_owned(),
+                };
                 let back = |time: Option<Micros>| time.map_or("never".to_owned(), outage_time);
                 vec![
                     count(worst.affected as u64),
-                    outage_time(best.unserved_us),
-                    outage_time(worst.unserved_us),
+                    outage(best),
+                    outage(worst),
                     back(worst.all_back_us),
                     back(worst.largest_back_us),
                 ]
@@ -438,7 +442,7 @@ pub(crate) fn outage_time(time: Micros) -> String {
     }
 }
 
-/// The values of the [`TERMS`].
+/// The values of the [`TERMS`]. An outage without an end has none.
 pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
     let terms = impact.terms_us;
     [
@@ -447,7 +451,7 @@ pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
         terms.skew,
         terms.negotiation,
     ]
-    .map(outage_time)
+    .map(|time| outage_time(if impact.lost == 0 { time } else { 0 }))
 }
 
 /// The table of the settings that change each term.

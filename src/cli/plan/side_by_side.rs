@@ -124,7 +124,7 @@ fn outages(report: &Report<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, cost) in report.named_failures() {
         let range = match (cost.worst.lost, cost.worst.unserved_us) {
-            (1.., 0) => "does not end".to_owned(),
+            (1.., _) => "does not end".to_owned(),
             (0, 0) => "none".to_owned(),
             (_, worst) if outage_time(worst) == outage_time(cost.best.unserved_us) => {
                 outage_time(worst)

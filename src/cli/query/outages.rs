@@ -199,7 +199,10 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         counted(outage.partitions, "partition"),
         utc(outage.from_ms),
         match (outage.to_ms, outage.at_least) {
-            (None, _) => format!("for {length} so far"),
+            (None, _) => format!(
+                "for {length} so far; {} still not served",
+                count(outage.unserved)
+            ),
             (_, true) => format!("for at least {length}"),
             (_, false) => format!("for {length}"),
         },
@@ -259,6 +262,7 @@ mod tests {
             nodes: Vec::new(),
             cause: OutageCause::NodeLost,
             at_least: false,
+            unserved: 0,
         });
         assert_eq!(total_ms(&outages, 40), 12 + 10);
     }

@@ -186,7 +186,7 @@ pub(crate) fn choose_holder(
 }
 
 /// A hash of (name, group). Must be the same in every release: it decides which node gets a lease.
-fn hash(name: &str, group: GroupId) -> u64 {
+pub(crate) fn hash(name: &str, group: GroupId) -> u64 {
     SplitMix64::new(SplitMix64::hash(group.packed(), name)).next()
 }
 

@@ -15,7 +15,7 @@ import { notify, onChange } from './redraw.js';
  *   naive_bytes: number, bytes_by_purpose: Record<string, number> }} Summary
  * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],
- *   cause: string, at_least: boolean }} Outage
+ *   unserved: number, cause: string, at_least: boolean }} Outage
  */
 
 const MAX_BUCKETS = 200;

@@ -60,8 +60,11 @@ function describeCause({ cause, nodes }) {
 const describeLength = (outage) =>
   `${outage.at_least ? 'at least ' : ''}${seconds(lengthOf(outage))}${outage.to_ms === null ? ' so far' : ''}`;
 
+/** While an outage lasts, only the partitions that are still not served count. @param {Outage} outage */
+export const partitionsOf = (outage) => (outage.to_ms === null ? outage.unserved : outage.partitions);
+
 /** @param {Outage} outage */
-const describeEffect = (outage) => `${plural(outage.partitions, 'partition')} not served for ${describeLength(outage)}`;
+const describeEffect = (outage) => `${plural(partitionsOf(outage), 'partition')} not served for ${describeLength(outage)}`;
 
 /** @param {Outage} outage */
 export const describeOutage = (outage) =>
@@ -101,7 +104,7 @@ export function updateOutageList() {
     row.value = String(outage.number);
     row.dataset.lasts = String(outage.to_ms === null);
     const begin = (shown.isRecent && outage.from_ms >= shown.from ? clock : dayAndClock)(outage.from_ms);
-    const texts = [begin, describeLength(outage), plural(outage.partitions, 'partition'), describeCause(outage)];
+    const texts = [begin, describeLength(outage), plural(partitionsOf(outage), 'partition'), describeCause(outage)];
     texts.forEach((text, cell) => setText(/** @type {HTMLElement} */ (row.children[cell]), text));
   });
   const longest = outages.reduce((most, it) => Math.max(most, lengthOf(it)), 0);

@@ -7,7 +7,7 @@ import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
 import { clock, count, seconds } from './format.js';
-import { endOf, lengthOf, outagesIn } from './outages.js';
+import { endOf, lengthOf, outagesIn, partitionsOf } from './outages.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
@@ -40,8 +40,8 @@ export function startTimeline() {
 
 /** @param {import('./history.js').Outage} outage @returns {Entry} */
 function outageEntry(outage) {
-  const text = `${count(outage.partitions)} for ${seconds(lengthOf(outage))}`;
-  return { time: Math.min(endOf(outage), shown.to), kind: 'outage', text, count: outage.partitions, outage };
+  const text = `${count(partitionsOf(outage))} for ${seconds(lengthOf(outage))}`;
+  return { time: Math.min(endOf(outage), shown.to), kind: 'outage', text, count: partitionsOf(outage), outage };
 }
 
 /** @param {any} u */

@@ -23,7 +23,7 @@ fn shares<const N: usize>(run: &RecordedRun, at: f64) -> [usize; N] {
 }
 
 fn longest_gap_ms(run: &RecordedRun) -> u64 {
-    run.result.measures.unserved.max().unwrap_or(0) / 1_000
+    run.longest_gap() / 1_000
 }
 
 fn outages(run: &RecordedRun) -> usize {
@@ -52,6 +52,7 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
             longest_gap_ms(&run)
         );
         assert_eq!(outages(&run), 0, "{operation}");
+        assert_eq!(run.result.measures.unserved.count(), 0, "{operation}");
     }
 }
 
