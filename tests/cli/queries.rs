@@ -383,50 +383,13 @@ fn watch_prints_events_of_the_selected_group() {
 }
 
 #[test]
-fn nodes_traffic_prints_the_traffic_of_an_instance() {
+fn nodes_prints_why_a_connection_has_ended() {
     let server = serve_simulation(120);
-    let ask = |arguments: &[&str]| {
-        let named = ["nodes", "traffic", "--url", &server.url];
-        run(&[&named, arguments].concat())
-    };
-    let printed = text(&ask(&[]));
-    assert!(
-        printed.starts_with("No node process has connected to "),
-        "{printed}"
-    );
     exchange::show(&server.view, 10);
-    let peers = json(&ask(&["--json"]));
-    assert_eq!(peers["peers"][0]["name"], "node7");
-    assert_eq!(peers["sent"]["compression_ratio"], 3.5);
-
-    let printed = text(&ask(&[]));
-    for line in [
-        "node8        0       160  0 bytes  disconnected",
-        "node8 is disconnected: nothing was heard for 3000 ms",
-        "connected 1m 30s ago",
-        "compression: 84.00 kB to 24.00 kB, ratio 3.50",
-    ] {
-        assert!(printed.contains(line), "{line} in {printed}");
-    }
-    for (by, row) in [
-        (
-            "kind",
-            "sent leases 60 92.00 kB 32.68 kB 2.82 84.00 kB 24.00 kB 3.50",
-        ),
-        ("node", "sent node8 10 7.00 kB 7.17 kB 0.98 0 bytes 0 bytes"),
-        ("method", "received zstd 10 9.00 kB 3.00 kB 3.00"),
-    ] {
-        let printed = text(&ask(&["--by", by, "--wide"]));
-        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(
-            printed.lines().any(|line| words(line) == row),
-            "{row} in {printed}"
-        );
-    }
-    let refused = failure(&ask(&["--by", "size"]), 2);
+    let printed = text(&run(&["nodes", "--url", &server.url]));
     assert!(
-        refused.contains("[possible values: node, kind, method]"),
-        "{refused}"
+        printed.ends_with("node8 is disconnected: nothing was heard for 3000 ms\n"),
+        "{printed}"
     );
 
     let data = stored_cluster();

@@ -9,7 +9,6 @@ pub(crate) mod outages;
 pub(crate) mod range;
 pub(crate) mod records;
 pub(crate) mod sizes;
-mod traffic;
 pub(crate) mod verify;
 
 use std::fmt::Display;

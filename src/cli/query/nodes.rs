@@ -15,7 +15,6 @@ use crate::cli::live::{self, progress_bar};
 use crate::cli::output::{
     CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
 };
-use crate::cli::query::traffic::Traffic;
 use crate::cli::query::{Client, InstanceArgs, percent_encode};
 use crate::runtime::clock::monotonic;
 use crate::runtime::view::NodeStatus;
@@ -73,7 +72,6 @@ enum Command {
     /// Refused if a partition would have no replica on a node that is up. Afterwards the active driver
     /// refuses a process with this name, until it is added again.
     Remove(Change),
-    Traffic(Traffic),
 }
 
 #[derive(Debug, Args)]
@@ -102,12 +100,19 @@ impl Nodes {
             Some(Command::Resume(change)) => change.run(NodeCommand::Resume, client, json),
             Some(Command::Add(change)) => change.run(NodeCommand::Add, client, json),
             Some(Command::Remove(change)) => change.run(NodeCommand::Remove, client, json),
-            Some(Command::Traffic(traffic)) => traffic.run(client, json),
             None => {
                 let nodes: api::Nodes = client.get("/v1/nodes", &[])?;
-                print_with(|out| match json {
-                    true => write_json(out, &nodes),
-                    false => print_nodes(out, &nodes.nodes),
+                if json {
+                    return print_with(|out| write_json(out, &nodes));
+                }
+                let exchange: api::ExchangeStatus = client.get("/v1/peers", &[])?;
+                print_with(|out| {
+                    print_nodes(out, &nodes.nodes)?;
+                    let mut ended = exchange
+                        .peers
+                        .iter()
+                        .filter_map(|it| Some((&it.name, it.ended.as_ref()?)));
+                    ended.try_for_each(|(name, why)| writeln!(out, "{name} is disconnected: {why}"))
                 })
             }
         }
