@@ -234,7 +234,7 @@ impl LogArgs {
                         .with_target("sled", LevelFilter::WARN)
                 }),
         };
-        output_queue::start(BlockingWriter);
+        output_queue::start();
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
         let lines = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)

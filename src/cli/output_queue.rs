@@ -8,6 +8,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder};
+
+use crate::cli::output::BlockingWriter;
 use crate::runtime::clock::monotonic;
 use crate::server::metrics::DROPPED_LOG_LINES;
 
@@ -17,22 +20,33 @@ const MAX_QUEUED_LINES: usize = 8_192;
 /// How long a command that ends waits for the reader of an output.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-static QUEUE: OnceLock<mpsc::SyncSender<Vec<u8>>> = OnceLock::new();
+static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
 
-/// Number of queued lines and of running threads of [`spawn`].
+/// Number of queued or dropped lines, and of running threads of [`spawn`].
 static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
 
-/// Starts the thread that writes queued lines to `output`.
-#[allow(clippy::disallowed_methods, reason = "an output may block")]
-pub(crate) fn start(mut output: impl Write + Send + 'static) {
-    let (queue, queued) = mpsc::sync_channel::<Vec<u8>>(MAX_QUEUED_LINES);
-    thread::spawn(move || {
-        for lines in queued {
-            // There is no other place to report an error.
-            let _ = output.write_all(&lines);
-            UNFINISHED.fetch_sub(1, Ordering::SeqCst);
-        }
-    });
+/// Standard error, as the thread of the queue writes to it.
+struct Output;
+
+impl Write for Output {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let result = BlockingWriter.write_all(lines);
+        UNFINISHED.fetch_sub(1, Ordering::SeqCst);
+        result.map(|()| lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Starts the thread that writes queued lines.
+pub(crate) fn start() {
+    let builder = NonBlockingBuilder::default().buffered_lines_limit(MAX_QUEUED_LINES);
+    let (queue, guard) = builder.finish(Output);
+    // If the queue is full, dropping the guard prints to standard output, which may block too.
+    std::mem::forget(guard);
+    let _ = DROPPED_LOG_LINES.set(queue.error_counter());
     let _ = QUEUE.set(queue);
 }
 
@@ -40,11 +54,7 @@ pub(crate) fn start(mut output: impl Write + Send + 'static) {
 pub(crate) fn enqueue(lines: &[u8]) -> Option<io::Result<usize>> {
     let queue = QUEUE.get()?;
     UNFINISHED.fetch_add(1, Ordering::SeqCst);
-    if queue.try_send(lines.to_vec()).is_err() {
-        UNFINISHED.fetch_sub(1, Ordering::SeqCst);
-        DROPPED_LOG_LINES.fetch_add(1, Ordering::Relaxed);
-    }
-    Some(Ok(lines.len()))
+    Some(queue.clone().write(lines))
 }
 
 /// Runs `write`, which may block, on a thread of its own. [`flush`] waits for it.
@@ -61,7 +71,8 @@ pub(crate) fn spawn(write: impl FnOnce() + Send + 'static) {
 #[allow(clippy::disallowed_methods, reason = "the command is ending")]
 pub(crate) fn flush() {
     let started = monotonic();
-    while UNFINISHED.load(Ordering::SeqCst) > 0 && started.elapsed() < WRITE_TIMEOUT {
+    let dropped = || DROPPED_LOG_LINES.get().map_or(0, |it| it.dropped_lines());
+    while UNFINISHED.load(Ordering::SeqCst) > dropped() && started.elapsed() < WRITE_TIMEOUT {
         thread::sleep(Duration::from_millis(1));
     }
 }

@@ -1,6 +1,7 @@
 //! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
 
 use std::fmt;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Extension;
@@ -15,6 +16,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
+use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::exchange::stats::{Direction, Peer, PeerState};
 use crate::metastorage::sled::{disk_size, free_space};
@@ -38,7 +40,7 @@ const STATES: [LeaseState; 4] = [
 ];
 
 /// Number of lines that the queue of standard error has dropped.
-pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
+pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// `GET /metrics`
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
@@ -148,7 +150,9 @@ fn respond(register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
     let leasehold = registry.sub_registry_with_prefix("leasehold");
     let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     leasehold.register("build", "Version of leasehold", version);
-    let lines = DROPPED_LOG_LINES.load(Ordering::Relaxed);
+    let lines = DROPPED_LOG_LINES
+        .get()
+        .map_or(0, |it| it.dropped_lines() as u64);
     let help = "Log lines that were dropped because standard error was not read";
     leasehold.register("log_lines_dropped", help, ConstCounter::new(lines));
     register(leasehold);
