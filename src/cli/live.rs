@@ -18,8 +18,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::cli::output::{
-    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard,
-    clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
+    self, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, clear_status_line,
+    count, counted, decimal, fraction_of_naive, is_json, print_message,
 };
 use crate::cli::output_queue;
 use crate::cli::signals::Signals;

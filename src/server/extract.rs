@@ -19,11 +19,13 @@ use crate::metastorage::store::StoreError;
 use crate::records::ReadError;
 use crate::server::api::Problem;
 
+const DAMAGE_HINT: &str = ". `leasehold verify` lists all damage";
+
 /// A status code, and what is wrong.
 #[derive(Debug)]
 pub struct ApiError {
-    status: StatusCode,
-    detail: String,
+    pub status: StatusCode,
+    pub detail: String,
 }
 
 impl ApiError {
@@ -88,7 +90,12 @@ impl From<StoreError> for ApiError {
             }
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(status, error.to_string())
+        let hint = match error {
+            StoreError::Compacted { .. } => ". `leasehold run --retain` sets how long it is kept",
+            _ if status == StatusCode::INTERNAL_SERVER_ERROR => DAMAGE_HINT,
+            _ => "",
+        };
+        Self::new(status, format!("{error}{hint}"))
     }
 }
 
@@ -96,7 +103,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Store(error) => error.into(),
-            error => Self::internal(error.to_string()),
+            error => Self::internal(format!("{error}{DAMAGE_HINT}")),
         }
     }
 }

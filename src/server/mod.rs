@@ -9,7 +9,7 @@ mod app;
 pub mod auth;
 mod connections;
 mod dashboard;
-mod extract;
+pub(crate) mod extract;
 mod memory;
 pub(crate) mod metrics;
 pub mod node;

@@ -137,7 +137,7 @@ fn reading() -> Vec<RouteMethod> {
         RouteMethod::get("/v1/outages", outages::list)
             .summary("outages", "When partitions were not served, and why")
             .details("Also those of earlier runs, of other drivers and of an imported history.")
-            .query::<outages::ListParameters>()
+            .query::<outages::OutagesQuery>()
             .returns::<OutageList>(),
         RouteMethod::get("/v1/outages/{number}", outages::get)
             .summary("outage", "Timeline and tables of an outage")
@@ -169,12 +169,12 @@ fn reading() -> Vec<RouteMethod> {
             .media("Success", &["application/octet-stream"]),
         RouteMethod::get("/v1/sizes", sizes::report)
             .summary("sizes", "Sizes of the stored batches over time, in buckets")
-            .query::<sizes::Parameters>()
+            .query::<sizes::SizesQuery>()
             .returns::<SizeReport>(),
         RouteMethod::get("/v1/batches", batches::list)
             .summary("batches", "Sizes of the stored batches")
             .details("Rows that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
-            .query::<batches::ListParameters>()
+            .query::<batches::BatchesQuery>()
             .returns::<Batches>(),
         RouteMethod::get("/v1/batches/{revision}", batches::get_batch)
             .summary("batch", "One stored batch")
@@ -194,7 +194,7 @@ fn reading() -> Vec<RouteMethod> {
             .returns::<HotTableDetails>(),
         RouteMethod::get("/v1/leases", leases::list)
             .summary("leases", "All leases, in pages")
-            .query::<leases::ListParameters>()
+            .query::<leases::LeasesQuery>()
             .returns::<Leases>(),
         RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", leases::get_lease)
             .summary("lease", "Lease of a partition")

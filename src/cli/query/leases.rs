@@ -1,6 +1,7 @@
 //! `leasehold leases`: prints leases, or follows their changes with `--watch`.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::num::NonZero;
 
 use clap::Args;
 use serde::Deserialize;
@@ -12,21 +13,17 @@ use crate::cli::output::{
     stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
 };
 use crate::cli::query::range::{PastTime, parse_past_time};
-use crate::cli::query::{Client, Source, SourceArgs, read_error, store_time};
-use crate::metastorage::store::Metastorage;
+use crate::cli::query::{Client, Source, SourceArgs};
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::model::lease::LeaseState;
-use crate::records;
 use crate::records::sizes::BucketWidth;
 use crate::runtime::view::LeaseInfo;
+use crate::server::api::leases::{LeaseQuery, LeasesQuery};
 use crate::server::api::{self, LeaseDetails, LeaseEntry};
 use crate::sim::scenario::ProcessNames;
 
 /// More leases are omitted on a terminal.
 const MAX_TERMINAL_ROWS: usize = 100;
-
-/// Leases per request.
-const PAGE_SIZE: &str = "10000";
 
 /// Show the holder and state of leases
 ///
@@ -107,10 +104,7 @@ impl Leases {
                 }
             });
         };
-        let mut lease = match &source {
-            Source::Instance(client) => fetch_one(client, group, revision)?,
-            Source::Store(store) => read_one(&**store, group, revision)?,
-        };
+        let mut lease = source.ask(&LeaseQuery { group, revision })?;
         if let Some((_, time)) = at {
             lease = LeaseDetails::new(lease.revision, time, lease.lease);
         }
@@ -133,10 +127,7 @@ impl Leases {
     /// The selected leases, now or at a revision.
     fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
         let holder = self.holder.as_deref();
-        let listing = match source {
-            Source::Instance(client) => fetch_all(client, holder, revision),
-            Source::Store(store) => read_all(&**store, holder, revision),
-        };
+        let listing = read_all(source, holder, revision);
         // A node that was removed from the cluster can still have leases.
         if !listing.as_ref().is_ok_and(|it| !it.leases.is_empty()) {
             self.check_holder(|| source.nodes())?;
@@ -174,10 +165,7 @@ impl Leases {
 
 /// Whether a table, zone or partition has a lease now.
 pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
-    let listing = match source {
-        Source::Instance(client) => fetch_all(client, None, None)?,
-        Source::Store(store) => read_all(&**store, None, None)?,
-    };
+    let listing = read_all(source, None, None)?;
     let range = selection.range();
     Ok((listing.leases.iter()).any(|it| range.contains(&it.lease.group)))
 }
@@ -207,96 +195,26 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandErr
     }))
 }
 
-fn fetch_one(
-    client: &Client,
-    group: GroupId,
-    revision: Option<u64>,
-) -> Result<LeaseDetails, CommandError> {
-    let path = format!("/v1/leases/{group}");
-    match revision.map(|revision| revision.to_string()) {
-        None => client.get(&path, &[]),
-        Some(revision) => client.get(&path, &[("revision", &revision)]),
-    }
-}
-
-/// Reads the lease of one group.
-fn read_one(
-    store: &dyn Metastorage,
-    group: GroupId,
-    revision: Option<u64>,
-) -> Result<LeaseDetails, CommandError> {
-    let state = records::read(store, revision).map_err(read_error)?;
-    let none = || match revision {
-        None => CommandError::Failed(format!("{group} has no lease")),
-        Some(revision) => {
-            CommandError::Failed(format!("{group} had no lease at revision {revision}"))
-        }
-    };
-    let lease = state.and_then(|state| state.lease(group));
-    let (revision_of_batch, lease) = lease.ok_or_else(none)?;
-    let time = store_time(store, revision)?;
-    Ok(LeaseDetails::new(revision_of_batch, time, lease))
-}
-
-/// Reads the leases, now or at a revision.
+/// Reads all pages of the leases, now or at a revision.
 fn read_all(
-    store: &dyn Metastorage,
+    source: &Source,
     holder: Option<&str>,
     at: Option<u64>,
 ) -> Result<api::Leases, CommandError> {
-    let state = records::read(store, at).map_err(read_error)?;
-    if let (None, Some(at)) = (&state, at) {
-        let why = format!("no batch is stored at or before revision {at}");
-        return Err(CommandError::Failed(why));
-    }
-    let revision = state.as_ref().map_or(0, |state| state.revision);
-    let batch = state.map(|state| state.delta_log.batch().clone());
-    let batch = batch.unwrap_or_default();
-    let time = store_time(store, at)?;
-    let leases =
-        (batch.leases()).filter(|lease| holder.is_none_or(|name| *name == *lease.holder_name));
-    let leases = leases.map(|lease| LeaseEntry {
-        changed: None,
-        state: LeaseState::at(&lease, time),
-        lease,
-    });
-    Ok(api::Leases {
-        revision,
-        time,
-        leases: leases.collect(),
-        next: None,
-    })
-}
-
-/// Fetches all pages from an instance.
-fn fetch_all(
-    client: &Client,
-    holder: Option<&str>,
-    at: Option<u64>,
-) -> Result<api::Leases, CommandError> {
-    let mut listing = api::Leases {
-        revision: 0,
-        time: 0,
-        leases: Vec::new(),
-        next: None,
+    let mut query = LeasesQuery {
+        after: None,
+        limit: NonZero::new(u32::MAX as usize),
+        holder: holder.map(str::to_owned),
+        revision: at.and_then(NonZero::new),
     };
-    let at = at.map(|revision| revision.to_string());
-    let mut after: Option<GroupId> = None;
-    loop {
-        let start = after.map(|group| group.to_string());
-        let mut query = vec![("limit", PAGE_SIZE)];
-        query.extend(start.as_deref().map(|start| ("after", start)));
-        query.extend(holder.map(|name| ("holder", name)));
-        query.extend(at.as_deref().map(|at| ("revision", at)));
-        let page: api::Leases = client.get("/v1/leases", &query)?;
-        listing.revision = page.revision;
-        listing.time = page.time;
+    let mut listing = source.ask(&query)?;
+    while listing.next > query.after {
+        query.after = listing.next;
+        let page = source.ask(&query)?;
+        (listing.revision, listing.time, listing.next) = (page.revision, page.time, page.next);
         listing.leases.extend(page.leases);
-        match page.next {
-            Some(next) if Some(next) > after => after = Some(next),
-            _ => return Ok(listing),
-        }
     }
+    Ok(listing)
 }
 
 fn print_json(out: &mut impl Write, listing: &api::Leases) -> io::Result<()> {

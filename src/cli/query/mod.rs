@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper::{Method, StatusCode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::cli::args::read_token;
 use crate::cli::args::store::EtcdSource;
@@ -31,13 +31,16 @@ use crate::cli::output::CommandError;
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
+use crate::records::ReadError;
 use crate::records::cluster::read_catalog;
-use crate::records::{HEARTBEAT_KEY, ReadError, decode_time};
 use crate::runtime::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
 use crate::runtime::recovery::{Instance, store_path};
 use crate::runtime::tls::Tls;
+use crate::server::api::StoreQuery;
+use crate::server::api::leases::store_time;
+use crate::server::extract::ApiError;
 
 /// The default of `leasehold run --data`.
 const DEFAULT_DATA: &str = "leasehold-data";
@@ -86,6 +89,14 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// Sends a query to the instance, or answers it from the store with the code of its route.
+    pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
+        match self {
+            Self::Instance(client) => client.get_with(&query.path(), query),
+            Self::Store(store) => Ok(query.answer(&**store)?),
+        }
+    }
+
     /// The names of the cluster's nodes.
     pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
         match self {
@@ -100,17 +111,9 @@ impl Source {
     pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
         match self {
             Self::Instance(client) => Ok(client.status()?.time),
-            Self::Store(store) => store_time(&**store, None),
+            Self::Store(store) => store_time(&**store, None).map_err(read_error),
         }
     }
-}
-
-/// Time of the last write or heartbeat, by the clock of the active driver. Milliseconds.
-fn store_time(store: &dyn Metastorage, revision: Option<u64>) -> Result<u64, CommandError> {
-    let heartbeat = store.get(HEARTBEAT_KEY, revision).map_err(ReadError::from);
-    let time = heartbeat.and_then(|entry| Ok(entry.as_ref().map(decode_time).transpose()?));
-    let time = time.map_err(read_error)?;
-    Ok(time.map_or(0, |time| time.physical()))
 }
 
 impl SourceArgs {
@@ -336,14 +339,15 @@ impl From<OpenStoreError> for CommandError {
 
 /// Adds a hint to errors that may be caused by compaction or by damaged data.
 pub(crate) fn read_error(error: ReadError) -> CommandError {
-    match error {
-        ReadError::Store(StoreError::Compacted { .. }) => CommandError::Failed(format!(
-            "{error}. `leasehold run --retain` sets how long it is kept"
-        )),
-        ReadError::Store(StoreError::FutureRevision { .. }) => {
-            CommandError::Failed(error.to_string())
+    ApiError::from(error).into()
+}
+
+impl From<ApiError> for CommandError {
+    fn from(error: ApiError) -> Self {
+        match error.status {
+            StatusCode::BAD_REQUEST => Self::Usage(error.detail),
+            _ => Self::Failed(error.detail),
         }
-        error => CommandError::Failed(format!("{error}. `leasehold verify` lists all damage")),
     }
 }
 
@@ -447,9 +451,19 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<T, CommandError> {
+        self.get_with(path, &query)
+    }
+
+    fn get_with<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+    ) -> Result<T, CommandError> {
         let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
         let mut body = Vec::new();
-        let response = self.request(Method::GET, &with_query(path, query))?;
+        let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
+        let response =
+            self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
         let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
         read.map_err(|error| failed(&error))?;
         serde_json::from_slice(&body).map_err(|error| {
@@ -469,47 +483,22 @@ impl Client {
     pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
         let response = self.http.request(method, &self.server, path);
         response.map_err(|error| match error.with_token_hint() {
-            HttpError::Refused(_, detail) => CommandError::Failed(detail),
+            HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
             error => CommandError::with_context(self.url(), error),
         })
     }
 }
 
-/// Appends the parameters of a query to a path.
-fn with_query(path: &str, query: &[(&str, &str)]) -> String {
-    let mut result = path.to_owned();
-    for (index, (name, value)) in query.iter().enumerate() {
-        result.push(if index == 0 { '?' } else { '&' });
-        result.push_str(name);
-        result.push('=');
-        result.push_str(&percent_encode(value));
-    }
-    result
-}
-
-/// Escapes a text for the query of a URL. Slashes stay.
+/// Escapes a text for the path of a URL.  
 fn percent_encode(text: &str) -> String {
     let mut result = String::new();
     for byte in text.bytes() {
         match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
                 result.push(char::from(byte));
             }
             _ => result.push_str(&format!("%{byte:02X}")),
         }
     }
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn query_is_escaped() {
-        assert_eq!(with_query("/v1/leases", &[]), "/v1/leases");
-        let query = [("holder", "a&b é"), ("after", "table/7/3")];
-        let expected = "/v1/leases?holder=a%26b%20%C3%A9&after=table/7/3";
-        assert_eq!(with_query("/v1/leases", &query), expected);
-    }
 }

@@ -122,7 +122,7 @@ impl Nodes {
 impl Change {
     fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
         live::abort_on_signal()?;
-        let name = percent_encode(&self.name).replace('/', "%2F");
+        let name = percent_encode(&self.name);
         let (method, path) = match command {
             NodeCommand::Drain | NodeCommand::Resume => {
                 (Method::POST, format!("/v1/nodes/{name}/{command}"))

@@ -15,8 +15,9 @@ use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs, read_error};
 use crate::model::ids::GroupSelection;
 use crate::outages::Outage;
-use crate::records::outages::{self, OutageFilter, OutageList};
+use crate::records::outages;
 use crate::server::api::OutageDetails;
+use crate::server::api::outages::{OutageQuery, OutagesQuery};
 use crate::sim::scenario::ProcessNames;
 
 /// Number of tables and zones that `--explain` names without `--json`.
@@ -61,20 +62,19 @@ impl Outages {
         let source = self.source.open()?;
         let now = cluster_time(&source)?;
         if let Some(number) = self.explain {
-            let details = read_details(&source, number)?;
+            let details = source.ask(&OutageQuery { number })?;
             return match self.json {
                 true => output::print_json(&json!(details)),
                 false => output::print(&explain(&details, now)),
             };
         }
         let (since, until) = self.range.resolve(now)?;
-        let filter = OutageFilter {
-            since,
+        let list = source.ask(&OutagesQuery {
+            since: Some(since),
             until,
-            node: self.node.as_deref().map(Into::into),
+            node: self.node.clone(),
             group: self.group,
-        };
-        let list = read_list(&source, &filter)?;
+        })?;
         if let Some(error) = &list.error {
             output::warn(format_args!("only open outages are listed: {error}"));
         }
@@ -119,35 +119,6 @@ fn cluster_time(source: &Source) -> Result<u64, CommandError> {
     };
     let stored = outages::read_stored(&**store).map_err(|error| read_error(error.into()))?;
     Ok(time.max(stored.progress.time_ms))
-}
-
-pub(super) fn read_list(
-    source: &Source,
-    filter: &OutageFilter,
-) -> Result<OutageList, CommandError> {
-    let client = match source {
-        Source::Store(store) => return outages::list(&**store, filter, &[]).map_err(read_error),
-        Source::Instance(client) => client,
-    };
-    let query = [
-        ("since", Some(filter.since.to_string())),
-        ("until", filter.until.map(|until| until.to_string())),
-        ("node", filter.node.as_ref().map(ToString::to_string)),
-        ("group", filter.group.map(|group| group.to_string())),
-    ];
-    let given = (query.iter()).filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-    client.get("/v1/outages", &given.collect::<Vec<_>>())
-}
-
-fn read_details(source: &Source, number: u64) -> Result<OutageDetails, CommandError> {
-    match source {
-        Source::Instance(client) => client.get(&format!("/v1/outages/{number}"), &[]),
-        Source::Store(store) => {
-            let record = outages::get(&**store, number, &[]).map_err(read_error)?;
-            let missing = || CommandError::Failed(OutageDetails::missing(number));
-            record.map(OutageDetails::from).ok_or_else(missing)
-        }
-    }
 }
 
 /// The time during which there was at least one outage.

@@ -9,20 +9,20 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Format, UnknownFormat};
 use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
 use crate::model::batch::LeaseBatch;
 use crate::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use crate::runtime::view::View;
-use crate::server::api::{Batches, Formats, optional_text};
+use crate::server::api::{Batches, Formats, StoreQuery, check_time_range, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
 use crate::server::memory;
 
 const DEFAULT_ROWS: usize = 100;
-const MAX_ROWS: usize = 10_000;
+pub const MAX_ROWS: usize = 10_000;
 
 /// Revision that stored the batch.
 const REVISION_HEADER: HeaderName = HeaderName::from_static("leasehold-revision");
@@ -36,28 +36,27 @@ const BYTES_PER_LEASE: usize = 256;
 /// Leases per chunk of a streamed response.
 const LINES_PER_CHUNK: usize = 16;
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ListParameters {
+pub struct BatchesQuery {
     /// Number of newest rows, at most 10,000. Default: 100 without `since`.
-    last: Option<NonZeroUsize>,
+    pub last: Option<NonZeroUsize>,
     /// Only rows written at this time or later. Without `last`, the oldest 10,000 of them.
-    since: Option<u64>,
+    pub since: Option<u64>,
     /// Only rows written before this time.
-    until: Option<u64>,
+    pub until: Option<u64>,
 }
 
-/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest rows.
-pub async fn list(
-    State(app): State<App>,
-    Query(parameters): Query<ListParameters>,
-) -> Result<Response, ApiError> {
-    app.respond_json(move |view| {
-        let store = &**view.store();
-        let ListParameters { last, since, until } = parameters;
-        if until.is_some() && since > until {
-            return Err(ApiError::bad_request("`since` must not be after `until`"));
-        }
+impl StoreQuery for BatchesQuery {
+    type Answer = Batches;
+
+    fn path(&self) -> String {
+        "/v1/batches".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
+        let Self { last, since, until } = *self;
+        check_time_range(since, until)?;
         if let (Some(since), None) = (since, last) {
             let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
             return Ok(Batches {
@@ -66,10 +65,17 @@ pub async fn list(
             });
         }
         let last = last.map_or(DEFAULT_ROWS, NonZeroUsize::get).min(MAX_ROWS);
-        let rows = sizes::read(store, since.unwrap_or(0), until, Some(last))?;
-        Ok(Batches::from(rows))
-    })
-    .await
+        Ok(sizes::read(store, since.unwrap_or(0), until, Some(last))?.into())
+    }
+}
+
+/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest rows.
+pub async fn list(
+    State(app): State<App>,
+    Query(query): Query<BatchesQuery>,
+) -> Result<Response, ApiError> {
+    app.respond_json(move |view| query.answer(&**view.store()))
+        .await
 }
 
 /// `GET /v1/formats`

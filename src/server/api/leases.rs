@@ -7,19 +7,21 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::metastorage::store::Revision;
+use crate::metastorage::store::{Metastorage, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
 use crate::model::tracker::{Primary, primary, route};
-use crate::records::{self, HEARTBEAT_KEY, ReadError, StoredState, decode_time};
+use crate::records::{self, HEARTBEAT_KEY, ReadError, decode_time};
 use crate::runtime::view::View;
 use crate::server::api::batches::BYTES_PER_ROW;
-use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, optional_text};
+use crate::server::api::{
+    LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, StoreQuery, optional_text,
+};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Query};
 use crate::sim::scenario::ProcessNames;
@@ -33,94 +35,100 @@ const GROUP_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}/[0-9]{1,9}$";
 /// Longest wait for a primary. Shorter than the time-out of requests.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ListParameters {
+pub struct LeasesQuery {
     /// Returns the leases after this partition.
-    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    #[serde(default, with = "optional_text")]
     #[schemars(with = "String", extend("pattern" = GROUP_PATTERN, "examples" = ["table/7/3"]))]
-    after: Option<GroupId>,
+    pub after: Option<GroupId>,
     /// Number of leases per page, at most 10,000.
     #[schemars(extend("default" = DEFAULT_PAGE_SIZE))]
-    limit: Option<NonZeroUsize>,
+    pub limit: Option<NonZeroUsize>,
     /// Only leases of this node. 404 if there is no such node.
-    holder: Option<String>,
+    pub holder: Option<String>,
     /// Returns the leases that were stored at this revision. Default: the current ones.
-    revision: Option<NonZero<Revision>>,
+    pub revision: Option<NonZero<Revision>>,
+}
+
+impl StoreQuery for LeasesQuery {
+    type Answer = Leases;
+
+    fn path(&self) -> String {
+        "/v1/leases".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<Leases, ApiError> {
+        let at = self.revision.map(NonZero::get);
+        let (state, time) = (records::read(store, at)?, store_time(store, at)?);
+        match (state, at) {
+            (Some(state), _) => Ok(page(state.batch(), state.revision, time, self)),
+            (None, None) => Ok(page(&LeaseBatch::default(), 0, time, self)),
+            (None, Some(at)) => Err(ApiError::not_found(format!(
+                "no batch is stored at or before revision {at}"
+            ))),
+        }
+    }
 }
 
 /// `GET /v1/leases`
 pub async fn list(
     State(app): State<App>,
-    Query(parameters): Query<ListParameters>,
+    Query(mut query): Query<LeasesQuery>,
 ) -> Result<Response, ApiError> {
-    let Some(at) = parameters.revision else {
-        return app
-            .respond_json(move |view| current_page(view, &parameters))
-            .await;
-    };
+    query.limit = query.limit.min(NonZeroUsize::new(MAX_PAGE_SIZE));
+    if query.revision.is_none() {
+        let read = move |view: &View| check_holder(view, &query, current_page(view, &query));
+        return app.respond_json(read).await;
+    }
     // Decodes all leases.
     let bytes = BYTES_PER_ROW * app.view.leases().map_or(0, |update| update.batch.len());
     let respond = move |view: &View| {
-        let (state, time) = read_at(view, at.get())?;
-        let none = || ApiError::not_found(format!("no batch is stored at or before revision {at}"));
-        let state = state.ok_or_else(none)?;
-        let page = page(
-            view,
-            state.delta_log.batch(),
-            state.revision,
-            time,
-            &parameters,
-        )?;
-        Ok(Json(page).into_response())
+        let page = query.answer(&**view.store())?;
+        Ok(Json(check_holder(view, &query, page)?).into_response())
     };
     app.respond_large(bytes, Box::new(respond)).await
 }
 
-fn current_page(view: &View, parameters: &ListParameters) -> Result<Leases, ApiError> {
-    let time = view.status().time;
-    let Some(update) = view.leases() else {
-        return page(view, &LeaseBatch::default(), 0, time, parameters);
-    };
-    let mut page = page(view, &update.batch, update.revision, time, parameters)?;
-    let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
-    for (entry, changed) in page.leases.iter_mut().zip(changed) {
-        entry.changed = Some(changed);
+/// Refuses a holder that is no node, unless it has leases: it may have been removed from the cluster.
+fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases, ApiError> {
+    if let (Some(holder), []) = (&query.holder, &page.leases[..]) {
+        let nodes = view.status().nodes.into_iter().map(|node| node.name);
+        ProcessNames::check_node(holder, nodes.collect()).map_err(ApiError::not_found)?;
     }
     Ok(page)
 }
 
-fn page(
-    view: &View,
-    batch: &LeaseBatch,
-    revision: Revision,
-    time: u64,
-    parameters: &ListParameters,
-) -> Result<Leases, ApiError> {
-    // A node that was removed from the cluster can still have leases.
-    if let Some(holder) = parameters.holder.as_deref()
-        && !batch.dictionary().names().iter().any(|it| **it == *holder)
-    {
-        let nodes = view.status().nodes.into_iter().map(|node| node.name);
-        ProcessNames::check_node(holder, nodes.collect()).map_err(ApiError::not_found)?;
+fn current_page(view: &View, query: &LeasesQuery) -> Leases {
+    let time = view.status().time;
+    let Some(update) = view.leases() else {
+        return page(&LeaseBatch::default(), 0, time, query);
+    };
+    let mut page = page(&update.batch, update.revision, time, query);
+    let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
+    for (entry, changed) in page.leases.iter_mut().zip(changed) {
+        entry.changed = Some(changed);
     }
-    let limit = (parameters.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
+    page
+}
+
+fn page(batch: &LeaseBatch, revision: Revision, time: u64, query: &LeasesQuery) -> Leases {
+    let limit = (query.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
     let mut page = Leases {
         revision,
         time,
         leases: Vec::new(),
         next: None,
     };
-    let rows =
-        (parameters.after).map_or(batch.rows().iter(), |it| batch.rows().iter_from_group(it));
+    let rows = (query.after).map_or(batch.rows().iter(), |it| batch.rows().iter_from_group(it));
     let mut rows = rows
-        .skip_while(|row| Some(row.group()) == parameters.after)
+        .skip_while(|row| Some(row.group()) == query.after)
         .filter(|row| {
             let (_, holder) = batch.dictionary().node(row.holder());
-            let requested = parameters.holder.as_deref();
+            let requested = query.holder.as_deref();
             requested.is_none_or(|name| **holder == *name)
         });
-    for row in rows.by_ref().take(limit.min(MAX_PAGE_SIZE)) {
+    for row in rows.by_ref().take(limit) {
         let lease = batch.lease(row);
         page.leases.push(LeaseEntry {
             state: LeaseState::at(&lease, time),
@@ -131,7 +139,7 @@ fn page(
     if rows.next().is_some() {
         page.next = page.leases.last().map(|entry| entry.lease.group);
     }
-    Ok(page)
+    page
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -148,10 +156,10 @@ pub async fn get_lease(
     Query(parameters): Query<LeaseParameters>,
 ) -> Result<Response, ApiError> {
     let update = app.view.leases();
-    if let Some(revision) = parameters.revision {
+    if let revision @ Some(_) = parameters.revision.map(NonZero::get) {
         // Decodes all leases.
         let bytes = BYTES_PER_ROW * update.map_or(0, |update| update.batch.len());
-        let read = move |view: &View| read_lease_at(view, group, revision.get());
+        let read = move |view: &View| LeaseQuery { group, revision }.answer(&**view.store());
         let respond = move |view: &View| Ok(Json(read(view)?).into_response());
         return app.respond_large(bytes, Box::new(respond)).await;
     }
@@ -166,22 +174,36 @@ pub async fn get_lease(
     Ok(Json(details).into_response())
 }
 
-/// Reads the leases at a revision, and the time of the last driver heartbeat before.
-fn read_at(view: &View, at: Revision) -> Result<(Option<StoredState>, u64), ApiError> {
-    let store = &**view.store();
-    let state = records::read(store, Some(at))?;
-    let heartbeat = store.get(HEARTBEAT_KEY, Some(at))?;
-    let time = heartbeat.as_ref().map(decode_time).transpose();
-    let time = time.map_err(ReadError::from)?;
-    Ok((state, time.map_or(0, |time| time.physical())))
+/// Time of the last write or heartbeat until a revision, by the clock of the active driver. Milliseconds.
+pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<u64, ReadError> {
+    let heartbeat = store.get(HEARTBEAT_KEY, at)?;
+    let time = heartbeat.as_ref().map(decode_time).transpose()?;
+    Ok(time.map_or(0, |time| time.physical()))
 }
 
-fn read_lease_at(view: &View, group: GroupId, at: Revision) -> Result<LeaseDetails, ApiError> {
-    let (state, time) = read_at(view, at)?;
-    let (revision, lease) = state
-        .and_then(|state| state.lease(group))
-        .ok_or_else(|| ApiError::not_found(format!("{group} had no lease at revision {at}")))?;
-    Ok(LeaseDetails::new(revision, time, lease))
+#[derive(Serialize)]
+pub struct LeaseQuery {
+    #[serde(skip)]
+    pub group: GroupId,
+    pub revision: Option<Revision>,
+}
+
+impl StoreQuery for LeaseQuery {
+    type Answer = LeaseDetails;
+
+    fn path(&self) -> String {
+        format!("/v1/leases/{}", self.group)
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<LeaseDetails, ApiError> {
+        let (group, at) = (self.group, self.revision);
+        let lease = records::read(store, at)?.and_then(|state| state.lease(group));
+        let (revision, lease) = lease.ok_or(ApiError::not_found(match at {
+            None => format!("{group} has no lease"),
+            Some(at) => format!("{group} had no lease at revision {at}"),
+        }))?;
+        Ok(LeaseDetails::new(revision, store_time(store, at)?, lease))
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -3,13 +3,13 @@
 //! Times are milliseconds since the Unix epoch, except the hybrid timestamps in a lease.
 
 pub(super) mod backup;
-pub(super) mod batches;
+pub(crate) mod batches;
 pub(super) mod connect;
-pub(super) mod leases;
+pub(crate) mod leases;
 pub(super) mod load;
 pub(super) mod operations;
-pub(super) mod outages;
-pub(super) mod sizes;
+pub(crate) mod outages;
+pub(crate) mod sizes;
 pub(super) mod status;
 pub(super) mod tables;
 
@@ -18,10 +18,12 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
+use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
 use crate::outages::{Outage, OutageRecord, Step};
@@ -29,8 +31,28 @@ use crate::records::SizeRow;
 use crate::records::sizes::SizeSummary;
 use crate::runtime::node::statistics::Windows;
 use crate::runtime::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
+use crate::server::extract::ApiError;
 use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
+
+/// A request that a store alone can answer. Its route answers it, and so does a command that opens the store itself.
+/// Its serialized fields are the query of the URL.
+pub(crate) trait StoreQuery: Serialize {
+    type Answer: DeserializeOwned;
+
+    /// Path of the route.
+    fn path(&self) -> String;
+
+    /// Reads the answer. May block.
+    fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
+}
+
+fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {
+    match until.is_some() && since > until {
+        true => Err(ApiError::bad_request("`since` must not be after `until`")),
+        false => Ok(()),
+    }
+}
 
 /// An error: problem details (RFC 9457).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -64,13 +86,6 @@ pub struct AffectedTable {
     pub table: ObjectId,
     /// Number of its partitions that were not served.
     pub partitions: u64,
-}
-
-impl OutageDetails {
-    /// The error for a number without an outage.
-    pub fn missing(number: u64) -> String {
-        format!("outage {number} is not stored: `leasehold outages` lists those that are")
-    }
 }
 
 impl From<OutageRecord> for OutageDetails {

@@ -1,54 +1,67 @@
 //! Outage routes: the list, and one outage with its timeline.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::response::Response;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+use crate::metastorage::store::Metastorage;
 use crate::model::ids::GroupSelection;
+use crate::outages::OutageRecord;
 use crate::records::ReadError;
 use crate::records::outages::{self, OutageFilter, OutageList};
-use crate::server::api::{OutageDetails, optional_text};
+use crate::server::api::{OutageDetails, StoreQuery, check_time_range, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ListParameters {
+pub struct OutagesQuery {
     /// Only outages that lasted at this time or later.
-    since: Option<u64>,
+    pub since: Option<u64>,
     /// Only outages that began before this time.
-    until: Option<u64>,
+    pub until: Option<u64>,
     /// Only outages of leases of this node.
-    node: Option<String>,
+    pub node: Option<String>,
     /// Only outages of this table, zone or partition.
-    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    #[serde(default, with = "optional_text")]
     #[schemars(with = "String", extend("pattern" = "^(table|zone)/-?[0-9]{1,9}(/[0-9]{1,9})?$"))]
-    group: Option<GroupSelection>,
+    pub group: Option<GroupSelection>,
+}
+
+impl OutagesQuery {
+    fn filter(&self) -> Result<OutageFilter, ApiError> {
+        check_time_range(self.since, self.until)?;
+        Ok(OutageFilter {
+            since: self.since.unwrap_or(0),
+            until: self.until,
+            node: self.node.as_deref().map(Into::into),
+            group: self.group,
+        })
+    }
+}
+
+impl StoreQuery for OutagesQuery {
+    type Answer = OutageList;
+
+    fn path(&self) -> String {
+        "/v1/outages".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<OutageList, ApiError> {
+        Ok(outages::list(store, &self.filter()?, &[])?)
+    }
 }
 
 /// `GET /v1/outages`
 pub async fn list(
     State(app): State<App>,
-    Query(parameters): Query<ListParameters>,
+    Query(query): Query<OutagesQuery>,
 ) -> Result<Response, ApiError> {
     app.respond_json(move |view| {
-        let ListParameters {
-            since,
-            until,
-            node,
-            group,
-        } = parameters;
-        if until.is_some() && since > until {
-            return Err(ApiError::bad_request("`since` must not be after `until`"));
-        }
-        let filter = OutageFilter {
-            since: since.unwrap_or(0),
-            until,
-            node: node.map(Into::into),
-            group,
-        };
-        let open = view.open_outages();
+        let (filter, open) = (query.filter()?, view.open_outages());
         match outages::list(&**view.store(), &filter, &open) {
             // The store may be the cause of the present outage.
             Err(ReadError::Store(error)) if !open.is_empty() => {
@@ -65,16 +78,41 @@ pub async fn list(
     .await
 }
 
+#[derive(Serialize)]
+pub struct OutageQuery {
+    #[serde(skip)]
+    pub number: u64,
+}
+
+impl StoreQuery for OutageQuery {
+    type Answer = OutageDetails;
+
+    fn path(&self) -> String {
+        format!("/v1/outages/{}", self.number)
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<OutageDetails, ApiError> {
+        details(store, self.number, &[])
+    }
+}
+
+fn details(
+    store: &dyn Metastorage,
+    number: u64,
+    open: &[Arc<OutageRecord>],
+) -> Result<OutageDetails, ApiError> {
+    let missing =
+        format!("outage {number} is not stored: `leasehold outages` lists those that are");
+    let record = outages::get(store, number, open)?;
+    Ok(record.ok_or(ApiError::not_found(missing))?.into())
+}
+
 /// `GET /v1/outages/{number}`
 pub async fn get(
     State(app): State<App>,
     Path(number): Path<u64>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<Response, ApiError> {
-    app.respond_json(move |view| {
-        let record = outages::get(&**view.store(), number, &view.open_outages())?;
-        let record = record.ok_or_else(|| ApiError::not_found(OutageDetails::missing(number)))?;
-        Ok(OutageDetails::from(record))
-    })
-    .await
+    app.respond_json(move |view| details(&**view.store(), number, &view.open_outages()))
+        .await
 }

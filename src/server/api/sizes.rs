@@ -5,45 +5,59 @@ use std::num::NonZeroU64;
 use axum::extract::State;
 use axum::response::Response;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+use crate::metastorage::store::Metastorage;
 use crate::records::sizes::{BucketWidth, ReportError, SizeReport};
+use crate::server::api::{StoreQuery, check_time_range};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 
 const DEFAULT_BUCKETS: u64 = 100;
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Parameters {
+pub struct SizesQuery {
     /// Only batches written at this time or later.
-    since: Option<u64>,
+    pub since: Option<u64>,
     /// Only batches written before this time.
-    until: Option<u64>,
+    pub until: Option<u64>,
     /// Width of a bucket, milliseconds. At most 60,000 buckets may have batches.
     #[schemars(range(min = 1000))]
-    by: Option<u64>,
+    pub by: Option<u64>,
     /// Without `by`: the server chooses a round width that gives at most this many buckets. Default: 100.
-    max_buckets: Option<NonZeroU64>,
+    pub max_buckets: Option<NonZeroU64>,
+}
+
+impl StoreQuery for SizesQuery {
+    type Answer = SizeReport;
+
+    fn path(&self) -> String {
+        "/v1/sizes".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<SizeReport, ApiError> {
+        check_time_range(self.since, self.until)?;
+        let count = self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get);
+        let width = self
+            .by
+            .map_or(BucketWidth::ForCount(count), BucketWidth::Millis);
+        let report = SizeReport::read(store, self.since.unwrap_or(0), self.until, width);
+        report.map_err(|error| match error {
+            ReportError::Read(error) => error.into(),
+            error => ApiError::bad_request(error.to_string()),
+        })
+    }
 }
 
 /// `GET /v1/sizes`
 pub async fn report(
     State(app): State<App>,
-    Query(parameters): Query<Parameters>,
+    Query(query): Query<SizesQuery>,
 ) -> Result<Response, ApiError> {
-    let (since, until) = (parameters.since.unwrap_or(0), parameters.until);
-    if until.is_some_and(|until| since > until) {
-        return Err(ApiError::bad_request("`since` must not be after `until`"));
-    }
-    let count = (parameters.max_buckets).map_or(DEFAULT_BUCKETS, NonZeroU64::get);
-    let width = (parameters.by).map_or(BucketWidth::ForCount(count), BucketWidth::Millis);
     app.respond_json(move |view| {
         let _pin = view.history_pins().pin_briefly();
-        SizeReport::read(&**view.store(), since, until, width).map_err(|error| match error {
-            ReportError::Read(error) => error.into(),
-            error => ApiError::bad_request(error.to_string()),
-        })
+        query.answer(&**view.store())
     })
     .await
 }

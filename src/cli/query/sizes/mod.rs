@@ -9,16 +9,15 @@ use clap::Args;
 
 use crate::catalog::record::ClusterKind;
 use crate::cli::output::{CommandError, counted, print, print_with, utc, warn, write_json_array};
-use crate::cli::query::outages::read_list;
 use crate::cli::query::range::TimeRangeArgs;
 use crate::cli::query::{Source, SourceArgs};
 use crate::model::duration::{millis_text, parse_millis};
 use crate::records::SizeRow;
 use crate::records::cluster::read_catalog;
-use crate::records::outages::OutageFilter;
 use crate::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
+use crate::server::api::outages::OutagesQuery;
 
 /// A table of a range with more batches has buckets.
 const MAX_TABLE_ROWS: u64 = 100;
@@ -206,12 +205,12 @@ impl Sizes {
         }
         print_with(|out| text::write_summary(out, summary))?;
         // Renewals can be regular while some partitions have no lease.
-        let filter = OutageFilter {
-            since: summary.first_time.unwrap_or(0),
+        let query = OutagesQuery {
+            since: summary.first_time,
             until: summary.last_time,
-            ..OutageFilter::default()
+            ..OutagesQuery::default()
         };
-        if let Ok(outages @ 1..) = read_list(source, &filter).map(|list| list.outages.len()) {
+        if let Ok(outages @ 1..) = source.ask(&query).map(|list| list.outages.len()) {
             let outages = counted(outages as u64, "outage");
             print(&format!(
                 "\n{outages} in this time: see `leasehold outages`.\n"

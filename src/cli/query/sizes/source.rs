@@ -1,15 +1,13 @@
 //! Reads sizes from an instance or a store. Times are milliseconds since the Unix epoch.
 
-use serde::de::DeserializeOwned;
+use std::num::NonZero;
 
 use crate::cli::output::CommandError;
-use crate::cli::query::{Client, Source, read_error};
+use crate::cli::query::Source;
 use crate::records::SizeRow;
-use crate::records::sizes::{self, BucketWidth, ReportError, SizeReport};
-use crate::server::api::Batches;
-
-/// Rows that are read at once. A response has no more.
-const PAGE_ROWS: usize = 10_000;
+use crate::records::sizes::{self, BucketWidth, SizeReport};
+use crate::server::api::batches::{BatchesQuery, MAX_ROWS};
+use crate::server::api::sizes::SizesQuery;
 
 impl Source {
     /// The sums of a range, single and merged rows.
@@ -19,20 +17,15 @@ impl Source {
         until: Option<u64>,
         width: BucketWidth,
     ) -> Result<SizeReport, CommandError> {
-        let store = match self {
-            Self::Store(store) => &**store,
-            Self::Instance(client) => {
-                let width = match width {
-                    BucketWidth::Millis(by) => ("by", Some(by)),
-                    BucketWidth::ForCount(count) => ("max_buckets", Some(count)),
-                };
-                let query = [("since", Some(since)), ("until", until), width];
-                return get(client, "/v1/sizes", &query);
-            }
+        let (by, max_buckets) = match width {
+            BucketWidth::Millis(by) => (Some(by), None),
+            BucketWidth::ForCount(count) => (None, NonZero::new(count)),
         };
-        SizeReport::read(store, since, until, width).map_err(|error| match error {
-            ReportError::Read(error) => read_error(error),
-            error => CommandError::Usage(error.to_string()),
+        self.ask(&SizesQuery {
+            since: Some(since),
+            until,
+            by,
+            max_buckets,
         })
     }
 
@@ -47,22 +40,17 @@ impl Source {
         count: usize,
         until: Option<u64>,
     ) -> Result<Vec<SizeRow>, CommandError> {
-        match self {
-            Self::Store(store) => sizes::read(&**store, 0, until, Some(count)).map_err(read_error),
-            Self::Instance(client) if count <= PAGE_ROWS => {
-                let query = [("last", Some(count as u64)), ("until", until)];
-                Ok(get::<Batches>(client, "/v1/batches", &query)?.rows)
-            }
-            Self::Instance(_) => {
-                let mut rows = Vec::new();
-                self.for_each_size_page(0, until, |page| {
-                    rows.extend(page);
-                    rows.drain(..rows.len().saturating_sub(count));
-                    Ok(())
-                })?;
-                Ok(rows)
-            }
+        if count <= MAX_ROWS {
+            let (last, since) = (NonZero::new(count), None);
+            return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
         }
+        let mut rows = Vec::new();
+        self.for_each_size_page(0, until, |page| {
+            rows.extend(page);
+            rows.drain(..rows.len().saturating_sub(count));
+            Ok(())
+        })?;
+        Ok(rows)
     }
 
     /// Visits the single rows of a range in pages, oldest first.
@@ -72,34 +60,12 @@ impl Source {
         until: Option<u64>,
         mut visit: impl FnMut(Vec<SizeRow>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let mut next = Some(since);
-        while let Some(since) = next {
-            let rows;
-            (rows, next) = match self {
-                Self::Store(store) => {
-                    sizes::read_page(&**store, since, until, PAGE_ROWS).map_err(read_error)?
-                }
-                Self::Instance(client) => {
-                    let query = [("since", Some(since)), ("until", until)];
-                    let page: Batches = get(client, "/v1/batches", &query)?;
-                    (page.rows, page.next)
-                }
-            };
-            next = next.filter(|next| *next > since);
-            visit(rows)?;
+        let (last, mut since) = (None, Some(since));
+        while since.is_some() {
+            let page = self.ask(&BatchesQuery { last, since, until })?;
+            since = page.next.filter(|_| page.next > since);
+            visit(page.rows)?;
         }
         Ok(())
     }
-}
-
-fn get<T: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    query: &[(&str, Option<u64>)],
-) -> Result<T, CommandError> {
-    let texts = query.iter();
-    let texts = texts.filter_map(|(name, value)| Some((*name, (*value)?.to_string())));
-    let texts: Vec<_> = texts.collect();
-    let query: Vec<_> = texts.iter().map(|(name, text)| (*name, &**text)).collect();
-    client.get(path, &query)
 }
