@@ -9,22 +9,24 @@
 //! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
 //! | forecast outages and stored bytes | [`plan`] |
 //! | import a dump of Apache Ignite 3 | `import`, with the feature `program` |
-//! | hold leases in your program | `EmbeddedNode`, with the feature `program` |
+//! | hold leases in your program | `EmbeddedNode`, with the feature `node` |
 //!
 //! # Cargo features
 //!
 //! | feature | adds | its build needs |
 //! |---|---|---|
-//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `zstd` | a C compiler |
+//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `node` and `simulator` | a C compiler |
+//! | `node` | `EmbeddedNode`, on tokio. Includes `zstd` | a C compiler |
+//! | `simulator` | simulations, forecasts and the store in memory | |
 //! | `zstd` | Zstandard for packets between processes; without it they use LZ4 | a C compiler |
-//! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `program` | a C compiler |
-//! | `etcd` | leases stored in etcd. Includes `tls` | `protoc` |
+//! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `node` | a C compiler |
+//! | `etcd` | leases stored in etcd. Includes `program` and `tls` | `protoc` |
 //!
-//! To use the formats or the simulator in a program of your own, leave out the default features:
+//! The formats need no feature. In a program of your own, choose only what it uses:
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold", default-features = false }
+//! leasehold = { path = "../leasehold", default-features = false, features = ["node"] }
 //! ```
 //!
 //! # First steps
@@ -75,29 +77,45 @@
 // Without the program, much of the crate has no caller.
 #![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
+#[cfg(feature = "simulator")]
 mod catalog;
 #[cfg(feature = "program")]
 mod cli;
 mod codec;
 #[cfg(feature = "program")]
 mod counted;
+#[cfg(feature = "simulator")]
 mod driver;
 mod exchange;
 #[cfg(feature = "program")]
 pub mod import;
 mod injected_bugs;
+#[cfg(feature = "simulator")]
 mod metastorage;
 mod model;
 mod node;
+#[cfg(feature = "simulator")]
 mod outages;
+#[cfg(feature = "simulator")]
 pub mod plan;
+#[cfg(feature = "simulator")]
 mod records;
 #[cfg(feature = "program")]
 mod retry;
 #[cfg(feature = "program")]
 mod runtime;
+/// The part of the runtime that an embedded node needs.
+#[cfg(all(feature = "node", not(feature = "program")))]
+mod runtime {
+    pub mod clock;
+    pub mod http_client;
+    pub mod node;
+    pub mod sockets;
+    pub mod tls;
+}
 #[cfg(feature = "program")]
 mod server;
+#[cfg(feature = "simulator")]
 mod sim;
 mod sketch;
 #[cfg(feature = "program")]
@@ -114,7 +132,9 @@ pub mod internals {
             }
         )*};
     }
-    expose!(catalog codec driver exchange metastorage model node outages records sim sketch);
+    expose!(codec exchange model node sketch);
+    #[cfg(feature = "simulator")]
+    expose!(catalog driver metastorage outages records sim);
     #[cfg(feature = "program")]
     expose!(runtime server timing);
 }
@@ -136,26 +156,34 @@ pub use crate::model::row::Row;
 pub use crate::model::rows::Rows;
 
 // A node in a program of one's own.
-#[cfg(feature = "program")]
+#[cfg(feature = "node")]
 pub use crate::runtime::node::{
     NodeError,
     embedded::{EmbeddedNode, NodeOptions, RequestGuard},
     events::{LeaseEvent, LeaseEvents},
 };
-#[cfg(feature = "program")]
+#[cfg(feature = "node")]
 pub use crate::runtime::tls::{Tls, TlsFiles};
 
 // Stores.
+#[cfg(feature = "simulator")]
 pub use crate::metastorage::memory::MemoryStore;
 #[cfg(feature = "program")]
 pub use crate::metastorage::sled::{SledOptions, SledStore};
+#[cfg(feature = "simulator")]
 pub use crate::metastorage::store::{Metastorage, StoreError};
+#[cfg(feature = "simulator")]
 pub use crate::records::{ReadError, StoredState, read as read_leases};
 
 // Simulation.
 pub use crate::model::timings::Timings;
+#[cfg(feature = "simulator")]
 pub use crate::sim::check::{Checker, Invariant, Violation};
+#[cfg(feature = "simulator")]
 pub use crate::sim::cluster::Cluster;
+#[cfg(feature = "simulator")]
 pub use crate::sim::measure::{Distribution, MetricsCollector, RunMetrics};
+#[cfg(feature = "simulator")]
 pub use crate::sim::scenario::{Scenario, ScenarioError};
+#[cfg(feature = "simulator")]
 pub use crate::sim::{Observer, Simulation, SimulationError};

@@ -5,6 +5,9 @@ use thiserror::Error;
 use crate::model::duration::millis_text as text;
 use crate::model::setting::settings;
 
+/// Cluster time in microseconds since the Unix epoch. Process clocks may be ahead of it.
+pub type Micros = u64;
+
 /// Microseconds in a millisecond.
 pub const MICROS_PER_MILLI: u64 = 1_000;
 

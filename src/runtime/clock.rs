@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use thiserror::Error;
 
-use crate::sim::cluster::context::Micros;
+use crate::model::timings::Micros;
 
 /// How fast cluster time passes.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -9,6 +9,7 @@ pub mod embedded;
 pub mod events;
 pub mod handle;
 mod runtime;
+#[cfg(feature = "program")]
 pub mod statistics;
 
 pub use crate::runtime::node::runtime::NodeError;

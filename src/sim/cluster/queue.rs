@@ -4,10 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// Cluster time in microseconds since the Unix epoch. Process clocks may be ahead of it.
-pub type Micros = u64;
-
-pub use crate::model::timings::MICROS_PER_MILLI;
+pub use crate::model::timings::{MICROS_PER_MILLI, Micros};
 
 /// Converts a duration of a scenario. The result is small enough to be added to any cluster time.
 pub(crate) fn micros(duration: Duration) -> Micros {
