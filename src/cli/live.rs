@@ -18,8 +18,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::cli::output::{
-    self, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, clear_status_line,
-    count, counted, decimal, fraction_of_naive, is_json, print_message,
+    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard,
+    clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
 };
 use crate::cli::output_queue;
 use crate::cli::signals::Signals;
@@ -234,7 +234,7 @@ impl LogArgs {
                         .with_target("sled", LevelFilter::WARN)
                 }),
         };
-        output_queue::start();
+        output_queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
         let lines = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)

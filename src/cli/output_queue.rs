@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder};
 
-use crate::cli::output::BlockingWriter;
 use crate::runtime::clock::monotonic;
 use crate::server::metrics::DROPPED_LOG_LINES;
 
@@ -25,12 +24,12 @@ static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
 /// Number of queued or dropped lines, and of running threads of [`spawn`].
 static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
 
-/// Standard error, as the thread of the queue writes to it.
-struct Output;
+/// An output that counts its lines as finished.
+struct Output<W>(W);
 
-impl Write for Output {
+impl<W: Write> Write for Output<W> {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        let result = BlockingWriter.write_all(lines);
+        let result = self.0.write_all(lines);
         UNFINISHED.fetch_sub(1, Ordering::SeqCst);
         result.map(|()| lines.len())
     }
@@ -41,9 +40,9 @@ impl Write for Output {
 }
 
 /// Starts the thread that writes queued lines.
-pub(crate) fn start() {
+pub(crate) fn start(output: impl Write + Send + 'static) {
     let builder = NonBlockingBuilder::default().buffered_lines_limit(MAX_QUEUED_LINES);
-    let (queue, guard) = builder.finish(Output);
+    let (queue, guard) = builder.finish(Output(output));
     // If the queue is full, dropping the guard prints to standard output, which may block too.
     std::mem::forget(guard);
     let _ = DROPPED_LOG_LINES.set(queue.error_counter());

@@ -27,7 +27,7 @@ pub mod ledger;
 pub mod membership;
 pub mod messages;
 mod moves;
-mod offers;
+pub(crate) mod offers;
 pub mod placement;
 mod record_sync;
 mod recorder;

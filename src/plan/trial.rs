@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use crate::driver::messages::DriverEvent;
-use crate::driver::negotiation::hash;
+use crate::driver::offers::negotiation::hash;
 use crate::metastorage::memory::MemoryStore;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate};

@@ -72,14 +72,14 @@ fn responses_match_their_schemas() {
     );
     live.until(
         "an outage has ended, and all nodes have reported their load",
-        |view| view.status().outages > 0 && view.status().served == 12 && view.loads().len() == 3,
+        |view| view.status().outages > 0 && view.loads().len() == 3,
     );
     let url = &live.server.url;
     let description = Description(get(url, "/openapi.json"));
     let bodies = [
         (
             "/v1/operations",
-            json!({"do": "pause-node", "node": "node1", "for": "1s"}),
+            json!({"do": "slow-node", "node": "node1", "delay": "1ms", "for": "1s"}),
         ),
         (
             "/v1/store",

@@ -63,24 +63,19 @@ fn node_can_be_paused() {
 }
 
 #[test]
-fn node_with_a_wrong_clock_is_reported() {
-    // The time of the driver arrives so late that the clock of one of these nodes drifts ahead.
-    let timings =
-        "lease-interval = '20s'\nmax-skew = '1ms'\ndetection = '10s'\nnetwork-delay = '200us'";
-    let live = Live::start(&format!("{timings}\nclock-drift = 500\n{SMALL}"));
-    for node in ["node1", "node2"] {
-        let slow = json!({"do": "slow-link", "to": node, "delay": "8s", "for": "1h"});
-        send(&live, "POST", "/v1/operations", &slow, 202);
-    }
-    live.until("status and metrics show a wrong clock", |view| {
-        let metrics = call(&live.server.url, "GET", "/metrics", "").body;
-        metrics.contains("\nleasehold_node_clock_ahead_seconds{node=")
-            && view
-                .status()
-                .nodes
-                .iter()
-                .any(|it| it.state == "wrong-clock")
+fn node_with_a_wrong_clock_is_shown_and_keeps_its_leases() {
+    let live = Live::start(&format!(
+        "{SMALL}\n[clocks]\nclock-skew = '0s'\nclock-bound = '5s'"
+    ));
+    let step = json!({"do": "step-clock", "target": "node3", "step": "700ms"});
+    send(&live, "POST", "/v1/operations", &step, 202);
+    live.until("its clock is shown", |view| {
+        let node = &view.status().nodes[2];
+        node.state == "wrong-clock" && node.leases > 0
     });
+    let metrics = call(&live.server.url, "GET", "/metrics", "").body;
+    let ahead = "\nleasehold_node_clock_ahead_seconds{node=\"node3\"} 0.7\n";
+    assert!(metrics.contains(ahead), "{metrics}");
 }
 
 #[test]

@@ -38,8 +38,8 @@ use crate::runtime::http_client::{
 };
 use crate::runtime::recovery::{Instance, store_path};
 use crate::runtime::tls::Tls;
-use crate::server::api::StoreQuery;
 use crate::server::api::leases::store_time;
+use crate::server::api::query::StoreQuery;
 use crate::server::extract::ApiError;
 
 /// The default of `leasehold run --data`.

@@ -16,7 +16,8 @@ use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError}
 use crate::model::batch::LeaseBatch;
 use crate::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use crate::runtime::view::View;
-use crate::server::api::{Batches, Formats, StoreQuery, check_time_range, optional_text};
+use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::{Batches, Formats, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
 use crate::server::memory;

@@ -19,9 +19,8 @@ use crate::model::tracker::{Primary, primary, route};
 use crate::records::{self, HEARTBEAT_KEY, ReadError, decode_time};
 use crate::runtime::view::View;
 use crate::server::api::batches::BYTES_PER_ROW;
-use crate::server::api::{
-    LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, StoreQuery, optional_text,
-};
+use crate::server::api::query::StoreQuery;
+use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Query};
 use crate::sim::scenario::ProcessNames;

@@ -9,6 +9,7 @@ pub(crate) mod leases;
 pub(super) mod load;
 pub(super) mod operations;
 pub(crate) mod outages;
+pub(crate) mod query;
 pub(crate) mod sizes;
 pub(super) mod status;
 pub(super) mod tables;
@@ -34,25 +35,6 @@ use crate::runtime::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewa
 use crate::server::extract::ApiError;
 use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
-
-/// A request that a store alone can answer. Its route answers it, and so does a command that opens the store itself.
-/// Its serialized fields are the query of the URL.
-pub(crate) trait StoreQuery: Serialize {
-    type Answer: DeserializeOwned;
-
-    /// Path of the route.
-    fn path(&self) -> String;
-
-    /// Reads the answer. May block.
-    fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
-}
-
-fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {
-    match until.is_some() && since > until {
-        true => Err(ApiError::bad_request("`since` must not be after `until`")),
-        false => Ok(()),
-    }
-}
 
 /// An error: problem details (RFC 9457).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

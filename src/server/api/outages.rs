@@ -12,7 +12,8 @@ use crate::model::ids::GroupSelection;
 use crate::outages::OutageRecord;
 use crate::records::ReadError;
 use crate::records::outages::{self, OutageFilter, OutageList};
-use crate::server::api::{OutageDetails, StoreQuery, check_time_range, optional_text};
+use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::{OutageDetails, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};
 

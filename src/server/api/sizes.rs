@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metastorage::store::Metastorage;
 use crate::records::sizes::{BucketWidth, ReportError, SizeReport};
-use crate::server::api::{StoreQuery, check_time_range};
+use crate::server::api::query::{StoreQuery, check_time_range};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 

@@ -5,7 +5,7 @@ use std::num::NonZero;
 use crate::cli::output::CommandError;
 use crate::cli::query::Source;
 use crate::records::SizeRow;
-use crate::records::sizes::{self, BucketWidth, SizeReport};
+use crate::records::sizes::{BucketWidth, SizeReport};
 use crate::server::api::batches::{BatchesQuery, MAX_ROWS};
 use crate::server::api::sizes::SizesQuery;
 
