@@ -38,9 +38,9 @@ pub struct Rules {
     pub writes_only_at_ticks: bool,
     /// A lease can be prolonged until its expiration plus the maximum skew.
     pub prolongs_within_skew: bool,
-    /// The driver knows the leaders of the groups. Otherwise it tries the previous holder, or the same node for all
+    /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or the same node for all
     /// groups, and that node names the leader.
-    pub knows_leaders: bool,
+    pub spreads_offers: bool,
     /// Any replica can win the election of a group, also before the failure of its leader is detected. Otherwise the
     /// first replica that is up wins.
     pub elects_any_replica: bool,
@@ -79,7 +79,7 @@ impl Rules {
         stops_serving_early: false,
         writes_only_at_ticks: false,
         prolongs_within_skew: false,
-        knows_leaders: true,
+        spreads_offers: true,
         elects_any_replica: false,
         repeats_offers: true,
         tracks_node_health: true,
@@ -98,7 +98,7 @@ impl Rules {
         stops_serving_early: true,
         writes_only_at_ticks: true,
         prolongs_within_skew: true,
-        knows_leaders: false,
+        spreads_offers: false,
         elects_any_replica: true,
         repeats_offers: false,
         tracks_node_health: false,

@@ -240,7 +240,6 @@ impl Election {
                 }
                 let epoch = own.epoch.revision;
                 step.emit(DriverEvent::Active { epoch });
-                roster.health.clear_pending_offers();
                 let lost = LostLeases {
                     confirmation: (step.store.last_success_sent_at.unwrap_or(0), step.now),
                     last_known_expiration: self.last_known_expiration,

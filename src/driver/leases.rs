@@ -124,12 +124,6 @@ impl LeaseTable {
         self.batch().len() - self.dirty.len()
     }
 
-    /// Whether each assigned group has a steady lease.
-    pub fn are_all_steady(&self) -> bool {
-        let others = [&self.dirty, &self.ungranted, &self.without_candidate];
-        others.into_iter().all(GroupSet::is_empty)
-    }
-
     /// Whether a lease belongs in `dirty`, and whether in `ending`.
     fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> (bool, bool) {
         let holder = holders[row.holder() as usize];

@@ -7,8 +7,7 @@ use crate::catalog::storage_policy::StorageFormat;
 use crate::metastorage::store::Revision;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
-    LeaderReport, LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready,
-    StopProlongation,
+    LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready, StopProlongation,
 };
 use crate::model::topology::{Assignment, Topology};
 use crate::outages::OutageRecord;
@@ -60,8 +59,6 @@ pub enum Input {
     Load(LoadReport),
     /// A node's clock, and the last offer that reached it.
     NodeReport(NodeReport),
-    /// Groups that a node leads and that need a new lease.
-    Leaders(LeaderReport),
     /// Change the preferred storage format, and write a snapshot at the next tick.
     SetStorageFormat(StorageFormat),
 }
@@ -134,8 +131,6 @@ pub enum DriverEvent {
     },
     /// A node's clock is correct again.
     ClockCorrected(NodeName),
-    /// Offers do not reach a node, or its answers do not reach the driver.
-    Unreachable(NodeName),
     /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases go to other
     /// replicas.
     Stalled(NodeName),

@@ -257,9 +257,6 @@ impl Dispatcher<'_> {
                 }
             }
             (Input::Load(report), Some(term)) => term.moves.by_load.record(step.now, report),
-            (Input::Leaders(report), Some(term)) => {
-                (term.offers.leaders).extend(report.groups.iter().map(|it| (*it, report.node)))
-            }
             (Input::StopProlongation(stop), Some(term)) => term.on_stop(stop, roster, step),
         }
     }
@@ -329,7 +326,6 @@ impl Dispatcher<'_> {
             let ahead_ms = i64::try_from(ahead).unwrap_or(i64::MAX);
             return self.change_roster(|it, step| it.on_wrong_clock(answer.node, ahead_ms, step));
         }
-        self.roster.health.answer_arrived(answer.node);
         if let Some(term) = self.election.term_mut()
             && term.offers.on_answer(answer, step)
         {
@@ -343,7 +339,6 @@ impl Dispatcher<'_> {
             term.on_done(report, roster, step);
             term.renewals(step.time(), &step.timings)
         });
-        roster.health.report_arrived(report);
         let is_valid = has_valid_leases(&report.leases, report.sent, renewals, &step.timings);
         (roster.health).record_progress(report.node, is_valid, step.now);
         if let Some(term) = self.election.term_mut() {

@@ -176,11 +176,8 @@ impl RenewalPlanner<'_> {
         let answer = negotiation.and_then(|negotiation| negotiation.answer.as_ref());
         let is_first_lease = negotiation.is_some_and(|negotiation| negotiation.is_first_lease);
         let health = &self.roster.health;
-        let has_reachable_successor = health.is_unreachable(holder)
-            && (self.choose_holder(group, None, None)).is_some_and(|best| best.id != holder);
         let is_valid = self.draft.is_publishable(row)
             && !health.has_wrong_clock(holder)
-            && !has_reachable_successor
             && (self.leases).is_holder_candidate(row, self.roster);
         let leader = match answer {
             Some(GrantDecision::Accepted) if is_valid => {
@@ -198,7 +195,7 @@ impl RenewalPlanner<'_> {
         // The group's previous accepted lease had expired when this one was granted.
         let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
             // Most first offers are redirected then. That must not add a wait for a lease that never existed.
-            Some(None) if !self.rules.knows_leaders => None,
+            Some(None) if !self.rules.spreads_offers => None,
             Some(None) if self.leases.ledger.lost().is_too_early(lease.start) => None,
             known => known.flatten().or(Some(lease.start)),
         };
@@ -260,20 +257,15 @@ impl RenewalPlanner<'_> {
         };
         let is_named_successor = proposal
             .is_some_and(|proposal| proposal.is_named_successor && proposal.name == holder.name);
-        // The leader has its share already, so it would be of no use that the holder names it.
-        let is_for_share = plan.shares.as_mut().is_some_and(|shares| {
+        if let Some(shares) = &mut plan.shares {
             shares.transfer(None, Some(holder.id));
-            let leader = self.offers.leaders.get(&group);
-            leader.is_some_and(|leader| *leader != holder.id && shares.of(*leader) >= shares.even)
-        });
+        }
         let offer = LeaseGranted {
             group,
             start,
             expiration,
             predecessor_expiration: predecessor.expiration,
-            force: is_named_successor
-                || is_for_share
-                || predecessor.declined_by.contains(&holder.name),
+            force: is_named_successor || predecessor.declined_by.contains(&holder.name),
             sent: self.time,
         };
         plan.cause.granted += 1;
@@ -295,7 +287,6 @@ impl RenewalPlanner<'_> {
     ) -> Option<Incarnation> {
         let preference = Preference {
             proposal,
-            leader: self.offers.leaders.get(&group).copied(),
             resigned: None,
             shares,
         };

@@ -168,15 +168,11 @@ impl Term {
         self.check_store_latency(step);
         let time = self.with_ledger(step, Ledger::tick);
         let last_tick = self.tenure.last_tick.replace((now, time));
-        if self.leases.are_all_steady() {
-            self.offers.leaders.clear();
-        }
         let delay = last_tick.map_or(0, |(last, _)| now.saturating_sub(last + timings.tick_ms));
-        self.offers.tick(time, delay, roster, step);
+        self.offers.tick(time, delay, step);
         self.leases.ledger.forget_done();
         let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
-        let leaders = &self.offers.leaders;
-        (self.moves).tick(time, is_slow, &self.leases, leaders, roster, step);
+        (self.moves).tick(time, is_slow, &self.leases, roster, step);
         if !self.renew(time, roster, step) && !self.writer.is_stuck(now, &timings) {
             // Readers conclude from a heartbeat that all batches before its time are stored.
             let time = self.writer.unstored_batch_time().unwrap_or(time);

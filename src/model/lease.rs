@@ -265,40 +265,6 @@ impl AppliedLeases {
     }
 }
 
-/// Node → driver: the groups that the node leads and that need a new lease, because they have none
-/// or theirs is not prolonged any more.
-///
-/// The driver offers the next lease to this node first. A lost report costs one declined offer per
-/// group.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LeaderReport {
-    /// The sender.
-    pub node: NodeId,
-    /// The groups, ascending.
-    #[serde(with = "packed_groups")]
-    pub groups: Arc<[GroupId]>,
-}
-
-/// Serializes groups as packed numbers, as a report can have a million of them.
-mod packed_groups {
-    use std::sync::Arc;
-
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    use crate::model::ids::GroupId;
-
-    pub fn serialize<S: Serializer>(groups: &[GroupId], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(groups.iter().map(|group| group.packed()))
-    }
-
-    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Arc<[GroupId]>, D::Error> {
-        let packed = Vec::<u64>::deserialize(from)?;
-        let groups: Option<_> = packed.into_iter().map(GroupId::from_packed).collect();
-        groups.ok_or_else(|| D::Error::custom("not the number of a group"))
-    }
-}
-
 /// Leaseholder → driver: requests that a lease is not prolonged any more.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StopProlongation {

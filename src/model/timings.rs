@@ -111,9 +111,7 @@ impl Timings {
         }
     }
 
-    /// A node is unreachable if the driver has had no sign for this long that its offers arrive.
-    /// The driver repeats offers at least every [`due_within_ms`](Self::due_within_ms), and nodes
-    /// send reports every second.
+    /// A node is unreachable if none of its reports has arrived for this long. Nodes send one at least every second.
     pub fn unreachable_after_ms(&self) -> u64 {
         self.lease_interval_ms.max(self.scaled(5_000))
     }

@@ -737,9 +737,6 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
                 own, active, "taking over: this driver reaches more nodes than the active one"
             );
         }
-        DriverEvent::Unreachable(node) => {
-            warn!(driver, %node, "a node can't be reached: its offers go to other replicas, if there are any");
-        }
         // One for each lease or batch.
         DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => {}
         // `OutageLog` logs its begin and its end.

@@ -325,13 +325,6 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
             let node = describe_node(cluster, report.node);
             Entry::routine(driver, format!("received report from {node}"))
         }
-        Input::Leaders(report) => {
-            let node = describe_node(cluster, report.node);
-            let count = report.groups.len();
-            let text =
-                format!("received report from {node}: it leads {count} groups without lease");
-            Entry::at(driver, text).with_groups(&report.groups)
-        }
         Input::SetStorageFormat(_) => Entry::at(driver, "received a new storage format"),
     }
 }
@@ -601,7 +594,6 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::ClockCorrected(node) => {
             format!("new leases for {node} possible again: its clock is correct")
         }
-        DriverEvent::Unreachable(node) => format!("{node} is unreachable"),
         DriverEvent::Stalled(node) => {
             format!("{node} is stalled: it gets no renewals, or sends no reports")
         }

@@ -220,37 +220,23 @@ fn flapping_node_is_the_last_choice_until_it_is_stable() {
 fn offer_to_an_unreachable_node_moves_to_another_after_5_seconds() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
-    harness.advance_unreachable(5_000);
-    assert_eq!(harness.lease(0), before);
-    harness.advance_unreachable(500);
-    let next = harness.lease(0);
-    assert_ne!(next.holder_id, before.holder_id);
+    // Only the nodes of these offers send reports.
+    let other = (1..=3).map(node).find(|it| it.id != before.holder_id);
+    harness.offers[0].0 = other.unwrap().id;
+    let mut advance = |ticks| {
+        for _ in 0..ticks {
+            harness.offers.truncate(1);
+            harness.advance(500);
+        }
+        harness.lease(0)
+    };
+    assert_eq!(advance(9), before);
+    assert_ne!(advance(2).holder_id, before.holder_id);
     assert!(
         harness
             .events
-            .contains(&DriverEvent::Unreachable(before.holder_name))
+            .contains(&DriverEvent::Stalled(before.holder_name))
     );
-}
-
-#[test]
-fn node_that_confirms_only_its_first_offer_is_unreachable() {
-    let mut harness = Harness::with_offer();
-    let before = harness.lease(0);
-    let report = Input::NodeReport(NodeReport {
-        done_until: None,
-        node: before.holder_id,
-        sent: at(harness.time),
-        last_driver_time: None,
-        last_offer_time: Some(harness.offers[0].1.sent),
-        is_leaving: false,
-        pause: None,
-        leases: Default::default(),
-    });
-    for _ in 0..12 {
-        harness.input(report.clone());
-        harness.advance_unreachable(500);
-    }
-    assert_ne!(harness.lease(0).holder_id, before.holder_id);
 }
 
 #[test]
@@ -271,23 +257,6 @@ fn driver_pause_does_not_make_nodes_unreachable() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
     harness.time += 60_000;
-    harness.advance_unreachable(4_500);
-    assert_eq!(harness.lease(0), before);
-}
-
-#[test]
-fn wait_for_a_node_starts_again_when_the_driver_becomes_active_again() {
-    let mut harness = Harness::with_offer();
-    harness.advance_unreachable(4_500);
-    let before = harness.lease(0);
-    // Another driver takes the epoch and stops.
-    let mut standby = harness.standby();
-    standby.advance_unreachable(1_500);
-    harness.store = standby.store;
-    harness.advance_unreachable(500);
-    assert!(harness.events.contains(&DriverEvent::SteppedDown));
-    harness.advance_unreachable(1_500);
-    assert!(harness.driver.role().is_active());
     harness.advance_unreachable(4_500);
     assert_eq!(harness.lease(0), before);
 }

@@ -1,10 +1,10 @@
 //! Negotiations between the driver and the candidates of a group.
 
 use leasehold::internals::driver::messages::Input;
-use leasehold::internals::model::lease::{GrantDecision, LeaderReport};
+use leasehold::internals::model::lease::GrantDecision;
 use leasehold::internals::model::topology::Topology;
 
-use crate::harness::{Harness, group, node, restarted};
+use crate::harness::{Harness, node};
 
 #[test]
 fn offer_is_repeated_at_each_tick_until_the_candidate_answers() {
@@ -18,36 +18,6 @@ fn offer_is_repeated_at_each_tick_until_the_candidate_answers() {
     harness.accept_offers();
     harness.advance(1500);
     assert!(harness.offers.is_empty());
-}
-
-#[test]
-fn first_offer_goes_to_the_reported_leader_if_it_is_a_candidate() {
-    let report = |node, partitions: std::ops::Range<i64>| {
-        let groups = partitions.map(group).collect();
-        Input::Leaders(LeaderReport { node, groups })
-    };
-    let mut harness = Harness::new(60);
-    harness.input(Input::Start);
-    harness.input(report(node(3).id, 0..20));
-    harness.input(report(restarted(2, 1).id, 20..40));
-    harness.advance(500);
-    let held = |harness: &Harness, number, partitions: std::ops::Range<i64>| {
-        let holders = partitions.map(|partition| harness.lease(partition).holder_id);
-        holders.filter(|id| *id == node(number).id).count()
-    };
-    assert_eq!(held(&harness, 3, 0..20), 20);
-    assert!(
-        held(&harness, 2, 20..40) < 20,
-        "the reported incarnation is not in the topology"
-    );
-    assert!(held(&harness, 3, 40..60) < 20);
-
-    harness.accept_offers();
-    harness.advance(500);
-    harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
-    harness.input(report(node(2).id, 0..20));
-    harness.advance(8_000);
-    assert_eq!(held(&harness, 2, 0..20), 20, "also when the holder is lost");
 }
 
 #[test]

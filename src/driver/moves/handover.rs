@@ -100,7 +100,7 @@ impl Handovers {
             return late;
         }
         let ids = roster.topology.nodes().map(|node| node.id);
-        let ids = ids.filter(|id| roster.health.can_take_leases(*id));
+        let ids = ids.filter(|id| roster.health.can_serve(*id));
         let last = self.checked.replace((leases.rechecks, ids.collect()));
         // Only a move depends on the time.
         if last == self.checked && !self.has_moves {
@@ -137,13 +137,12 @@ impl Handovers {
         (self.by_group).retain(|_, it| !matches(&it.successor.name));
     }
 
-    /// Chooses a successor for each lease that ends and has none. `leaders` has the known leaders of groups. Call
+    /// Chooses a successor for each lease that ends and has none. Call
     /// [`remove_obsolete`](Self::remove_obsolete) first.
     pub fn choose_successors(
         &mut self,
         leases: &LeaseTable,
         roster: &Roster,
-        leaders: &GroupMap<NodeId>,
         has_even_shares: bool,
         rules: Rules,
     ) {
@@ -168,12 +167,11 @@ impl Handovers {
             let proposal = Proposal::after(&lease);
             let preference = Preference {
                 proposal: proposal.as_ref(),
-                leader: leaders.get(group).copied(),
                 resigned: (!lease.prolongable).then_some(lease.holder_id),
                 shares: shares.as_ref(),
             };
             let successor = choose_holder(*group, assignment, roster, preference, rules);
-            if let Some(successor) = successor.filter(|it| roster.health.can_take_leases(it.id)) {
+            if let Some(successor) = successor.filter(|it| roster.health.can_serve(it.id)) {
                 (shares.iter_mut()).for_each(|shares| shares.transfer(None, Some(successor.id)));
                 self.begin(row.id(), successor, None);
             }
@@ -285,6 +283,6 @@ impl Handovers {
 fn can_succeed(node: &Incarnation, group: GroupId, roster: &Roster) -> bool {
     let is_candidate = |assignment| is_candidate(&node.name, assignment, &roster.topology);
     bug_enabled(Bug::SuccessorNotChecked)
-        || (roster.health.can_take_leases(node.id)
+        || (roster.health.can_serve(node.id)
             && roster.assignments.get(&group).is_some_and(is_candidate))
 }

@@ -13,7 +13,6 @@ use crate::driver::roster::Roster;
 use crate::driver::step::Step;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::NodeId;
 use crate::model::lease::StopProlongation;
 
 /// The moves of one term.
@@ -34,7 +33,6 @@ impl Moves {
         time: HybridTimestamp,
         would_be_slow: bool,
         leases: &LeaseTable,
-        leaders: &GroupMap<NodeId>,
         roster: &mut Roster,
         step: &mut Step<'_>,
     ) {
@@ -44,13 +42,7 @@ impl Moves {
         }
         let mut moves = (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster);
         if rules.hands_over_leases {
-            (self.handovers).choose_successors(
-                leases,
-                roster,
-                leaders,
-                step.has_even_shares,
-                rules,
-            );
+            (self.handovers).choose_successors(leases, roster, step.has_even_shares, rules);
             if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
                 moves.extend(self.next_wave(time, leases, roster, step));
             }

@@ -65,7 +65,7 @@ impl ShareBalancer {
     pub fn next_wave(&mut self, input: WaveInput<'_>) -> Vec<Move> {
         let (batch, roster) = (input.leases.batch(), input.roster);
         let up = roster.topology.nodes().map(|node| node.id);
-        let healthy = up.filter(|node| roster.health.can_take_leases(*node));
+        let healthy = up.filter(|node| roster.health.can_serve(*node));
         let nodes = [healthy.collect(), input.trusted.to_vec()];
         let is_settled =
             |known: &(LeaseBatch, _)| known.0.shares_rows_with(batch) && known.1 == nodes;
@@ -102,9 +102,7 @@ impl ShareBalancer {
             };
             let successor = (roster.assignments.get(&row.group()))
                 .and_then(|it| choose_holder(row.group(), it, roster, preference, Rules::default()))
-                .filter(|it| {
-                    !roster.draining.contains(&it.name) && roster.health.can_take_leases(it.id)
-                });
+                .filter(|it| !roster.draining.contains(&it.name) && roster.health.can_serve(it.id));
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),
                 Some(_) if moves.len() == MAX_WAVE => {}

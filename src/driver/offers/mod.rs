@@ -8,19 +8,18 @@
 
 pub mod negotiation;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::driver::ledger::succession::Changes;
 use crate::driver::messages::{DriverEvent, Output};
 use crate::driver::offers::negotiation::Negotiation;
-use crate::driver::roster::Roster;
 use crate::driver::step::Step;
 use crate::driver::store_link::ResendTimer;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, NodeId};
+use crate::model::ids::GroupId;
 use crate::model::lease::{GrantDecision, LeaseGrantedResponse};
 use crate::model::timings::Timings;
 
@@ -36,8 +35,6 @@ const MAX_SENT_IN_FLIGHT: u32 = 3;
 pub(crate) struct Offers {
     /// Each belongs to a stored lease that is not accepted.
     pub negotiations: GroupMap<Negotiation>,
-    /// Leaders of groups that need a new lease. They get the first offer.
-    pub leaders: GroupMap<NodeId>,
     /// Maximum number of offers in flight.
     limit: usize,
     /// The unanswered offers of each stored batch.
@@ -62,7 +59,6 @@ impl Default for Offers {
     fn default() -> Self {
         Self {
             negotiations: GroupMap::new(),
-            leaders: GroupMap::new(),
             limit: INITIAL_LIMIT,
             batches: Vec::new(),
             in_flight: 0,
@@ -99,7 +95,6 @@ impl Offers {
         }
         let begin = |negotiation: Negotiation| {
             let group = negotiation.offer.group;
-            self.leaders.remove(&group);
             self.negotiations.insert(group, negotiation);
             group
         };
@@ -111,37 +106,20 @@ impl Offers {
         !self.negotiations.is_empty() && self.negotiations.values().all(|it| it.answer.is_some())
     }
 
-    /// Limits the offers in flight, finds unreachable nodes, and repeats unanswered offers.
-    pub fn tick(
-        &mut self,
-        time: HybridTimestamp,
-        delay_ms: u64,
-        roster: &mut Roster,
-        step: &mut Step<'_>,
-    ) {
-        let offered = self.update_limit(delay_ms, &step.timings);
-        let max_ticks = (step.timings.unreachable_after_ms()).div_ceil(step.timings.tick_ms);
-        if step.rules.tracks_node_health {
-            for node in (roster.health).tick(step.now, &offered, max_ticks, &roster.up) {
-                step.emit(DriverEvent::Unreachable(node));
-            }
-        }
+    /// Limits the offers in flight, and repeats unanswered offers.
+    pub fn tick(&mut self, time: HybridTimestamp, delay_ms: u64, step: &mut Step<'_>) {
+        self.update_limit(delay_ms, &step.timings);
         self.resend_due(time, step);
     }
 
-    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick. Returns
-    /// the nodes that still have to answer offers.
-    fn update_limit(&mut self, delay_ms: u64, timings: &Timings) -> BTreeSet<NodeId> {
+    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick.
+    fn update_limit(&mut self, delay_ms: u64, timings: &Timings) {
         let tick_ms = timings.tick_ms;
         let had_offers = !self.batches.is_empty();
-        let mut holders = BTreeSet::new();
         self.batches.retain_mut(|batch| {
             batch.offers.retain(|(group, start)| {
-                let unanswered = self.negotiations.get(group).filter(|negotiation| {
-                    negotiation.offer.start == *start && negotiation.answer.is_none()
-                });
-                holders.extend(unanswered.map(|negotiation| negotiation.holder.id));
-                unanswered.is_some()
+                let negotiation = self.negotiations.get(group);
+                negotiation.is_some_and(|it| it.offer.start == *start && it.answer.is_none())
             });
             !batch.offers.is_empty()
         });
@@ -156,7 +134,6 @@ impl Offers {
         let batches = self.batches.iter();
         let in_flight = batches.filter(|batch| batch.send_count < MAX_SENT_IN_FLIGHT);
         self.in_flight = in_flight.map(|batch| batch.offers.len()).sum();
-        holders
     }
 
     /// Number of leases that may be granted now.

@@ -130,8 +130,6 @@ impl Proposal {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Preference<'a> {
     pub proposal: Option<&'a Proposal>,
-    /// The node that leads the group, if known.
-    pub leader: Option<NodeId>,
     /// A node that has given up the group's lease.
     pub resigned: Option<NodeId>,
     /// The shares of the nodes, if they are to be even.
@@ -141,15 +139,15 @@ pub(crate) struct Preference<'a> {
 /// Chooses the holder of a new lease among the [`eligible_holders`].
 ///
 /// The order of preference is:
-/// 1. nodes that are reachable and not stalled;
+/// 1. nodes that are not stalled;
 /// 2. nodes that are not draining;
-/// 3. nodes with the fewest recent absences. One absence is not counted for the leader, the
-///    proposed node and a named successor, unless the node was unreachable;
-/// 4. the named successor, the leader, the proposed node, any other, the node that has resigned. Leader and proposed
-///    node count as any other if they have their even share already;
+/// 3. nodes with the fewest recent absences. One absence is not counted for the
+///    proposed node and a named successor;
+/// 4. the named successor, the proposed node, any other, the node that has resigned. The proposed
+///    node counts as any other if it has its even share already;
 /// 5. the node with the smallest share;
 /// 6. the smallest hash of (name, group), which spreads the leases over the nodes. Without
-///    [`Rules::knows_leaders`], the smallest name.
+///    [`Rules::spreads_offers`], the smallest name.
 pub(crate) fn choose_holder(
     group: GroupId,
     assignment: &Assignment,
@@ -164,18 +162,17 @@ pub(crate) fn choose_holder(
         let has_room = preference.shares.is_none_or(|shares| share < shares.even);
         let (absences, order) = match proposal {
             Some(proposal) if proposal.is_named_successor => (health.absences(name, true), 0),
-            _ if preference.resigned == Some(*id) => (health.absences(name, false), 4),
-            _ if preference.leader == Some(*id) && has_room => (health.absences(name, true), 1),
-            Some(_) if has_room => (health.absences(name, true), 2),
-            _ => (health.absences(name, false), 3),
+            _ if preference.resigned == Some(*id) => (health.absences(name, false), 3),
+            Some(_) if has_room => (health.absences(name, true), 1),
+            _ => (health.absences(name, false), 2),
         };
         (
-            health.is_unreachable(*id) || health.is_stalled(*id),
+            health.is_stalled(*id),
             roster.draining.contains(*name),
             absences,
             order,
             share,
-            rules.knows_leaders.then(|| hash(name, group)),
+            rules.spreads_offers.then(|| hash(name, group)),
             *name,
         )
     })?;

@@ -1,4 +1,4 @@
-//! Health of the nodes that are up: wrong clocks, recent absences, and whether offers and renewals reach them.
+//! Health of the nodes that are up: wrong clocks, recent absences, and whether renewals reach them.
 //!
 //! **Wrong clocks.** A node whose clock differs from the driver's by more than the maximum skew
 //! gets no new lease. The leases that it holds depend on the direction:
@@ -17,15 +17,12 @@
 //! **Planned stops** are no absences. But leases move to a node for even shares only two lease intervals after its return,
 //! twice as long after each further stop. The same holds for a node that did not get ready for such a move.
 //!
-//! **Reachability.** A node can be up while the driver's offers, or the node's answers, are lost.
-//! The node's reports contain the time of the last offer that arrived. An offer that has arrived,
-//! but is not answered because the replica still catches up, does not make a node unreachable.
-//!
 //! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
 //! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
-//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault.
+//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault. Offers
+//! use the same connection as renewals, so a node that gets no offers is stalled too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
@@ -56,8 +53,6 @@ pub(crate) struct NodeHealth {
     absences: BTreeMap<NodeName, Absences>,
     /// Planned stops, and moves for which the node did not get ready.
     interruptions: BTreeMap<NodeName, Interruptions>,
-    /// The nodes that have to answer offers.
-    pending_offers: BTreeMap<NodeId, PendingOffers>,
     /// All nodes that are up.
     progress: BTreeMap<NodeId, Progress>,
     /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
@@ -146,8 +141,6 @@ impl WrongClock {
 struct Absences {
     count: u32,
     forget_at: u64,
-    /// Whether the node was up but unreachable. Then every absence counts.
-    was_unreachable: bool,
 }
 
 impl Absences {
@@ -168,23 +161,6 @@ impl Interruptions {
     /// Time from the last one until leases move to the node.
     fn delay_ms(self, timings: &Timings) -> u64 {
         timings.lease_interval_ms << self.count.min(2 * MAX_DOUBLINGS)
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct PendingOffers {
-    /// When the last offer that has arrived was sent.
-    last_arrived: Option<HybridTimestamp>,
-    /// Number of ticks since the node last showed that offers arrive. A pause of the driver counts
-    /// as one tick, because the node's messages of that time are handled after it.
-    silent_ticks: u64,
-    is_unreachable: bool,
-}
-
-impl PendingOffers {
-    fn set_reachable(&mut self) {
-        self.silent_ticks = 0;
-        self.is_unreachable = false;
     }
 }
 
@@ -315,7 +291,7 @@ impl NodeHealth {
 
     /// Whether leases may move to a node although their holder could keep them.
     pub fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
-        self.can_take_leases(node.id) && self.trusted_at(&node.name, timings) <= now
+        self.can_serve(node.id) && self.trusted_at(&node.name, timings) <= now
     }
 
     /// When the absences and interruptions of a node that is up stop counting against it.
@@ -324,11 +300,6 @@ impl NodeHealth {
         let interruptions = self.interruptions.get(name);
         let after_interruptions = interruptions.map(|it| it.ended_at + it.delay_ms(timings));
         (absences.map(|it| it.forget_at).max(after_interruptions)).unwrap_or(0)
-    }
-
-    /// Whether a node would get a new lease and serve it, as far as the driver knows.
-    pub fn can_take_leases(&self, node: NodeId) -> bool {
-        self.can_serve(node) && !self.is_unreachable(node)
     }
 
     /// Whether a node's clock is wrong, so that the node gets no new lease.
@@ -347,62 +318,14 @@ impl NodeHealth {
         }
     }
 
-    /// Number of recent absences; one less for a preferred node, unless it was unreachable.
+    /// Number of recent absences; one less for a preferred node.
     pub fn absences(&self, name: &str, is_preferred: bool) -> u32 {
         if bug_enabled(Bug::FlappingNodeIgnored) {
             return 0;
         }
         self.absences.get(name).map_or(0, |absences| {
-            let is_one_forgiven = is_preferred && !absences.was_unreachable;
-            absences.count.saturating_sub(is_one_forgiven.into())
+            absences.count.saturating_sub(is_preferred.into())
         })
-    }
-
-    /// Records an answer to an offer. It shows that offers reach the node.
-    pub fn answer_arrived(&mut self, node: NodeId) {
-        if let Some(offers) = self.pending_offers.get_mut(&node) {
-            offers.set_reachable();
-        }
-    }
-
-    /// Records a report. Offers reach the node if one has arrived since its last report.
-    pub fn report_arrived(&mut self, report: &NodeReport) {
-        if let Some(offers) = self.pending_offers.get_mut(&report.node)
-            && report.last_offer_time > offers.last_arrived
-        {
-            offers.last_arrived = report.last_offer_time;
-            offers.set_reachable();
-        }
-    }
-
-    /// Counts a tick for `offered`, the nodes that have to answer offers. A node becomes
-    /// unreachable if for `max_ticks` nothing has shown that offers reach it. This counts as an
-    /// absence. Returns the nodes that became unreachable at this tick.
-    pub fn tick(
-        &mut self,
-        now: u64,
-        offered: &BTreeSet<NodeId>,
-        max_ticks: u64,
-        topology: &Topology,
-    ) -> Vec<NodeName> {
-        self.pending_offers.retain(|node, _| offered.contains(node));
-        let mut unreachable = Vec::new();
-        for id in offered.iter() {
-            let offers = self.pending_offers.entry(*id).or_default();
-            offers.silent_ticks += 1;
-            if offers.silent_ticks <= max_ticks || offers.is_unreachable {
-                continue;
-            }
-            offers.is_unreachable = true;
-            if let Some(name) = topology.name_of(*id) {
-                let absences = self.absences.entry(name.clone()).or_default();
-                absences.count = absences.count.saturating_add(1);
-                absences.was_unreachable = true;
-                absences.forget_at = now + absences.remembered_ms();
-                unreachable.push(name.clone());
-            }
-        }
-        unreachable
     }
 
     /// Records that a node is heard. `has_valid_leases` is `None` if that can't be judged.
@@ -460,16 +383,5 @@ impl NodeHealth {
             progress.silent_ticks * timings.tick_ms <= timings.unreachable_after_ms()
         };
         self.progress.values().filter(is_heard).count() as u32
-    }
-
-    /// Forgets the pending offers of all nodes.
-    pub fn clear_pending_offers(&mut self) {
-        self.pending_offers.clear();
-    }
-
-    /// Whether offers do not reach a node, or its answers do not reach the driver.
-    pub fn is_unreachable(&self, node: NodeId) -> bool {
-        let offers = self.pending_offers.get(&node);
-        offers.is_some_and(|offers| offers.is_unreachable)
     }
 }

@@ -19,12 +19,10 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
-use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
 use crate::outages::{Outage, OutageRecord, Step};
@@ -32,7 +30,6 @@ use crate::records::SizeRow;
 use crate::records::sizes::SizeSummary;
 use crate::runtime::node::statistics::Windows;
 use crate::runtime::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
-use crate::server::extract::ApiError;
 use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 

@@ -328,10 +328,6 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
             report.last_driver_time.map_or(0, HybridTimestamp::packed),
             report.last_offer_time.map_or(0, HybridTimestamp::packed),
         ]),
-        Input::Leaders(report) => {
-            hash.add_words(&[12, report.node.halves().0, report.groups.len() as u64]);
-            (report.groups.iter()).for_each(|group| hash.add_word(group.packed()));
-        }
     }
 }
 
