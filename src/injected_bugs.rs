@@ -81,6 +81,7 @@ bugs! {
     RecordWithoutCondition "a driver replaces the cluster record without comparing it",
     RecordNotRestored "a driver follows a restored store back to an older cluster record",
     CommandRepeated "a command whose acknowledgement was lost is applied again",
+    EarlierWaitsIgnored "after the lease interval was shortened, a driver does not wait for longer leases",
 }
 
 impl Bug {

@@ -151,7 +151,7 @@ settings! {
 }
 
 impl StoreSettings {
-    /// The storage format that drivers use if all readers support it.
+    /// The storage format that drivers use.
     pub fn storage_format(&self) -> StorageFormat {
         StorageFormat {
             format: self.format,

@@ -57,7 +57,7 @@ const CHECK_INTERVAL_MS: u64 = 60_000;
 /// Decides when history expires. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]
 pub(crate) struct Retention {
-    config: RetentionConfig,
+    pub config: RetentionConfig,
     next_check: u64,
 }
 

@@ -253,7 +253,7 @@ impl Election {
                 if let Some(time) = stored.time {
                     step.clock.restore(time);
                 }
-                self.become_standby(&stored, step.now);
+                self.become_standby(&stored, step);
                 self.takeover.request_if_due(roster, step);
             }
         }
@@ -281,12 +281,14 @@ impl Election {
             }
             self.step_down(State::Standby, step);
         }
-        self.become_standby(stored, step.now);
+        self.become_standby(stored, step);
     }
 
-    fn become_standby(&mut self, stored: &StoreContents, now: u64) {
+    fn become_standby(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(false);
         (self.state, self.takeover.heartbeat) = (State::Standby, stored.heartbeat);
-        self.takeover.follow(stored.epoch.revision, now);
+        self.takeover.follow(stored.epoch.revision, step.now);
     }
 
     /// Drops the term and its requests.
@@ -307,8 +309,10 @@ mod tests {
 
     #[test]
     fn activation_delay_counts_from_the_reply_to_the_takeover() {
-        let mut standby = Election::default();
-        standby.become_standby(&StoreContents::default(), 0);
+        let mut standby = Election {
+            state: State::Standby,
+            ..Election::default()
+        };
         standby.takeover.activation_delay_ms = 1_500;
         assert!(!standby.acquire(3, HybridTimestamp::MIN, 100));
         assert!(!standby.is_read_due(1_599) && standby.is_read_due(1_600));

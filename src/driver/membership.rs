@@ -38,6 +38,8 @@ pub(super) struct Membership {
     members: BTreeMap<NodeName, Member>,
     /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
+    /// The time-out in use, and when it was last given.
+    timeout: (u64, u64),
 }
 
 impl Membership {
@@ -114,8 +116,14 @@ impl Membership {
         }
     }
 
-    /// Marks the nodes as down that have not been heard since a time.
-    pub fn expire(&mut self, since: u64) {
+    /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies only after the previous
+    /// one has passed, because nodes must first learn to send heartbeats more often.
+    pub fn expire(&mut self, now: u64, timeout: u64) {
+        let (previous, given_at) = self.timeout;
+        if timeout >= previous || now >= given_at + previous {
+            self.timeout = (timeout, now);
+        }
+        let since = now.saturating_sub(self.timeout.0);
         for (name, member) in self
             .members
             .iter_mut()

@@ -9,6 +9,7 @@ use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::{
     LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready, StopProlongation,
 };
+use crate::model::timings::Waits;
 use crate::model::topology::{Assignment, Topology};
 use crate::outages::OutageRecord;
 use crate::records::request::{Cause, StoreReply, StoreRequest};
@@ -44,6 +45,8 @@ pub enum Input {
         heartbeat: Option<Revision>,
         /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
         reached_nodes: Option<u32>,
+        /// The stored waits, if the watch has seen them.
+        waits: Option<Waits>,
     },
     /// The store's watch has delivered the deletion of keys of the leases.
     KeysDeleted,
@@ -70,6 +73,7 @@ impl Input {
             epoch: event.is_new_epoch.then_some(event.revision),
             heartbeat: (event.heartbeat.is_some() && !event.is_new_epoch).then_some(event.revision),
             reached_nodes: event.reached_nodes,
+            waits: event.waits,
         };
         [observed]
             .into_iter()

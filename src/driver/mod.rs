@@ -91,15 +91,15 @@ pub struct DriverConfig {
 }
 
 impl DriverConfig {
-    fn connections(&self, catalog: &Catalog) -> ConnectionConfig {
+    fn connections(&self, catalog: &Catalog, timings: Timings) -> ConnectionConfig {
         let settings = catalog.settings();
         ConnectionConfig {
             node_count: catalog.members().joins() as u64,
             host: self.host.clone(),
             versions: self.versions,
             batching: self.batching,
-            max_skew_ms: settings.timings.max_skew_ms,
-            lease_interval_ms: settings.timings.lease_interval_ms,
+            max_skew_ms: timings.max_skew_ms,
+            lease_interval_ms: timings.lease_interval_ms,
             catch_up_ms: settings.failures.catch_up_ms,
             heartbeat_ms: settings.connection_heartbeat_ms(),
         }
@@ -149,7 +149,7 @@ pub enum DriverOutput {
     Placement(Output),
     /// A connection has bytes to send, or must be closed.
     Transmit(ConnectionId),
-    /// The next tick is due now: a takeover has used most of the time that the stored leases had left.
+    /// The next tick is due now: ticks have another length, or a takeover has used most of the time that the stored leases had left.
     TickDue,
     /// The nodes that are up have changed.
     Topology(Topology),
@@ -178,6 +178,8 @@ pub struct Driver {
     /// The version of the record that the placement driver has.
     catalog: Arc<Catalog>,
     endpoint: Endpoint,
+    /// The timings in force that the endpoint has. `None` after a change of the record.
+    announced: Option<Timings>,
     membership: Membership,
     /// The nodes that watch the store and are up.
     watchers: Topology,
@@ -203,14 +205,12 @@ impl Driver {
             catalog.retention(),
             settings.store.storage_format(),
         );
-        placement.set_rules(settings.model.rules());
-        placement.set_balance_config(settings.balance);
-        placement.set_detection(settings.failures.detection_ms);
         placement.set_nonce(config.nonce);
         placement.set_assignments(Arc::new(catalog.assignments()));
         let mut driver = Self {
+            announced: None,
             placement,
-            endpoint: Endpoint::new(config.connections(&catalog)),
+            endpoint: Endpoint::new(config.connections(&catalog, settings.timings)),
             record: RecordSync::new(catalog.clone()),
             catalog,
             config,
@@ -223,6 +223,7 @@ impl Driver {
             is_reported_wrong: false,
             ready: BTreeSet::new(),
         };
+        driver.reconfigure();
         driver.update_members();
         driver
     }
@@ -297,6 +298,7 @@ impl Driver {
         out: &mut Vec<DriverOutput>,
     ) {
         self.advance(clocks);
+        let tick_ms = self.placement.timings().tick_ms;
         let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
         match input {
             DriverInput::Placement(Input::Start) => {
@@ -320,8 +322,7 @@ impl Driver {
                 // A heartbeat can be late by its interval.
                 let timeout_ms = self.settings().failures.detection_ms
                     + self.settings().connection_heartbeat_ms();
-                self.membership
-                    .expire(now.saturating_sub(timeout_ms * MICROS_PER_MILLI));
+                self.membership.expire(now, timeout_ms * MICROS_PER_MILLI);
                 self.refuse_removed_nodes(now);
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
@@ -373,6 +374,10 @@ impl Driver {
             }
         }
         self.follow_record(clocks, out);
+        self.announce_timings(now);
+        if self.placement.timings().tick_ms != tick_ms {
+            out.push(DriverOutput::TickDue);
+        }
         out.extend(
             std::mem::take(&mut self.ready)
                 .into_iter()
@@ -389,7 +394,7 @@ impl Driver {
         // A tick can be slightly less than its interval after the last request.
         self.record.poll(
             now_ms,
-            interval.saturating_sub(self.settings().timings.tick_ms / 2),
+            interval.saturating_sub(self.placement.timings().tick_ms / 2),
         );
     }
 
@@ -399,6 +404,7 @@ impl Driver {
             let new = self.record.catalog.clone();
             let old = std::mem::replace(&mut self.catalog, new.clone());
             out.push(DriverOutput::Catalog);
+            self.reconfigure();
             self.update_members();
             let (draining, changes, format) = (
                 new.members().draining(),
@@ -488,19 +494,37 @@ impl Driver {
         }
     }
 
+    /// Passes on the settings of the record. They take effect without an interruption.
+    fn reconfigure(&mut self) {
+        let (settings, retention) = (self.catalog.settings(), self.catalog.retention());
+        let (timings, rules) = (self.config.timings(settings), settings.model.rules());
+        (self.placement).reconfigure(timings, rules, settings.balance, retention);
+        self.placement.set_detection(settings.failures.detection_ms);
+        self.announced = None;
+    }
+
+    /// Sends the nodes the timings in force, if these or the record have changed.
+    fn announce_timings(&mut self, now: u64) {
+        let timings = self.placement.timings();
+        if self.announced.replace(timings) != Some(timings)
+            && (self.endpoint).reconfigure(now, self.config.connections(&self.catalog, timings))
+        {
+            self.ready.extend(self.endpoint.connections());
+        }
+    }
+
     /// Detects a pause of the process, and a step of the machine's clock.
     fn advance(&mut self, clocks: DriverClocks) {
         let Some(last) = self.clocks.replace(clocks) else {
             return;
         };
         let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
-        let pause =
-            elapsed.saturating_sub(self.catalog.settings().timings.tick_ms * MICROS_PER_MILLI);
+        let pause = elapsed.saturating_sub(self.placement.timings().tick_ms * MICROS_PER_MILLI);
         if pause > 0 {
             self.membership.skip(pause);
         }
         if clocks.physical.abs_diff(last.physical + elapsed)
-            > self.catalog.settings().timings.max_skew_ms * MICROS_PER_MILLI
+            > self.placement.timings().max_skew_ms * MICROS_PER_MILLI
         {
             self.on_clock_set(clocks);
             // It made up for the error of the old time.
@@ -512,8 +536,8 @@ impl Driver {
 
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
-        let delay_ms = self.catalog.settings().timings.due_within_ms()
-            + self.settings().connection_heartbeat_ms();
+        let delay_ms =
+            self.placement.timings().due_within_ms() + self.settings().connection_heartbeat_ms();
         self.measured_from = clocks.monotonic + delay_ms * MICROS_PER_MILLI;
         self.clock.state = ClockState::Unknown;
     }
@@ -538,7 +562,7 @@ impl Driver {
         self.clock.update(
             statuses.filter(|_| is_measured),
             time_ms,
-            self.catalog.settings().timings.max_skew_ms,
+            self.placement.timings().max_skew_ms,
             may_change,
         );
         if self.clock.added_ms != added_ms {
@@ -664,8 +688,6 @@ impl Driver {
 
     /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
     fn update_members(&mut self) {
-        self.endpoint
-            .set_config(self.config.connections(&self.catalog));
         let members = self.catalog.members();
         let (nodes, lost) = (
             members.names(),
@@ -676,7 +698,6 @@ impl Driver {
                 node_count: members.count().max(nodes.len() + lost),
                 nodes: nodes.into(),
                 has_other_drivers: self.config.has_other_drivers,
-                min_wait_ms: 0,
             });
         }
     }
@@ -741,7 +762,7 @@ impl Driver {
                 out.push(DriverOutput::Placement(output));
             }
         }
-        let due_before = readings.physical + self.catalog.settings().timings.due_within_ms();
+        let due_before = readings.physical + self.placement.timings().due_within_ms();
         let is_renewal_due = self.placement.stored_leases().is_some_and(|(.., leases)| {
             !leases.is_empty() && leases.common_expiration().physical() < due_before
         });

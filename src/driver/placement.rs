@@ -10,7 +10,9 @@ use crate::catalog::settings::{BalanceConfig, BalancePolicy};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::driver::election::{Election, Role};
 use crate::driver::ledger::lost::Members;
+use crate::driver::ledger::waits::TimingsInForce;
 use crate::driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
+use crate::driver::moves::balance::Balancer;
 use crate::driver::recorder::Recorder;
 use crate::driver::roster::Roster;
 use crate::driver::roster::health::has_valid_leases;
@@ -33,7 +35,7 @@ use crate::records::request::{StoreReply, StoreRequest};
 /// shows how.
 #[derive(Debug)]
 pub struct PlacementDriver {
-    timings: Timings,
+    in_force: TimingsInForce,
     rules: Rules,
     balance: BalanceConfig,
     format: StorageFormat,
@@ -51,7 +53,7 @@ impl PlacementDriver {
     /// Creates a driver. `timings` must be valid.
     pub fn new(timings: Timings, retention: RetentionConfig, format: StorageFormat) -> Self {
         Self {
-            timings,
+            in_force: TimingsInForce::new(timings),
             rules: Rules::default(),
             balance: BalanceConfig::default(),
             format,
@@ -70,20 +72,34 @@ impl PlacementDriver {
         self.roster.assignments = assignments;
     }
 
-    /// Sets the rules of another model. Call it before [`Input::Start`].
-    pub fn set_rules(&mut self, rules: Rules) {
-        self.rules = rules;
-        self.recorder.outages.set_rules(rules);
-    }
-
     /// Sets the time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
     pub fn set_detection(&mut self, detection_ms: u64) {
         self.recorder.outages.set_detection(detection_ms);
     }
 
-    /// Configures balancing. Call it before [`Input::Start`].
-    pub fn set_balance_config(&mut self, config: BalanceConfig) {
-        self.balance = config;
+    /// Changes the settings, in any role. An active driver takes the timings when it has stored a batch for them.
+    pub fn reconfigure(
+        &mut self,
+        timings: Timings,
+        rules: Rules,
+        balance: BalanceConfig,
+        retention: RetentionConfig,
+    ) {
+        self.in_force.request(timings);
+        self.rules = rules;
+        self.recorder.outages.set_rules(rules);
+        self.recorder.retention.config = retention;
+        if std::mem::replace(&mut self.balance, balance) != balance
+            && let Some(term) = self.election.term_mut()
+        {
+            term.moves.by_load = Balancer::new(balance);
+            term.moves.by_share.recheck();
+        }
+    }
+
+    /// The timings in force. After a change they differ from the settings for some time. Ticks must follow these.
+    pub fn timings(&self) -> Timings {
+        self.in_force.timings(self.role().is_active())
     }
 
     /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
@@ -118,8 +134,8 @@ impl PlacementDriver {
     /// Records the leases of a node whose round trip is too long to know the time. Only expired ones count.
     pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
         let time = self.clock.peek(self.clocks.physical);
-        let renewals = (self.election.term()).and_then(|it| it.renewals(time, &self.timings));
-        if has_valid_leases(leases, time, renewals, &self.timings) == Some(false) {
+        let renewals = (self.election.term()).and_then(|it| it.renewals(time, &self.timings()));
+        if has_valid_leases(leases, time, renewals, &longest(&self.in_force)) == Some(false) {
             (self.roster.health).record_progress(node, Some(false), self.clocks.monotonic);
         }
     }
@@ -147,7 +163,7 @@ impl PlacementDriver {
     /// Time until leases move for even shares to a node that has returned, milliseconds. Only the active driver knows it.
     pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
-        let left_ms = (self.roster.health.trusted_at(node, &self.timings))
+        let left_ms = (self.roster.health.trusted_at(node, &self.timings()))
             .saturating_sub(self.clocks.monotonic);
         (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
     }
@@ -172,12 +188,19 @@ impl PlacementDriver {
     /// Handles one input and appends the outputs to `out`.
     pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
         self.clocks = clocks;
+        let tick_ms = self.timings().tick_ms;
+        let stores_waits = self.role().is_active() && self.members.is_some();
+        self.in_force.advance(clocks.monotonic, stores_waits);
+        let timings = self.timings();
+        self.clock.set_max_skew(timings.max_skew_ms);
+        self.recorder.outages.set_timings(longest(&self.in_force));
         let step = Step {
             now: clocks.monotonic,
             physical: clocks.physical,
             has_even_shares: self.has_even_shares(),
             clock: &mut self.clock,
-            timings: self.timings,
+            timings,
+            in_force: &mut self.in_force,
             rules: self.rules,
             balance: &self.balance,
             format: &mut self.format,
@@ -193,10 +216,22 @@ impl PlacementDriver {
         };
         dispatcher.handle(input);
         dispatcher.store_outages();
+        if self.timings().tick_ms != tick_ms {
+            self.roster.health.reset_ticks();
+            self.recorder.ticked_at = None;
+        }
     }
 
     fn has_even_shares(&self) -> bool {
         self.balance.by == BalancePolicy::Count && self.rules.hands_over_leases
+    }
+}
+
+/// The timings by which to judge leases that may be from before a change.
+fn longest(in_force: &TimingsInForce) -> Timings {
+    Timings {
+        lease_interval_ms: in_force.waits().lease_interval_ms,
+        ..in_force.timings(false)
     }
 }
 
@@ -222,6 +257,7 @@ impl Dispatcher<'_> {
                     epoch,
                     heartbeat,
                     reached_nodes,
+                    waits,
                 },
                 _,
             ) => {
@@ -229,6 +265,9 @@ impl Dispatcher<'_> {
                     self.election.takeover.reached_by_active = Some((nodes, step.now));
                 }
                 self.election.observe(epoch, heartbeat, step);
+                if let (Some(waits), None) = (waits, self.election.term()) {
+                    step.in_force.on_watched(waits);
+                }
             }
             (Input::Topology(up), _) => self.change_roster(|it, step| it.set_topology(*up, step)),
             (Input::Assignments(changes), _) => self.on_assignments(changes),
@@ -339,7 +378,12 @@ impl Dispatcher<'_> {
             term.on_done(report, roster, step);
             term.renewals(step.time(), &step.timings)
         });
-        let is_valid = has_valid_leases(&report.leases, report.sent, renewals, &step.timings);
+        let is_valid = has_valid_leases(
+            &report.leases,
+            report.sent,
+            renewals,
+            &longest(step.in_force),
+        );
         (roster.health).record_progress(report.node, is_valid, step.now);
         if let Some(term) = self.election.term_mut() {
             term.on_leases(report, roster, step);

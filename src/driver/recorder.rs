@@ -13,7 +13,7 @@ pub(crate) struct Recorder {
     pub outages: OutageDetector,
     pub retention: Retention,
     /// `now` of the last tick.
-    ticked_at: Option<u64>,
+    pub ticked_at: Option<u64>,
 }
 
 impl Recorder {

@@ -4,6 +4,7 @@ use crate::catalog::rules::Rules;
 use crate::catalog::settings::BalanceConfig;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::driver::ledger::lost::{Environment, Members};
+use crate::driver::ledger::waits::TimingsInForce;
 use crate::driver::messages::{DriverEvent, Output};
 use crate::driver::recorder::Recorder;
 use crate::driver::store_link::{ResendTimer, StoreLink};
@@ -17,7 +18,9 @@ pub(crate) struct Step<'a> {
     pub now: u64,
     pub physical: u64,
     pub clock: &'a mut HybridClock,
+    /// What `in_force` has for the driver's role.
     pub timings: Timings,
+    pub in_force: &'a mut TimingsInForce,
     pub rules: Rules,
     pub balance: &'a BalanceConfig,
     /// Whether leases go to the nodes that have less than their share.
@@ -51,7 +54,13 @@ impl Step<'_> {
             clock: self.clock,
             timings: &self.timings,
             members: self.members,
+            wait_ms: self.in_force.waits().expiry_ms(),
         }
+    }
+
+    /// Call it when the role or the timings in force have changed.
+    pub fn update_timings(&mut self, is_active: bool) {
+        self.timings = self.in_force.timings(is_active);
     }
 
     pub fn heartbeat_interval_ms(&self) -> u64 {

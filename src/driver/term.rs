@@ -109,6 +109,8 @@ impl Term {
 
     /// Replaces the leases by the stored ones, and offers those that are not accepted yet.
     fn load(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(true);
         let time = self.leases.ledger.load(stored, &mut step.environment());
         self.writer.load(stored);
         self.leases.recheck_all(roster);
@@ -240,6 +242,7 @@ impl Term {
         // Only a stored batch ends the state in which the driver sends no heartbeats.
         let is_retry = self.writer.is_stuck(step.now, &step.timings)
             && !bug_enabled(Bug::FailedWriteNotRepeated);
+        let are_waits_due = step.members.is_some() && step.in_force.is_write_due();
         let ledger = &self.leases.ledger;
         let mut plan = RenewalPlanner {
             leases: &self.leases,
@@ -255,12 +258,12 @@ impl Term {
             timings: &step.timings,
             rules: step.rules,
             are_grants_due: std::mem::take(&mut self.are_grants_due),
-            is_write_forced: is_retry || self.writer.snapshot_requested,
+            is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
             time,
             last_tick,
         }
         .plan();
-        plan.cause.confirmation |= is_retry && plan.cause == Cause::default();
+        plan.cause.confirmation |= (is_retry || are_waits_due) && plan.cause == Cause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
         if plan.is_held_back {
             self.wait_monitor.warn(ledger.lost(), time, step);
@@ -271,6 +274,9 @@ impl Term {
             return false;
         }
         let mut write = self.leases.ledger.write(&plan.changes, time);
+        if are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits {
+            write.waits = step.members.map(|_| step.in_force.to_store());
+        }
         self.writer.begin(&mut write, plan, *step.format, step.now);
         self.tenure.heartbeat_sent_at = Some(step.now);
         step.send(StoreRequest::Write(Box::new(write)));
@@ -371,6 +377,9 @@ impl Term {
         roster: &Roster,
         step: &mut Step<'_>,
     ) {
+        if let Some(waits) = write.waits {
+            step.in_force.on_committed(waits, step.now);
+        }
         self.writer.on_stored(write, self.leases.ledger.stored());
         self.leases.recheck_written(write, roster);
         let granted = self.offers.on_stored(&plan.changes, plan.negotiations);

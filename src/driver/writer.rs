@@ -15,6 +15,8 @@ use crate::records::request::{BatchWrite, RecordKind, StoreContents};
 pub(crate) struct BatchWriter {
     /// Whether the next batch must be a snapshot.
     pub snapshot_requested: bool,
+    /// Whether a batch has stored the waits since the leases were read. Standbys may have missed the earlier ones.
+    pub has_stored_waits: bool,
     /// Whether another batch is planned as soon as the pending one is stored.
     pub is_next_due: bool,
     /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
@@ -37,6 +39,7 @@ impl BatchWriter {
     /// Continues from leases that were read from the store.
     pub fn load(&mut self, stored: &StoreContents) {
         (self.snapshot_format, self.changed_since_snapshot) = (stored.snapshot_format, 0);
+        self.has_stored_waits = false;
         self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
 
@@ -114,6 +117,7 @@ impl BatchWriter {
 
     pub fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog) {
         (self.failures, self.first_unstored, self.naive_bytes) = (0, None, write.naive_bytes);
+        self.has_stored_waits |= write.waits.is_some();
         self.changed_since_snapshot = match stored.delta_index() {
             0 => 0,
             _ => self.changed_since_snapshot + write.changed.len(),

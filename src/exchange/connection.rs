@@ -82,8 +82,11 @@ impl Connection {
         self.packet_reader.set_max_body(MAX_BODY);
     }
 
-    pub fn set_heartbeat_interval(&mut self, milliseconds: u64) {
+    /// The time-outs count from `now`, because they may become shorter.
+    pub fn set_heartbeat_interval(&mut self, now: u64, milliseconds: u64) {
         self.heartbeat_interval = milliseconds.clamp(1, MAX_HEARTBEAT_INTERVAL) * 1_000;
+        (self.last_received_at, self.peer_read.1) = (now, now);
+        self.next_heartbeat_at = self.next_heartbeat_at.min(now);
     }
 
     /// Queues a packet whose uncompressed body is what `write` appends. Does nothing if the connection is closed

@@ -15,7 +15,7 @@ use crate::exchange::message::{
     Heartbeat, Hello, LeasesMessage, MAX_ROWS_PER_PACKET, NodeMessage, Offer, Welcome,
     write_offers, write_prepare,
 };
-use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, negotiate};
+use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, Version, negotiate};
 use crate::exchange::stats::{Peer, PeerState};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
@@ -103,6 +103,14 @@ impl DriverConnection {
             messages.push(message);
             Ok(())
         });
+    }
+
+    /// Sends the node changed settings.
+    pub fn reconfigure(&mut self, now: u64, config: &ConnectionConfig) {
+        self.inner.set_heartbeat_interval(now, config.heartbeat_ms);
+        if let Some(version) = self.inner.version {
+            send_welcome(&mut self.inner, version, config);
+        }
     }
 
     /// Name of the node, once it is known.
@@ -229,16 +237,7 @@ fn accept(
     if hello.host == config.host {
         connection.locality = Locality::Local;
     }
-    let welcome = Welcome {
-        version,
-        local: connection.locality == Locality::Local,
-        max_skew_ms: config.max_skew_ms,
-        catch_up_ms: config.catch_up_ms,
-        heartbeat_ms: config.heartbeat_ms,
-        lease_interval_ms: config.lease_interval_ms,
-        compression: config.batching.compression,
-    };
-    connection.send(PacketKind::Welcome, |out| welcome.write(out));
+    send_welcome(connection, version, config);
     connection.set_version(version);
     Ok(())
 }
@@ -346,4 +345,17 @@ fn changed_rows<'a>(
         let removed = removed.filter(|(holder, ..)| Some(*holder) != new_holder);
         removed.into_iter().chain(added)
     })
+}
+
+fn send_welcome(connection: &mut Connection, version: Version, config: &ConnectionConfig) {
+    let welcome = Welcome {
+        version,
+        local: connection.locality == Locality::Local,
+        max_skew_ms: config.max_skew_ms,
+        catch_up_ms: config.catch_up_ms,
+        heartbeat_ms: config.heartbeat_ms,
+        lease_interval_ms: config.lease_interval_ms,
+        compression: config.batching.compression,
+    };
+    connection.send(PacketKind::Welcome, |out| welcome.write(out));
 }

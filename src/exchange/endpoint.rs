@@ -57,9 +57,22 @@ impl Endpoint {
         &self.config
     }
 
-    /// Changes the settings.
-    pub fn set_config(&mut self, config: ConnectionConfig) {
+    /// Changes the settings, and sends changed times to the connected nodes. Returns whether there are any such times.
+    pub fn reconfigure(&mut self, now: u64, config: ConnectionConfig) -> bool {
+        let times = |it: &ConnectionConfig| {
+            [
+                it.max_skew_ms,
+                it.lease_interval_ms,
+                it.catch_up_ms,
+                it.heartbeat_ms,
+            ]
+        };
+        let is_changed = times(&config) != times(&self.config);
+        if is_changed {
+            (self.connections.values_mut()).for_each(|it| it.reconfigure(now, &config));
+        }
         self.config = config;
+        is_changed
     }
 
     /// Sets whether leases are sent. Returns whether the endpoint was inactive and is active now.

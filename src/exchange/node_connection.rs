@@ -22,7 +22,7 @@ const INITIAL_HEARTBEAT_INTERVAL: u64 = 1_000;
 /// What the node must process.
 #[derive(Clone, Debug)]
 pub enum NodeEvent {
-    /// The driver has accepted the node.
+    /// The driver has accepted the node, or has other settings now.
     Welcome(Welcome),
     /// The cluster time, and when the node requested it.
     Time(Heartbeat),
@@ -84,7 +84,7 @@ impl NodeConnection {
                         return Ok(());
                     }
                     connection.set_version(welcome.version);
-                    connection.set_heartbeat_interval(welcome.heartbeat_ms);
+                    connection.set_heartbeat_interval(now, welcome.heartbeat_ms);
                     connection.compression_level = welcome.compression;
                     if welcome.local {
                         connection.locality = Locality::Local;

@@ -177,6 +177,11 @@ impl HybridClock {
         }
     }
 
+    /// Changes the maximum skew.
+    pub fn set_max_skew(&mut self, max_skew: u64) {
+        self.max_skew = max_skew;
+    }
+
     /// Issues a timestamp: `max(physical, last + 1)`.
     pub fn now(&mut self, physical: u64) -> HybridTimestamp {
         let wall = wall(physical);

@@ -250,6 +250,44 @@ impl Timings {
     }
 }
 
+/// The timings on which safety depends, milliseconds. Drivers store them, because their settings can differ.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Waits {
+    /// No valid lease is longer.
+    pub lease_interval_ms: u64,
+    /// No valid lease was given for a larger skew.
+    pub max_skew_ms: u64,
+    /// The active driver relies on not being replaced within this time after a heartbeat.
+    pub takeover_ms: u64,
+}
+
+impl Waits {
+    /// Those of these timings.
+    pub const fn of(timings: Timings) -> Self {
+        Self {
+            lease_interval_ms: timings.lease_interval_ms,
+            max_skew_ms: timings.max_skew_ms,
+            takeover_ms: timings.takeover_ms,
+        }
+    }
+
+    /// The larger value of each.
+    #[must_use]
+    pub fn max(self, other: Option<Self>) -> Self {
+        let other = other.unwrap_or_default();
+        Self {
+            lease_interval_ms: self.lease_interval_ms.max(other.lease_interval_ms),
+            max_skew_ms: self.max_skew_ms.max(other.max_skew_ms),
+            takeover_ms: self.takeover_ms.max(other.takeover_ms),
+        }
+    }
+
+    /// After this time, each lease that was stored before it has expired on every clock.
+    pub const fn expiry_ms(self) -> u64 {
+        self.lease_interval_ms + 2 * self.max_skew_ms + 1
+    }
+}
+
 /// A violated constraint between timings.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]

@@ -25,7 +25,7 @@ const MAX_STEPS: usize = 1_024;
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterClock {
     /// Replies that took longer are ignored, because their bounds are too wide.
-    max_round_trip: u64,
+    pub(super) max_round_trip: u64,
     offset: Option<OffsetBounds>,
     /// Time that the local clock may have missed since the last sample was requested.
     unmeasured: u64,

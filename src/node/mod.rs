@@ -244,10 +244,13 @@ impl Node {
                 NodeEvent::Welcome(welcome) => {
                     // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
                     let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
-                    link.driver = Some((
-                        welcome,
-                        ClusterClock::new(max_round_trip_ms.saturating_mul(MICROS_PER_MILLI)),
-                    ));
+                    let mut clock = link.driver.map_or(ClusterClock::new(0), |(_, it)| it);
+                    clock.max_round_trip = max_round_trip_ms.saturating_mul(MICROS_PER_MILLI);
+                    link.driver = Some((welcome, clock));
+                    if let Some(held) = self.held.as_mut().filter(|it| it.driver == Some(driver)) {
+                        held.set_welcome(welcome);
+                        self.detect_pause(now);
+                    }
                 }
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
                 NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
@@ -487,8 +490,7 @@ impl Node {
             .max(0)
             .unsigned_abs()
             / MICROS_PER_MILLI;
-        let (max_skew, new_max_skew) = (held.welcome.max_skew_ms, welcome.max_skew_ms);
-        if behind_ms > max_skew {
+        if behind_ms > held.welcome.max_skew_ms.max(welcome.max_skew_ms) {
             // On that clock, the node's leases would last too long.
             if self.served_count(now) == 0 {
                 self.failure = Some(format!("cluster time went back by {behind_ms} ms"));
@@ -498,16 +500,11 @@ impl Node {
         // The driver may have no reason for another batch. Without its heartbeats, the node's clock would drift until it counts as wrong.
         if held.replica.is_latest(&update) && held.term.0 == driver {
             (held.driver, held.clock) = (Some(driver), clock);
+            held.set_welcome(welcome);
             return;
         }
         if !held.replica.is_newer(&update) {
             held.driver.take_if(|followed| *followed == driver);
-            return;
-        }
-        if new_max_skew != max_skew {
-            self.failure = Some(format!(
-                "the maximum skew is {new_max_skew} ms now, not {max_skew} ms"
-            ));
             return;
         }
         let is_new_driver = held.driver.replace(driver) != Some(driver);
@@ -534,7 +531,8 @@ impl Node {
                 link.connection.stop_prolongation(now, stop);
             }
         }
-        (held.welcome, held.clock) = (welcome, clock);
+        held.clock = clock;
+        held.set_welcome(welcome);
         let changes = held.replica.apply(&usable);
         if is_new_driver || is_new_term || !changes.is_empty() {
             link.connection.request_heartbeat(now);
@@ -779,6 +777,11 @@ fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
 }
 
 impl HeldLeases {
+    fn set_welcome(&mut self, welcome: Welcome) {
+        self.welcome = welcome;
+        self.replica.set_max_skew(welcome.max_skew_ms);
+    }
+
     /// Cluster time in milliseconds.
     fn time(&self, now: u64) -> Option<u64> {
         Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)

@@ -155,6 +155,12 @@ impl Replica {
         }
     }
 
+    /// Changes the maximum skew, milliseconds.
+    pub fn set_max_skew(&mut self, max_skew: u64) {
+        self.max_skew = max_skew;
+        self.right.clock.set_max_skew(max_skew);
+    }
+
     /// The node's name and id.
     pub fn incarnation(&self) -> &Incarnation {
         &self.incarnation

@@ -140,6 +140,11 @@ impl OutageDetector {
         self.rules = rules;
     }
 
+    /// Changes the timings.
+    pub fn set_timings(&mut self, timings: Timings) {
+        self.evidence.timings = timings;
+    }
+
     /// Sets the lease interval, which a dump shows only after some renewals.
     pub fn set_lease_interval(&mut self, lease_interval_ms: u64) {
         self.evidence.timings.lease_interval_ms = lease_interval_ms;

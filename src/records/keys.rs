@@ -9,6 +9,7 @@ use crate::codec::record::RecordFormatError;
 use crate::metastorage::store::{Bytes, Entry, Range, Revision};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::NodeId;
+use crate::model::timings::{MAX_LEASE_INTERVAL_MS, Waits};
 
 /// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -24,6 +25,8 @@ pub const EPOCH_KEY: &[u8] = b"lease/epoch";
 pub const REACH_KEY: &[u8] = b"lease/reach";
 /// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
 pub const DONE_KEY: &[u8] = b"lease/done";
+/// Key of the [`Waits`] that are in force.
+pub const WAITS_KEY: &[u8] = b"lease/waits";
 /// A key that never exists. Its deletion takes as long as a write.
 pub const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size rows.
@@ -149,6 +152,36 @@ pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, R
     nodes.iter().map(node).collect()
 }
 
+/// Returns the value of [`WAITS_KEY`]: three numbers of 8 bytes, big-endian.
+pub fn encode_waits(waits: Waits) -> Bytes {
+    let words = [
+        waits.lease_interval_ms,
+        waits.max_skew_ms,
+        waits.takeover_ms,
+    ];
+    words.map(u64::to_be_bytes).as_flattened().into()
+}
+
+/// Decodes the value of [`WAITS_KEY`].
+///
+/// # Errors
+/// If the value is not three times of at most the longest lease interval.
+pub fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
+    if let (&[a, b, c], []) = entry.value.as_chunks::<8>()
+        && let [lease_interval_ms, max_skew_ms, takeover_ms] = [a, b, c].map(u64::from_be_bytes)
+        && lease_interval_ms.max(max_skew_ms).max(takeover_ms) <= MAX_LEASE_INTERVAL_MS
+    {
+        return Ok(Waits {
+            lease_interval_ms,
+            max_skew_ms,
+            takeover_ms,
+        });
+    }
+    let reason =
+        "not three valid times (delete the key `lease/waits` when all leases have expired)";
+    Err(RecordError::invalid("waits", entry.mod_revision, reason))
+}
+
 /// Why leases can't be stored, or stored values can't be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -189,7 +222,7 @@ pub enum RecordError {
     #[error("the snapshot (key lease/batch) is missing")]
     MissingSnapshot,
     /// The store returned fewer results than the transaction has reads.
-    #[error("the store returned {0} results, but the transaction has at least 3 reads")]
+    #[error("the store returned {0} results, but the transaction has at least 4 reads")]
     MissingReads(usize),
 }
 

@@ -8,6 +8,7 @@
 //! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
 //! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
+//! | `lease/waits` | the lease interval, maximum skew and takeover time that are in force. Written with a batch |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `cluster/identity` | tables, members and settings; see [`cluster`] |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |

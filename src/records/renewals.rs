@@ -111,6 +111,7 @@ impl QuietRenewals {
             batch: self.batch.clone(),
             changed: Vec::new(),
             done_until: Default::default(),
+            waits: None,
             record_kind: match self.has_deltas {
                 false => RecordKind::Full,
                 true if self.revision == 0 => RecordKind::Snapshot,

@@ -11,6 +11,7 @@ use crate::metastorage::store::{Bytes, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
+use crate::model::timings::Waits;
 use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
 
 /// A store request. [`execute_request`](crate::records::execute_request) executes it.
@@ -99,6 +100,8 @@ pub struct BatchWrite {
     pub changed: Vec<GroupId>,
     /// The Done of each node whose leases are replaced before they have expired on every clock.
     pub done_until: BTreeMap<NodeId, HybridTimestamp>,
+    /// The waits to store with the batch, if the store may have others.
+    pub waits: Option<Waits>,
     /// Whether to store the whole batch or a delta.
     pub record_kind: RecordKind,
     /// Format of a whole batch.
@@ -143,7 +146,7 @@ pub struct Cause {
     pub for_tables: u32,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether the batch is written only so that the nodes confirm it: see [`lost`](crate::driver::ledger::lost).
+    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see [`lost`](crate::driver::ledger::lost).
     pub confirmation: bool,
 }
 
@@ -227,6 +230,8 @@ pub struct StoreContents {
     pub epoch: Epoch,
     /// Which key of the leases is missing, if one is. The other fields are then those of a store without leases.
     pub missing_key: Option<String>,
+    /// The waits of the last active driver.
+    pub waits: Option<Waits>,
     /// The outages. Only the reply to [`StoreRequest::Read`] has them.
     pub outages: StoredOutages,
     /// The cluster record. Only that reply has it, so that a driver begins its term with the present one.

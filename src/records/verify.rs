@@ -15,7 +15,7 @@ use crate::model::batch::LeaseBatch;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_BUCKET_PREFIX,
-    SIZE_PREFIX, decode_done, decode_time, has_checksum,
+    SIZE_PREFIX, WAITS_KEY, decode_done, decode_time, decode_waits, has_checksum,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
@@ -127,6 +127,7 @@ impl Verifier<'_> {
             EPOCH_KEY,
             HEARTBEAT_KEY,
             DONE_KEY,
+            WAITS_KEY,
             BATCH_KEY,
             DELTA_PREFIX,
             OUTAGE_PREFIX,
@@ -241,6 +242,11 @@ impl Verifier<'_> {
         if !has_checksum(key) {
             if key.starts_with(OUTAGE_PREFIX)
                 && let Err(error) = outages::check(entry)
+            {
+                self.add_finding(revision, Some(key), error.to_string());
+            }
+            if key == WAITS_KEY
+                && let Err(error) = decode_waits(entry)
             {
                 self.add_finding(revision, Some(key), error.to_string());
             }

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use crate::metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
+use crate::model::timings::Waits;
 use crate::records::keys::{
-    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, decode_time,
+    BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, WAITS_KEY,
+    decode_time, decode_waits,
 };
 use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 
@@ -25,6 +27,8 @@ pub struct LeaseEvent {
     pub heartbeat: Option<HybridTimestamp>,
     /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
     pub reached_nodes: Option<u32>,
+    /// The last waits that the watch has seen.
+    pub waits: Option<Waits>,
     /// Whether keys were deleted, other than the deltas that a snapshot replaces.
     pub has_deletions: bool,
     /// A new batch.
@@ -41,6 +45,7 @@ pub struct WatchDecoder {
     state: StoredState,
     /// The latest time in a heartbeat of this epoch.
     latest_heartbeat: Option<HybridTimestamp>,
+    waits: Option<Waits>,
 }
 
 impl WatchDecoder {
@@ -49,6 +54,7 @@ impl WatchDecoder {
         Self {
             state: state.clone(),
             latest_heartbeat: None,
+            waits: None,
         }
     }
 
@@ -67,8 +73,12 @@ impl WatchDecoder {
         };
         let (epoch, snapshot) = (changed(EPOCH_KEY), changed(BATCH_KEY));
         let heartbeat = changed(HEARTBEAT_KEY).or(epoch);
+        if let Some(waits) = changed(WAITS_KEY) {
+            self.waits = Some(decode_waits(waits)?);
+        }
         let mut decoded = LeaseEvent {
             revision: event.revision,
+            waits: self.waits,
             is_new_epoch: epoch.is_some(),
             heartbeat: heartbeat.map(decode_time).transpose()?,
             is_snapshot: snapshot.is_some(),
@@ -109,8 +119,11 @@ impl WatchDecoder {
     /// If the leases or the heartbeat can't be read.
     pub fn catch_up(&mut self, store: &dyn Metastorage) -> Result<LeaseEvent, ReadError> {
         let heartbeat = store.get(HEARTBEAT_KEY, None)?;
+        let waits = store.get(WAITS_KEY, None)?;
+        self.waits = waits.as_ref().map(decode_waits).transpose()?;
         let mut decoded = LeaseEvent {
             revision: self.state.revision,
+            waits: self.waits,
             heartbeat: heartbeat.as_ref().map(decode_time).transpose()?,
             ..LeaseEvent::default()
         };

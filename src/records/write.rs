@@ -13,7 +13,8 @@ use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
-    SIZE_PREFIX, decode_time, delta_key, encode_done, encode_time, size_key, timestamp_in_key,
+    SIZE_PREFIX, WAITS_KEY, decode_time, decode_waits, delta_key, encode_done, encode_time,
+    encode_waits, size_key, timestamp_in_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read_entries};
@@ -109,6 +110,7 @@ fn read_contents() -> Vec<Op> {
     vec![
         Op::Get(EPOCH_KEY.into()),
         Op::Get(HEARTBEAT_KEY.into()),
+        Op::Get(WAITS_KEY.into()),
         Op::Get(BATCH_KEY.into()),
         Op::GetPrefix(DELTA_PREFIX.into()),
     ]
@@ -130,7 +132,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         (entry.as_ref()).is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
     };
     let (outages, entries): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_outage);
-    let [epoch, heartbeat, leases @ ..] = &entries[..] else {
+    let [epoch, heartbeat, waits, leases @ ..] = &entries[..] else {
         return Err(RecordError::MissingReads(entries.len()));
     };
     let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
@@ -150,6 +152,7 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
         record: None,
         revision: state.as_ref().map_or(0, |state| state.revision),
         batch_time: None,
+        waits: waits.as_ref().map(decode_waits).transpose()?,
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
         heartbeat: revision(heartbeat),
@@ -246,6 +249,7 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
         operations.push(Op::Put(DONE_KEY.into(), encode_done(&write.done_until)));
     }
+    operations.extend((write.waits).map(|it| Op::Put(WAITS_KEY.into(), encode_waits(it))));
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
     Transaction {

@@ -154,7 +154,7 @@ impl DriverRuntime {
     }
 
     fn tick(&mut self) {
-        self.next_tick_at = self.now + self.scenario.timings.tick_ms * MICROS_PER_MILLI;
+        self.next_tick_at = self.now + self.driver.placement().timings().tick_ms * MICROS_PER_MILLI;
         if self.driver.must_read_wall_clock() {
             self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
         }

@@ -60,11 +60,27 @@ operation = [
 ]
 ";
 
+/// The lease interval becomes shorter. Then the store loses its leases, and only a node that is cut off knows them.
+const SHORTER_LEASES: &str = "
+    duration = '1m'
+    cluster = { tables = 4, partitions = 5 }
+    operation = [
+        { at = '10s', do = 'scale-timings', percent = 600 },
+        { at = '12s', do = 'scale-timings', percent = 100 },
+        { at = '17s', do = 'partition', from = 'node1', to = 'drivers', for = '40s' },
+        { at = '17s', do = 'restart-driver', down = '1s' },
+        { at = '17s', do = 'delete-keys', prefix = 'lease/batch' },
+        { at = '17s', do = 'restart-node', node = 'node2', down = '1s' },
+        { at = '17s', do = 'restart-node', node = 'node3', down = '1s' },
+    ]
+";
+
 /// The scenario that finds a bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
         Bug::TooManyIdsPacked => RESTARTS,
         Bug::OfferSentOnce => LOST_OFFERS,
+        Bug::EarlierWaitsIgnored => SHORTER_LEASES,
         Bug::WrongClockIgnored => FAST_CLOCK,
         _ => DEFAULT_SWARM,
     }
@@ -93,8 +109,8 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
-    if bug == Bug::TooManyIdsPacked {
-        // It has no effect with more than 8 nodes.
+    if matches!(bug, Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored) {
+        // One has no effect with more than 8 nodes. For the other, each node must be restarted or cut off.
         return Some(0);
     }
     let swarm = parse(scenario_of(bug));
@@ -218,7 +234,7 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
 
 #[test]
 fn no_violation_without_an_injected_bug() {
-    for text in [RESTARTS, LOST_OFFERS, FAST_CLOCK] {
+    for text in [SHORTER_LEASES, RESTARTS, LOST_OFFERS, FAST_CLOCK] {
         let swarm = parse(text);
         for seed in 0..50 {
             let (_, result) = run_seed(&swarm, seed);

@@ -92,8 +92,8 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         CrashDriver | RestartDriver | PauseDriver => &[NoDriver],
-        MoveAssignments | Resign | Hotspot | ConcurrentWrite | DrainNode | ResumeNode | AddNode
-        | RemoveNode => &[LeaseMoved],
+        MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
+        | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],
         Duplicate | Compact | LongRequests => &[],
     };

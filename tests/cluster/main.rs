@@ -22,6 +22,7 @@ mod faults {
     mod node_connections;
     mod nodes;
     mod store;
+    mod timings;
 }
 mod ignite;
 mod operations_guide;

@@ -89,11 +89,12 @@ impl Harness {
             .map(|partition| (group(partition), on_all_nodes()))
             .collect();
         driver.set_assignments(Arc::new(assignments));
-        driver.set_balance_config(BalanceConfig {
+        let balance = BalanceConfig {
             by: BalancePolicy::Load,
             max_moves: MAX_MOVES,
             ..BalanceConfig::default()
-        });
+        };
+        driver.reconfigure(timings, Default::default(), balance, retain);
         let mut harness = Self {
             driver,
             store: FakeStore::default(),

@@ -23,6 +23,7 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
         second.advance(500);
         second.input(Input::Observed {
             reached_nodes: None,
+            waits: None,
             epoch: None,
             heartbeat: Some(second.store.revision),
         });
@@ -120,6 +121,7 @@ fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
     let committed = standby.store.execute(request);
     standby.input(Input::Observed {
         reached_nodes: None,
+        waits: None,
         epoch: Some(standby.store.stored.epoch.revision),
         heartbeat: None,
     });
@@ -163,6 +165,7 @@ fn replaced_driver_reports_no_groups_without_candidate() {
     assert_eq!(harness.driver.groups_without_candidate(), 1);
     harness.input(Input::Observed {
         reached_nodes: None,
+        waits: None,
         epoch: Some(harness.store.stored.epoch.revision + 1_000),
         heartbeat: None,
     });

@@ -36,11 +36,14 @@ fn status() -> NodeStatus {
 /// The packets are: `hello`, `welcome`, a `beat` of the driver, one of the node, and the reply.
 fn handshake() -> Harness {
     let mut harness = Harness::new(1);
-    harness.driver.set_config(ConnectionConfig {
-        node_count: 3,
-        lease_interval_ms: 5_000,
-        ..harness.driver.config().clone()
-    });
+    harness.driver.reconfigure(
+        harness.now,
+        ConnectionConfig {
+            node_count: 3,
+            lease_interval_ms: 5_000,
+            ..harness.driver.config().clone()
+        },
+    );
     harness.node.set_status(4, status());
     harness.deliver_packets();
     harness
@@ -139,7 +142,7 @@ fn node_compresses_as_the_driver_does() {
         let mut harness = Harness::new(2);
         let mut config = harness.driver.config().clone();
         (config.lease_interval_ms, config.batching.compression) = (5_000, level);
-        harness.driver.set_config(config);
+        harness.driver.reconfigure(harness.now, config);
         harness.deliver_packets();
         for row in 0..8_192 {
             let mut answer = offer_answer(row);

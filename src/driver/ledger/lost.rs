@@ -33,15 +33,6 @@ pub struct Members {
     pub node_count: usize,
     /// Whether other drivers may use the store.
     pub has_other_drivers: bool,
-    /// The [`wait_ms`](Self::wait_ms) of timings that the cluster had before, or that other drivers have.
-    pub min_wait_ms: u64,
-}
-
-impl Members {
-    /// Length of the wait, milliseconds. After it, each lease that was stored before it has expired on every clock.
-    pub const fn wait_ms(timings: &Timings) -> u64 {
-        timings.lease_interval_ms + 2 * timings.max_skew_ms + 1
-    }
 }
 
 /// All that the safety rules read of their driver.
@@ -52,6 +43,8 @@ pub(crate) struct Environment<'a> {
     pub physical: u64,
     pub clock: &'a mut HybridClock,
     pub timings: &'a Timings,
+    /// Length of the wait, from the [waits in force](crate::driver::ledger::waits).
+    pub wait_ms: u64,
     /// `None` if the store is trusted never to lose a write. Then there is no wait.
     pub members: Option<&'a Members>,
 }
@@ -75,7 +68,8 @@ pub(crate) struct LostLeases {
 pub(crate) struct Wait {
     /// Lost batches were written before this time, on every clock.
     pub since_on_all_clocks: HybridTimestamp,
-    /// End of the wait on the monotonic clock.
+    /// Begin and end of the wait on the monotonic clock.
+    began_at: u64,
     pub ends_at: u64,
     /// Times of the batches that the driver has written in this term.
     pub batches: Vec<HybridTimestamp>,
@@ -92,16 +86,18 @@ impl Wait {
 impl LostLeases {
     /// Begins a term and its wait.
     pub fn begin_term(&mut self, env: &mut Environment<'_>) {
-        let Some(members) = env.members else { return };
+        if env.members.is_none() {
+            return;
+        }
         let (time, skew) = (env.clock.now(env.physical), env.timings.max_skew_ms);
         (self.term, self.held_until) = (time.packed(), Some(time));
-        // Known leases last longer than the wait if the lease interval was shortened.
+        // Known leases last longer than the wait if they were imported.
         let known = self.last_known_expiration.map_or(0, |it| it.physical());
         let known_ms = (known + skew + 1).saturating_sub(time.physical());
-        let wait_ms = Members::wait_ms(env.timings).max(members.min_wait_ms);
         self.wait = Some(Wait {
             since_on_all_clocks: time.plus_millis(skew + 1),
-            ends_at: env.now + wait_ms.max(known_ms),
+            began_at: env.now,
+            ends_at: env.now + env.wait_ms.max(known_ms),
             batches: Vec::new(),
             confirmed: BTreeSet::new(),
         });
@@ -135,9 +131,11 @@ impl LostLeases {
 
     /// Ends the wait if no lost lease can be valid any more.
     pub fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
-        let (Some(wait), Some(members)) = (&self.wait, env.members) else {
+        let (Some(wait), Some(members)) = (&mut self.wait, env.members) else {
             return;
         };
+        // Another driver may have had longer timings earlier than this one.
+        wait.ends_at = wait.ends_at.max(wait.began_at + env.wait_ms);
         let time = env.clock.now(env.physical);
         if Some(time) <= self.held_until {
             return;
@@ -153,6 +151,7 @@ impl LostLeases {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::timings::Waits;
 
     #[test]
     fn unconfirmed_wait_lasts_the_lease_interval_and_twice_the_skew() {
@@ -161,7 +160,6 @@ mod tests {
             node_count: 1,
 
             has_other_drivers: true,
-            min_wait_ms: 0,
         };
         let env = &mut Environment {
             now: 0,
@@ -169,6 +167,7 @@ mod tests {
             clock: &mut HybridClock::new(500),
             timings: &Timings::default(),
             members: Some(&members),
+            wait_ms: Waits::of(Timings::default()).expiry_ms(),
         };
         let mut lost = LostLeases::default();
         lost.begin_term(env);

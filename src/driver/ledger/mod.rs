@@ -4,6 +4,7 @@
 
 pub mod lost;
 pub(crate) mod succession;
+pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 
@@ -162,7 +163,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the write of a draft. The caller chooses its encoding, and describes it for the size row.
+    /// Returns the write of a draft. The caller adds the waits, chooses the encoding, and describes it for the size row.
     pub fn write(&mut self, changes: &Changes, time: HybridTimestamp) -> BatchWrite {
         let mut batch = self.delta_log.batch().clone();
         if let Some(common) = changes.common_expiration {
@@ -182,6 +183,7 @@ impl Ledger {
             changed: changes.leases.keys().copied().collect(),
             done_until: changes.done_until.clone(),
             time,
+            waits: None,
             record_kind: RecordKind::Full,
             format: Format::Naive,
             substitute: Format::Naive,
@@ -290,6 +292,7 @@ mod tests {
             clock: &mut HybridClock::new(500),
             timings: &Timings::default(),
             members: None,
+            wait_ms: 0,
         };
         ledger.load(&stored, env);
         ledger

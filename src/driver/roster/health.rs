@@ -384,4 +384,10 @@ impl NodeHealth {
         };
         self.progress.values().filter(is_heard).count() as u32
     }
+
+    /// Begins to count again, because ticks have another length now.
+    pub fn reset_ticks(&mut self) {
+        let serving = (self.progress.values_mut()).filter(|it| it.state == ProgressState::Serving);
+        serving.for_each(|it| it.silent_ticks = 0);
+    }
 }

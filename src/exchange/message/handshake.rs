@@ -66,7 +66,7 @@ impl Hello {
     }
 }
 
-/// The driver's reply to [`Hello`].
+/// The driver's reply to [`Hello`]. It is sent again when the driver's settings change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Welcome {
     /// Protocol version to use from now on.

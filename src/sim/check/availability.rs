@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::model::group_map::GroupMap;
 use crate::model::ids::GroupId;
+use crate::model::timings::Timings;
 use crate::records::request::StoreRequest;
 use crate::sim::check::budgets::Budgets;
 use crate::sim::check::faults::Health::{Blocked, Down, Unreliable, Working};
@@ -57,6 +58,10 @@ impl Allowance {
 pub(crate) struct AvailabilityCheck {
     pub faults: Faults,
     pub budgets: Budgets,
+    /// The longest timings that may be in force.
+    pub timings: Timings,
+    /// `None` until they change.
+    scale: Option<Scale>,
     /// The driver that has last written to the store. Faults of other drivers interrupt nothing.
     pub active: usize,
     pub partition_time: PartitionTime,
@@ -89,14 +94,24 @@ pub(crate) struct AvailabilityCheck {
     repeated: GroupMap<(Micros, Micros)>,
 }
 
+/// What `scale-timings` has set.
+#[derive(Clone, Copy, Debug)]
+struct Scale {
+    percent: u32,
+    changed_at: Micros,
+    /// The highest percentage under which leases or waits may still last.
+    highest: u32,
+}
+
 /// A group, since when it is unserved, and its last server.
 type Outage = (GroupId, Micros, Option<LastServer>);
 
 impl AvailabilityCheck {
     pub fn new(cluster: &Cluster) -> Self {
         let mut check = Self {
-            faults: Faults::of(cluster),
-            budgets: Budgets::of(cluster.scenario()),
+            faults: Faults::of(cluster, &cluster.first_scenario().timings),
+            timings: cluster.first_scenario().timings,
+            budgets: Budgets::of(cluster.first_scenario()),
             ..Self::default()
         };
         check
@@ -127,11 +142,18 @@ impl AvailabilityCheck {
             self.update_faults(cluster);
         }
         self.is_sample_due = matches!(event, Event::SafeTime);
+        // A command can fail, arrive late, or be lost with the store.
+        if let Some(scale) = self.scale.filter(|_| self.is_sample_due)
+            && scale.percent != recorded_percent(cluster)
+        {
+            self.on_scale(cluster, recorded_percent(cluster));
+        }
         self.may_change |= match event {
             // Some faults end without an event, and a clock can drift beyond the skew.
             Event::SafeTime => {
                 self.has_begun_faults
                     || self.faults.has_old_release
+                    || self.scale.is_some_and(|it| it.percent < it.highest)
                     || !self.budgets.can_renew
                     || self.faults.has_partial_faults()
             }
@@ -220,12 +242,13 @@ impl AvailabilityCheck {
 
     /// Handles the operations that [`Faults`] does not show, because they are over at once.
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
-        let (now, scenario, budgets) = (cluster.now(), cluster.scenario(), self.budgets);
+        let (now, scenario, budgets) = (cluster.now(), cluster.first_scenario(), self.budgets);
         self.has_begun_faults |= operation.action.is_fault();
         match operation.action {
             Action::RestoreStore | Action::DeleteKeys => {
                 self.allow(now, None, budgets.recovery, true)
             }
+            Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_lost_write(cluster),
             // A renewal has to wait for the write of the denial.
             Action::Resign if scenario.rules().writes_only_at_ticks => {
@@ -253,6 +276,28 @@ impl AvailabilityCheck {
         }
     }
 
+    /// New timings explain no outage. They only prolong what faults explain.
+    fn on_scale(&mut self, cluster: &Cluster, percent: u32) {
+        let (now, highest) = (cluster.now(), self.scale.map_or(0, |it| it.highest));
+        self.scale = Some(Scale {
+            percent,
+            changed_at: now,
+            highest: highest.max(percent),
+        });
+        self.update_budgets(cluster);
+        let prolong = |until: &mut Micros, budget: Micros| {
+            if *until >= now {
+                *until = (now + budget).max(*until);
+            }
+        };
+        for allowance in self.nodes.iter_mut().chain([&mut self.cluster]) {
+            prolong(&mut allowance.interrupts_until, self.budgets.last_expiry);
+            prolong(&mut allowance.delays_until, self.budgets.slow_recovery);
+        }
+        prolong(&mut self.recovering.0, self.budgets.slow_recovery);
+        prolong(&mut self.reconnected_at, self.budgets.reconnect);
+    }
+
     /// A write has to be repeated. With a fast store the leases outlast that once.
     fn allow_lost_write(&mut self, cluster: &Cluster) {
         let now = cluster.now();
@@ -262,7 +307,7 @@ impl AvailabilityCheck {
             self.budgets.recovery,
             !self.budgets.can_renew_in_takeover,
         );
-        self.takeover_until = now + cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+        self.takeover_until = now + self.timings.lease_interval_ms * MICROS_PER_MILLI;
     }
 
     /// The next holder of a partition that is unserved may have to be chosen again.
@@ -298,7 +343,7 @@ impl AvailabilityCheck {
     fn update_faults(&mut self, cluster: &Cluster) {
         let (now, old) = (
             cluster.now(),
-            mem::replace(&mut self.faults, Faults::of(cluster)),
+            mem::replace(&mut self.faults, Faults::of(cluster, &self.timings)),
         );
         self.update_budgets(cluster);
         let budgets = self.budgets;
@@ -321,7 +366,10 @@ impl AvailabilityCheck {
             }
         }
         // A driver that gets no replies in time may still store renewals, which nodes that watch the store receive.
-        let (health, scenario) = (self.faults.driver(self.active).health, cluster.scenario());
+        let (health, scenario) = (
+            self.faults.driver(self.active).health,
+            cluster.first_scenario(),
+        );
         if self.may_need_other_driver(cluster, |_, node| node.link(self.active) != Working)
             || health == Unreliable
             || (health == Blocked && scenario.rules().nodes_watch_store)
@@ -333,8 +381,22 @@ impl AvailabilityCheck {
 
     fn update_budgets(&mut self, cluster: &Cluster) {
         let (now, faults) = (cluster.now(), &self.faults);
-        let budgets =
-            |store, link| Budgets::new(cluster.scenario(), cluster.group_count(), store, link);
+        let quiet_since = self.quiet_since();
+        if let Some(scale) = &mut self.scale
+            && now.saturating_sub(quiet_since.max(scale.changed_at)) > self.budgets.recovery
+        {
+            scale.highest = scale.percent;
+        }
+        let scaled = self
+            .scale
+            .filter(|it| it.highest > 100)
+            .map(|it| cluster.first_scenario().scaled(it.highest));
+        self.timings = scaled.as_ref().unwrap_or(cluster.first_scenario()).timings;
+        let budgets = |store, link| {
+            let of = |scenario| Budgets::new(scenario, cluster.group_count(), store, link);
+            let first = of(cluster.first_scenario());
+            scaled.as_ref().map_or(first, |it| first.or_longer(of(it)))
+        };
         let current = budgets(faults.store_delay, faults.link_delay);
         let (store, link, until) = &mut self.delays;
         if now > *until {
@@ -350,8 +412,7 @@ impl AvailabilityCheck {
             budgets(*store, *link)
         };
         if faults.has_old_release {
-            let longer =
-                self.budgets.grant + cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
+            let longer = self.budgets.grant + self.timings.max_skew_ms * MICROS_PER_MILLI;
             self.budgets.crash += longer;
             self.budgets.handover = longer;
         }
@@ -402,8 +463,7 @@ impl AvailabilityCheck {
             self.allow(now, None, budget, is_hit && !is_replaced_in_time);
 
             if is_hit {
-                self.takeover_until =
-                    now + cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+                self.takeover_until = now + self.timings.lease_interval_ms * MICROS_PER_MILLI;
             }
         }
         let added = NodeFaults {
@@ -472,7 +532,7 @@ impl AvailabilityCheck {
             counts.count(Invariant::ServedInTime);
         }
         if self.has_begun_faults && cluster.healed_at().is_none() {
-            let interval_ms = cluster.scenario().timings.safe_time_ms;
+            let interval_ms = cluster.first_scenario().timings.safe_time_ms;
             self.partition_time.total_ms += cluster.group_count() * interval_ms;
             self.partition_time.demanded_ms += demanded * interval_ms;
         }
@@ -526,7 +586,7 @@ impl AvailabilityCheck {
     ) -> CheckResult {
         let now = cluster.now();
         let is_impaired = self.faults.has_partial_faults();
-        let max_gap = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI / 2;
+        let max_gap = self.timings.lease_interval_ms * MICROS_PER_MILLI / 2;
         for (group, since, server) in outages {
             let allowance = server
                 .and_then(|it| self.nodes.get(usize::from(it.node)))
@@ -612,4 +672,12 @@ pub(super) fn replicas_of(cluster: &Cluster, group: GroupId) -> Vec<usize> {
     voters
         .filter_map(|it| Some(cluster.node(&it.name)?.index))
         .collect()
+}
+
+/// The longest lease interval in the record of any driver, as a percentage of that at the start.
+fn recorded_percent(cluster: &Cluster) -> u32 {
+    let drivers = (cluster.environment().0.iter()).filter_map(|it| it.running.as_ref());
+    let intervals = drivers.map(|it| it.catalog().settings().timings.lease_interval_ms);
+    let longest = intervals.fold(cluster.scenario().timings.lease_interval_ms, u64::max);
+    (100 * longest).div_ceil(cluster.first_scenario().timings.lease_interval_ms) as u32
 }

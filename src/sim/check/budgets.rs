@@ -51,7 +51,19 @@ impl Budgets {
         Self::new(scenario, groups, 0, 0)
     }
 
-    /// The same for a number of groups, if faults add these delays to each request of the store and to each message.
+    /// The budgets while these timings or the longer ones may be in force.
+    pub(crate) fn or_longer(self, longer: Self) -> Self {
+        Self {
+            handover: self.handover.max(longer.handover),
+            crash: self.crash.max(longer.crash),
+            can_renew: self.can_renew,
+            can_renew_in_takeover: self.can_renew_in_takeover,
+            is_latency_steady: self.is_latency_steady,
+            ..longer
+        }
+    }
+
+    /// The budgets for a number of groups, if faults add these delays to each request of the store and to each message.
     pub(crate) fn new(
         scenario: &Scenario,
         groups: u64,

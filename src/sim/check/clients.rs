@@ -155,7 +155,7 @@ impl Clients {
 
         let is_next = update.previous_revision == view.revision;
         // If the leases had expired on the node's clock, all of them may become valid again.
-        let physical = cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
+        let physical = cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
         let common = view.batch.common_expiration();
         let had_expired = common.physical() <= physical && !view.batch.is_empty();
         view.revision = update.revision;
@@ -345,7 +345,7 @@ impl Clients {
 
     /// Checks that a node's time has not gone back since its last guard, by more than it can measure.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
-        let timings = &cluster.scenario().timings;
+        let timings = &cluster.first_scenario().timings;
         let lag = guard
             .deadline
             .saturating_sub(guard.expiration.physical() * MICROS_PER_MILLI);

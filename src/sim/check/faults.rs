@@ -1,6 +1,7 @@
 //! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
 
 use crate::exchange::packet::HANDOVER_VERSION;
+use crate::model::timings::Timings;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::network::FaultKind;
@@ -71,17 +72,21 @@ impl NodeFaults {
 }
 
 impl Faults {
-    pub fn of(cluster: &Cluster) -> Self {
-        let (now, scenario, (drivers, network, store)) =
-            (cluster.now(), cluster.scenario(), cluster.environment());
+    /// `longest` has the longest timings that may be in force.
+    pub fn of(cluster: &Cluster, longest: &Timings) -> Self {
+        let (now, scenario, (drivers, network, store)) = (
+            cluster.now(),
+            cluster.first_scenario(),
+            cluster.environment(),
+        );
         let max_delay =
             scenario.timings.tick_ms.min(scenario.failures.detection_ms) * MICROS_PER_MILLI / 8;
         // A driver with a shorter delay still sends some leases before they expire.
         let blocking_delay = |from| {
             MICROS_PER_MILLI
                 * match from {
-                    Process::Driver(_) => scenario.timings.lease_interval_ms,
-                    _ => scenario.timings.lease_interval_ms / 2 + scenario.timings.tick_ms,
+                    Process::Driver(_) => longest.lease_interval_ms,
+                    _ => longest.lease_interval_ms / 2 + longest.tick_ms,
                 }
         };
         let mut link_delay = 0;

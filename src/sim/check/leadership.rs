@@ -67,6 +67,7 @@ impl LeadershipCheck {
         cluster: &Cluster,
         (driver, request): (usize, DriverRequest),
         revision: Revision,
+        longest_skew_ms: u64,
         counts: &CheckCounts,
     ) -> CheckResult {
         let (now, name) = (cluster.now(), Process::Driver(driver));
@@ -82,7 +83,7 @@ impl LeadershipCheck {
                 counts.count(Invariant::HealthyDriverKept);
                 // Drivers measure time in whole milliseconds.
                 if now + MICROS_PER_MILLI
-                    < last + cluster.scenario().takeover_ms() * MICROS_PER_MILLI
+                    < last + cluster.first_scenario().takeover_ms() * MICROS_PER_MILLI
                 {
                     let first = format!("a heartbeat was stored at {}", format_true_time(last));
                     return check_failed(
@@ -105,11 +106,9 @@ impl LeadershipCheck {
             (DriverRequest::Heartbeat(time), _) => self.heartbeat = self.heartbeat.max(Some(time)),
             (DriverRequest::Batch(time), _) => {
                 counts.count(Invariant::RightTime);
-                let scenario = cluster.scenario();
+                let scenario = cluster.first_scenario();
                 if time.physical()
-                    > now / MICROS_PER_MILLI
-                        + scenario.clock_bound_ms()
-                        + scenario.timings.max_skew_ms
+                    > now / MICROS_PER_MILLI + scenario.clock_bound_ms() + longest_skew_ms
                 {
                     let first = format!("the true time is {}", format_true_time(now));
                     return check_failed(

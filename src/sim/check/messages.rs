@@ -206,7 +206,9 @@ impl MessageLog {
         let expiration = previous.map(|lease| lease.expiration);
         if let Some(until) = expiration.max(offer.predecessor_expiration) {
             counts.count(Invariant::AcceptanceWaits);
-            if answer.sent.physical() <= until.physical() + cluster.scenario().timings.max_skew_ms {
+            if answer.sent.physical()
+                <= until.physical() + cluster.first_scenario().timings.max_skew_ms
+            {
                 let first = match previous.filter(|lease| lease.expiration == until) {
                     Some(lease) => {
                         format!("the previous lease was {}", describe_lease(Some(lease)))

@@ -137,7 +137,7 @@ impl Checker {
     /// What the run has not checked. Call it at the end.
     pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
         let all = [
-            (!Budgets::of(cluster.scenario()).can_renew).then_some(Omission::SlowSettings),
+            (!Budgets::of(cluster.first_scenario()).can_renew).then_some(Omission::SlowSettings),
             (!self.availability.faults.has_driver() && cluster.unserved_count() > 0)
                 .then_some(Omission::NoDriver),
             cluster
@@ -224,9 +224,13 @@ impl Observer for Checker {
             StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
         ) = (self.request.take(), reply)
         {
-            let mut result =
-                self.leadership
-                    .on_committed(cluster, (driver, request), *revision, &self.counts);
+            let mut result = self.leadership.on_committed(
+                cluster,
+                (driver, request),
+                *revision,
+                self.availability.timings.max_skew_ms,
+                &self.counts,
+            );
             if matches!(request, DriverRequest::Takeover(_)) {
                 result = result.and(self.quiet.on_takeover(
                     cluster,
@@ -241,6 +245,7 @@ impl Observer for Checker {
     }
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        self.store_model.longest_skew_ms = self.availability.timings.max_skew_ms;
         let result = (self.store_model).on_stored(cluster, update, &self.message_log, &self.counts);
         self.record(cluster, result);
         let result = self.quiet.on_stored(

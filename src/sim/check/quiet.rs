@@ -112,7 +112,7 @@ impl QuietCheck {
         availability: &AvailabilityCheck,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (old, timings) = (write.delta_log.batch(), &cluster.scenario().timings);
+        let (old, timings) = (write.delta_log.batch(), &cluster.first_scenario().timings);
         if !old.shares_rows_with(&write.batch)
             || write.batch.common_expiration() <= old.common_expiration()
             || sent_at <= availability.quiet_since()
@@ -170,7 +170,7 @@ impl QuietCheck {
         let up = cluster.nodes().iter().filter_map(|it| it.id()).map(share);
         let are_even = up.clone().max() <= up.min().map(|it| it + 1);
         let is_settled =
-            now.saturating_sub(since) > scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+            now.saturating_sub(since) > availability.timings.lease_interval_ms * MICROS_PER_MILLI;
         for change in update.changes.iter() {
             let (Some(old), Some(new)) = (&change.old, &change.new) else {
                 continue;
@@ -291,9 +291,9 @@ impl QuietCheck {
             }
         }
         let scenario = cluster.scenario();
-        let distrust = (DISTRUST.max(2 * scenario.timings.lease_interval_ms * MICROS_PER_MILLI)
-            / 2)
-            << self.stops.values().max().map_or(0, |it| *it.min(&16));
+        let distrust =
+            (DISTRUST.max(2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI) / 2)
+                << self.stops.values().max().map_or(0, |it| *it.min(&16));
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()

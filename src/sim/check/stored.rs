@@ -43,6 +43,8 @@ const REVISION_INTERVAL: Revision = 16;
 /// The leases that the store must contain, and the history of each group.
 #[derive(Debug, Default)]
 pub(crate) struct StoreModel {
+    /// The largest maximum skew that may be in force.
+    pub longest_skew_ms: u64,
     latest: StoredBatch,
     /// The batches before the latest, oldest first.
     earlier: VecDeque<StoredBatch>,
@@ -105,7 +107,8 @@ impl StoreModel {
 
     /// The store has lost writes. The model continues from what is left, as the drivers do.
     pub fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
-        self.lost_until = cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
+        self.lost_until =
+            cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
         self.reload(store);
     }
 
@@ -370,7 +373,7 @@ impl StoreModel {
     ) -> Result<Vec<(GroupId, Option<GroupHistory>)>, CheckFailure> {
         let (rules, skew) = (
             cluster.scenario().rules(),
-            cluster.scenario().timings.max_skew_ms,
+            cluster.first_scenario().timings.max_skew_ms,
         );
         let until = rules.prolongable_until(self.latest.batch.common_expiration(), skew);
         check_common_expiration(&self.latest.batch, update, write, until)?;
@@ -389,6 +392,7 @@ impl StoreModel {
                 write,
                 message_log,
                 skew,
+                longest_skew: self.longest_skew_ms,
                 rules,
                 counts,
             };

@@ -49,7 +49,7 @@ struct TrackerState {
 impl TrackerLog {
     pub fn on_writes_lost(&mut self, cluster: &Cluster) {
         self.restored_until =
-            cluster.now() / MICROS_PER_MILLI + cluster.scenario().clock_bound_ms();
+            cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
     }
 
     /// Checks the events of the changes that a node has applied.

@@ -106,6 +106,8 @@ pub(crate) struct Transition<'a> {
     pub message_log: &'a MessageLog,
     /// Maximum skew between clocks, milliseconds.
     pub skew: u64,
+    /// The largest one that drivers may assume after a change of the timings.
+    pub longest_skew: u64,
     pub rules: Rules,
     pub counts: &'a CheckCounts,
 }
@@ -251,7 +253,7 @@ impl Transition<'_> {
         // A start moves the clock of its holder, so it must be a time that some clock can show.
         let is_ahead = self
             .write
-            .is_some_and(|it| new.start.physical() > it.write.time.physical() + self.skew);
+            .is_some_and(|it| new.start.physical() > it.write.time.physical() + self.longest_skew);
         if is_ahead || latest.is_some_and(|latest| new.start <= latest) {
             return self.fail(Invariant::StartsIncrease);
         }

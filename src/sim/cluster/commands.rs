@@ -84,6 +84,11 @@ impl Cluster {
                 tables: count,
                 partitions: self.ctx.scenario.cluster.partitions,
             },
+            Action::ScaleTimings => {
+                let scaled = |percent| self.ctx.first_scenario.scaled(percent).cluster_settings();
+                // All scaled settings, because an earlier command may not have arrived yet.
+                RecordChange::Configure(scaled(operation.percent()).changes_since(&scaled(0)))
+            }
             Action::DropTables => {
                 let mut oldest = self
                     .catalog
@@ -171,7 +176,7 @@ impl Cluster {
     fn node_named(&mut self, name: &NodeName) -> usize {
         let index = self.names.add_node(name);
         if index == self.nodes.len() {
-            let clock = ProcessClock::new(0, self.ctx.scenario.clock_bound_ms());
+            let clock = ProcessClock::new(0, self.ctx.first_scenario.clock_bound_ms());
             self.nodes.push(NodeProcess::new(
                 index,
                 name.clone(),

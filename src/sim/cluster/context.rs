@@ -16,6 +16,8 @@ pub use crate::sim::cluster::queue::{MICROS_PER_MILLI, Micros};
 /// A trace depends on the order of random draws and of queued events: components must not change it.
 pub(crate) struct Context {
     pub scenario: Scenario,
+    /// The same without the changes of its settings since the start.
+    pub first_scenario: Scenario,
     /// Cluster time at the start.
     pub started_at: Micros,
     /// Time of the current event.
@@ -33,6 +35,7 @@ impl Context {
         // A cluster that is restored from a store must not draw the ids of its earlier run again.
         let seed = scenario.seed ^ started_at.rotate_left(32);
         Self {
+            first_scenario: scenario.clone(),
             scenario,
             started_at,
             now: started_at,

@@ -581,6 +581,11 @@ impl Cluster {
         &self.ctx.scenario
     }
 
+    /// The scenario as it was at the start. `scale-timings` sets no shorter timings than it has.
+    pub(crate) fn first_scenario(&self) -> &Scenario {
+        &self.ctx.first_scenario
+    }
+
     /// Hash of all events so far. Equal for equal seeds.
     pub fn trace_hash(&self) -> u64 {
         self.ctx.trace.value()

@@ -196,6 +196,7 @@ impl Cluster {
             }
             Action::CreateTables
             | Action::DropTables
+            | Action::ScaleTimings
             | Action::MoveAssignments
             | Action::DrainNode
             | Action::ResumeNode
@@ -539,7 +540,7 @@ impl Cluster {
             (operation.validate(&self.names)).and_then(|()| operation.validate_for_real_store());
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let action = operation.action;
-        if let Err(error) = self.ctx.scenario.check_effect(operation, &self.names) {
+        if let Err(error) = self.ctx.first_scenario.check_effect(operation, &self.names) {
             return conflict(error.to_string());
         }
         let driver = (self.select_driver(operation)).and_then(|index| self.drivers.get(index));

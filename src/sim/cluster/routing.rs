@@ -241,6 +241,7 @@ impl Cluster {
                 epoch: Some(store.epoch()),
                 heartbeat: None,
                 reached_nodes: None,
+                waits: None,
             })),
         };
         let compacted = store.compacted_revision();

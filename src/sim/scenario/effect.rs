@@ -7,6 +7,24 @@ use crate::sim::scenario::{
 const OWN_MODEL: &str = "--model leasehold: it is not simulated for Ignite";
 
 impl Scenario {
+    /// This scenario with the timings and the detection time that `scale-timings` sets.
+    pub(crate) fn scaled(&self, percent: u32) -> Self {
+        let mut scaled = self.clone();
+        let timings = &mut scaled.timings;
+        for time in [
+            &mut timings.lease_interval_ms,
+            &mut timings.tick_ms,
+            &mut timings.max_skew_ms,
+            &mut timings.heartbeat_ms,
+            &mut timings.takeover_ms,
+            &mut timings.acceptance_limit_ms,
+            &mut scaled.failures.detection_ms,
+        ] {
+            *time = time.saturating_mul(percent.into()) / 100;
+        }
+        scaled
+    }
+
     /// Checks that a valid operation can have its effect. It may still find its process down when it runs.
     pub(crate) fn check_effect(
         &self,
@@ -28,10 +46,20 @@ impl Scenario {
             Action::LongRequests
             | Action::WrongClock
             | Action::FreezeNode
+            | Action::ScaleTimings
             | Action::CorruptPackets
                 if rules.nodes_watch_store =>
             {
                 OWN_MODEL
+            }
+            Action::ScaleTimings
+                if self
+                    .scaled(operation.percent())
+                    .cluster_settings()
+                    .validate(0)
+                    .is_err() =>
+            {
+                "a percentage with which the timings are valid"
             }
             Action::LeaveNode if !rules.nodes_watch_store => {
                 "the membership service of --model ignite-3: use `partition` instead"

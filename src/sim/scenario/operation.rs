@@ -208,9 +208,10 @@ impl Operation {
         self.count.unwrap_or(if is_storm { 10 } else { 1 })
     }
 
-    /// Percentage of messages or requests. The default is 20.
+    /// Percentage of messages or requests. The default is 20; for timings it is 200.
     pub fn percent(&self) -> u32 {
-        self.percent.unwrap_or(20)
+        let is_scale = self.action == Action::ScaleTimings;
+        self.percent.unwrap_or(if is_scale { 200 } else { 20 })
     }
 
     /// Checks that the settings are valid, that the action takes them, and that it can act on the processes.
@@ -250,7 +251,12 @@ impl Operation {
             return invalid("`prefix` must be cluster/, or begin with lease/".to_owned());
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
-        check_range("operation.percent", self.percent(), 1..=100)?;
+        // The clocks and delays of a scenario may not fit shorter timings.
+        let percentages = match action {
+            Action::ScaleTimings => 100..=10_000,
+            _ => 1..=100,
+        };
+        check_range("operation.percent", self.percent(), percentages)?;
         check_range(
             "operation.version",
             self.version.unwrap_or(0),
@@ -599,6 +605,8 @@ actions! {
     FreezeNode "freeze-node" ["node", "for"],
     /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver reads it when it starts.
     WrongClock "wrong-clock" ["target", "step", "for"],
+    /// The timings of the running cluster change to a percentage of those at its start.
+    ScaleTimings "scale-timings" ["percent"],
 }
 
 impl Action {
@@ -645,6 +653,7 @@ impl Action {
                 | Self::Upgrade
                 | Self::Resign
                 | Self::Hotspot
+                | Self::ScaleTimings
                 | Self::RollingRestart
         ) && self.node_command().is_none()
     }

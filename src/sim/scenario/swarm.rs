@@ -157,7 +157,10 @@ impl Scenario {
         let is_valid = |it: &Operation| {
             it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
         };
-        for action in Action::ALL.iter().filter(|it| **it != Action::WrongClock) {
+        for action in Action::ALL
+            .iter()
+            .filter(|it| ![Action::WrongClock, Action::ScaleTimings].contains(it))
+        {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
             let count = generator.rng.random_range(1..=swarm.max_per_kind);
@@ -240,6 +243,9 @@ impl Scenario {
                 .iter_mut()
                 .for_each(|it| it.at = it.at.min(swarm.until));
         }
+        let changes = Generator::new(seed ^ 0x5363_616C_6500_0000)
+            .draw_timing_changes(&scenario, &swarm, &drawn);
+        drawn.extend(changes.into_iter().filter(is_valid));
         scenario.operations.extend(drawn);
         scenario.operations.sort_by_key(|operation| operation.at);
         scenario
@@ -287,6 +293,47 @@ impl Generator {
         {
             scenario.timings = timings;
         }
+    }
+
+    /// Makes the timings longer and shorter again, around some of the `others`.
+    fn draw_timing_changes(
+        &mut self,
+        scenario: &Scenario,
+        swarm: &Swarm,
+        others: &[Operation],
+    ) -> Vec<Operation> {
+        use Action::*;
+        let has = |actions: &[Action]| {
+            scenario.has_any(actions) || others.iter().any(|it| actions.contains(&it.action))
+        };
+        // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
+        // by more than the first lease interval.
+        let is_beyond_assumptions = has(&[WrongClock])
+            || (has(&[RestoreStore, DeleteKeys])
+                && has(&[CrashDriver, RestartDriver, Upgrade, CorruptReads]));
+        let is_drawn = swarm.always.contains(&ScaleTimings)
+            || (swarm.draws("lease-interval") && self.is_one_in(4));
+        if !is_drawn
+            || is_beyond_assumptions
+            || swarm.single
+            || swarm.without.contains(&ScaleTimings)
+        {
+            return Vec::new();
+        }
+        let interval_ms = scenario.timings.lease_interval_ms;
+        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        let mut times = [(); 2].map(|()| {
+            let at = self.one_of(&times).unwrap_or(swarm.until) + self.millis(1..=interval_ms);
+            (at.saturating_sub(self.millis(interval_ms / 10..=4 * interval_ms)))
+                .clamp(swarm.from, swarm.until)
+        });
+        times.sort();
+        let percents = [self.one_of(&[120, 200, 400]), Some(100)];
+        let change = |(at, percent)| Operation {
+            percent,
+            ..Operation::new(at, ScaleTimings)
+        };
+        times.into_iter().zip(percents).map(change).collect()
     }
 
     fn draw_settings(&mut self, scenario: &mut Scenario) {

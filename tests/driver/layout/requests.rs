@@ -118,6 +118,7 @@ fn write_request(
     let changed = groups.filter(|group| batch.get(*group).is_none()).collect();
     let write = BatchWrite {
         done_until: Default::default(),
+        waits: None,
         epoch: epoch_of(epoch),
         previous_revision: known.revision,
         previous_time: None,

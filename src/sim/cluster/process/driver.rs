@@ -126,7 +126,10 @@ impl SimulatedDriver {
 
     /// Queues the next tick.
     pub fn schedule_tick(&mut self, ctx: &mut Context) {
-        self.schedule_tick_after(ctx, ctx.scenario.timings.tick_ms * MICROS_PER_MILLI);
+        if let Some(driver) = &self.running {
+            let tick_ms = driver.placement().timings().tick_ms;
+            self.schedule_tick_after(ctx, tick_ms * MICROS_PER_MILLI);
+        }
     }
 
     /// Queues a tick instead of the next one. Further ticks count from it.
