@@ -26,6 +26,10 @@ fn with_new_groups(groups: u32) -> Harness {
 /// Runs one tick. All nodes except `silent` accept their offers. Returns the number of offers.
 fn run_tick(harness: &mut Harness, offer_us: u64, silent: Option<NodeId>) -> usize {
     harness.input(Input::Tick);
+    let running = (1..=3)
+        .map(|it| node(it).id)
+        .filter(|it| Some(*it) != silent);
+    running.for_each(|it| harness.report(it, None));
     let offers = std::mem::take(&mut harness.offers);
     let took = offers.len() as u64 * offer_us / 1_000;
     harness.time += took;

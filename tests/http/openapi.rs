@@ -72,7 +72,11 @@ fn responses_match_their_schemas() {
     );
     live.until(
         "an outage has ended, and all nodes have reported their load",
-        |view| view.status().outages > 0 && view.loads().len() == 3,
+        |view| {
+            view.status().outages > 0
+                && view.status().elapsed_ms > 20_000
+                && view.loads().len() == 3
+        },
     );
     let url = &live.server.url;
     let description = Description(get(url, "/openapi.json"));
@@ -107,6 +111,8 @@ fn responses_match_their_schemas() {
             let target = match (&**method, &**path) {
                 ("put", "/v1/nodes/{node}") => "/v1/nodes/node4".to_owned(),
                 ("delete", "/v1/nodes/{node}") => "/v1/nodes/node3".to_owned(),
+                // The lease may be moving.
+                _ if path.starts_with("/v1/primary") => fill_parameters(path) + "?wait=30s",
                 _ => fill_parameters(path),
             };
             let response = call(url, method, &target, &body);
