@@ -242,8 +242,6 @@ pub struct AppliedLeases {
     /// Until this time the node may have served under leases that are not in that batch: leases that the store has
     /// lost, or those of an earlier incarnation.
     pub held_until: Option<HybridTimestamp>,
-    /// Whether batches reach the node in one ordered stream, the store's watch, and not from several drivers.
-    pub is_from_watch: bool,
 }
 
 impl AppliedLeases {

@@ -170,7 +170,6 @@ impl Right {
             batch_time: self.batch_time,
             expiration: common.max(self.expirations().max()),
             held_until: self.held_until,
-            is_from_watch: true,
         }
     }
 

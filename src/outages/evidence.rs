@@ -165,7 +165,7 @@ impl Evidence {
         node.report_interval = sent.checked_sub(previous)?.min(MAX_REPORT_INTERVAL_MS);
         node.reported_at = Some(sent);
         node.is_leaving |= report.is_leaving;
-        node.knows_terms = !report.leases.is_from_watch;
+        node.knows_terms = true;
         let applied = report.leases.batch_time.zip(report.leases.expiration);
         node.applied = applied.map(|(time, until)| (time.physical(), until.physical()));
         Some(previous)

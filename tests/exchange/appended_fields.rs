@@ -24,7 +24,6 @@ fn status() -> NodeStatus {
             batch_time: Some(at(5_000)),
             expiration: Some(at(10_000)),
             held_until: Some(at(4_000)),
-            is_from_watch: false,
         },
         served: 25,
         ahead_of_machine_ms: -2,

@@ -172,7 +172,6 @@ impl NodeStatus {
             batch_time,
             expiration,
             held_until,
-            ..
         } = self.leases;
         for time in [
             self.sent,
@@ -210,7 +209,6 @@ impl NodeStatus {
                 batch_time: read_optional_timestamp(reader, "batch time")?,
                 expiration: read_optional_timestamp(reader, "expiration")?,
                 held_until: read_optional_timestamp(reader, "held until")?,
-                is_from_watch: false,
             },
             served: reader.u64("served groups")?,
             ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
