@@ -70,6 +70,7 @@ fn new_leases_do_not_delay_renewals() {
 fn silent_candidate_does_not_delay_leases_of_other_nodes() {
     let mut harness = with_new_groups(90_000);
     let silent = node(1).id;
+    harness.report(silent, None);
     let mut unaccepted_after = |ticks| {
         for _ in 0..ticks {
             run_tick(&mut harness, 1, Some(silent));

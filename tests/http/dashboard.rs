@@ -172,8 +172,8 @@ fn page_follows_the_cluster_and_injects_faults() {
 
     assert_history_can_be_explored(&browser);
 
-    // Without node processes and requests, these sections are hidden.
-    assert_eq!(browser.value(&is_visible("exchange")), false);
+    // Simulated nodes have connections too. Without requests, the load is hidden.
+    assert_eq!(browser.value(&is_visible("exchange")), true);
     assert_eq!(browser.value(&is_visible("load")), false);
     assert_fits_on_a_phone(&browser);
 
