@@ -41,7 +41,7 @@ pub enum MemberState {
 
 impl MemberState {
     /// Whether the node may hold leases.
-    pub const fn is_in_cluster(self) -> bool {
+    const fn is_in_cluster(self) -> bool {
         !matches!(self, Self::Joining | Self::Removed)
     }
 

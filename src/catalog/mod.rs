@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
 use crate::catalog::members::{MemberState, MemberStates, list_groups};
 use crate::catalog::placement::Placement;
-use crate::catalog::record::{ClusterKind, ClusterRecord};
+use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::ClusterSettings;
 use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::tables::Tables;
@@ -52,12 +52,8 @@ impl Catalog {
     pub fn decode(encoded: Arc<[u8]>) -> Result<Self, String> {
         let record: ClusterRecord =
             serde_json::from_slice(&encoded).map_err(|error| error.to_string())?;
-        record.tables.validate()?;
+        record.validate()?;
         let settings = record.settings.parse()?;
-        // The history of an imported cluster can be read although its settings can't be simulated.
-        if record.kind == ClusterKind::Real {
-            settings.validate(0)?;
-        }
         Ok(Self {
             encoded,
             settings,
@@ -304,6 +300,7 @@ impl Catalog {
 mod tests {
     use super::*;
     use crate::Scenario;
+    use crate::catalog::record::ClusterKind;
 
     fn catalog(settings: &str) -> Catalog {
         Scenario::parse(&format!("tables = 40\n{settings}"))
@@ -412,6 +409,25 @@ mod tests {
         recreated.history[0].command += 1;
         for known in [first.record(), drained.record()] {
             assert_eq!(known.merge(&recreated), *known);
+        }
+    }
+
+    #[test]
+    fn record_that_no_driver_could_follow_is_refused() {
+        let changes: [fn(&mut ClusterRecord); 4] = [
+            |it| it.replicas = 0,
+            |it| it.history.clear(),
+            |it| it.members.min_nodes = u32::MAX,
+            |it| it.members.set(&"".into(), MemberState::Member),
+        ];
+        for change in changes {
+            let mut record = ClusterRecord {
+                kind: ClusterKind::Real,
+                ..catalog("").record().clone()
+            };
+            assert_eq!(record.validate(), Ok(()));
+            change(&mut record);
+            assert!(Catalog::decode(Catalog::new(record).encoded).is_err());
         }
     }
 

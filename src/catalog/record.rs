@@ -6,17 +6,19 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::catalog::command::CommandId;
-use crate::catalog::members::MemberStates;
+use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
+use crate::catalog::rules::Model;
 use crate::catalog::settings::StoredSettings;
 use crate::catalog::tables::Tables;
+use crate::exchange::message::is_name;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
-use crate::model::ids::GroupId;
+use crate::model::ids::{GroupId, GroupKind};
 use crate::model::topology::{Assignment, Assignments, Replica};
 
 /// Number of versions that a record lists.
-pub(crate) const MAX_HISTORY: usize = 64;
+const MAX_HISTORY: usize = 64;
 
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -90,9 +92,34 @@ impl ClusterRecord {
         }
     }
 
+    /// Checks a decoded record.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        self.tables.validate()?;
+        let numbers = self.history.iter().map(|it| it.number);
+        if self.history.is_empty() || !numbers.chain([u64::MAX]).is_sorted_by(|a, b| a < b) {
+            return Err("its history is empty or not in ascending order".to_owned());
+        }
+        // The batches of an imported cluster can be read although it can't be simulated.
+        if self.kind != ClusterKind::Real {
+            return Ok(());
+        }
+        let settings = self.settings.parse()?;
+        let field = match () {
+            () if settings.model != Model::Leasehold => "model",
+            () if !(1..=MAX_NODES).contains(&(self.replicas as usize)) => "replicas",
+            () if self.members.min_nodes as usize > MAX_NODES
+                || !self.members.iter().all(|(name, _)| is_name(name)) =>
+            {
+                "members"
+            }
+            () => return settings.validate(self.tables.count(GroupKind::Zone) as usize),
+        };
+        Err(format!("`{field}` is not valid"))
+    }
+
     /// Whether this record has all commands of another, and more. A driver that starts on an emptied store creates a
     /// record without commands, which every earlier record supersedes.
-    fn supersedes(&self, other: &Self) -> bool {
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
         let (own, other) = (self.version(), other.version());
         match (own.number, other.number) {
             (0, 0) => own.command < other.command,

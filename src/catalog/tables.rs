@@ -123,14 +123,13 @@ impl Tables {
             ));
         }
         let groups = self.group_count() + u64::from(tables) * u64::from(partitions);
-        let Some(last) = self
-            .last_id
-            .checked_add_unsigned(tables)
-            .filter(|_| groups <= MAX_GROUPS)
-        else {
+        if groups > MAX_GROUPS {
             return invalid(format!(
                 "the cluster would have {groups} partitions, but a batch holds at most {MAX_GROUPS}"
             ));
+        }
+        let Some(last) = self.last_id.checked_add_unsigned(tables) else {
+            return invalid(format!("table ids end at {}", i32::MAX));
         };
         let new = (self.last_id + 1..=last).map(|id| ((GroupKind::Table, id), partitions));
         let objects = self.iter().chain(new).collect();

@@ -151,7 +151,7 @@ impl Basis {
                     && key.value(&in_file) != key.value(&self.scenario)
                 {
                     warn(format_args!(
-                        "`{}` of the file is not used: --data has the cluster",
+                        "`{}` of the file is not used: the cluster exists already",
                         key.name
                     ));
                 }

@@ -35,6 +35,9 @@ use crate::server::{Service, serve};
 use crate::sim::scenario::Scenario;
 use crate::sim::settings::{Origin, Settings};
 
+/// Time for running drivers to store a lost record again, before a starting one changes the stored cluster.
+const RESTORE_WAIT: Duration = Duration::from_secs(2);
+
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceArgs {
@@ -117,13 +120,21 @@ impl ServiceArgs {
         check: impl Fn(&Start) -> Result<(), CommandError>,
     ) -> Result<Start, CommandError> {
         let store = &*context.store.store;
+        let plan = || Start::plan(store, &given.settings, kind, self.change_cluster);
+        if context.store.is_shared
+            && plan().map_or_else(
+                |error| matches!(error, DaemonError::RecordMissing(_)),
+                |it| it.changes_cluster(),
+            )
+        {
+            #[allow(clippy::disallowed_methods, reason = "nothing else runs yet")]
+            std::thread::sleep(RESTORE_WAIT);
+        }
         loop {
-            let start = Start::plan(store, &given.settings, kind, self.change_cluster).map_err(
-                |error| match error {
-                    DaemonError::Scenario(error) => given.error(error),
-                    error => error.into(),
-                },
-            )?;
+            let start = plan().map_err(|error| match error {
+                DaemonError::Scenario(error) => given.error(error),
+                error => error.into(),
+            })?;
             to_scenario(&start.settings)?;
             check(&start)?;
             if start.commit(store)? {

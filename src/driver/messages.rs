@@ -144,6 +144,10 @@ pub enum DriverEvent {
     StateLost(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.
     RecordRestored,
+    /// The store has lost commands, and has accepted others since. The lost ones are no longer in effect.
+    CommandsLost,
+    /// The stored cluster record can't be decoded. Contains the reason.
+    RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForNodes {
         /// The known nodes that have not reported what they hold.

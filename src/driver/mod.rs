@@ -424,9 +424,7 @@ impl Driver {
         out.extend(self.record.outputs.drain(..).map(|output| match output {
             SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),
             SyncOutput::Answer(id, answer) => DriverOutput::Answer(id, answer),
-            SyncOutput::Restored => {
-                DriverOutput::Placement(Output::Event(DriverEvent::RecordRestored))
-            }
+            SyncOutput::Event(event) => DriverOutput::Placement(Output::Event(event)),
         }));
     }
 

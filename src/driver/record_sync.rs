@@ -6,7 +6,7 @@
 //! 2. nodes that have joined or left;
 //! 3. each command that arrived before the round, validated against the version that it replaces.
 //!
-//! A command is answered when a stored version names it. So it is applied once, also if a reply is lost.
+//! A command is answered when a stored version lists its id. So it is applied once, also if a reply is lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::catalog::Catalog;
 use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
 use crate::catalog::members::MemberStates;
-use crate::driver::messages::RequestId;
+use crate::driver::messages::{DriverEvent, RequestId};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Bytes;
 use crate::model::topology::Topology;
@@ -52,17 +52,16 @@ struct Queued {
     change: RecordChange,
     deadline: u64,
     /// The last request before it arrived, whose result may be outdated.
-    after: RequestId,
+    arrived_after: RequestId,
     /// The number of the version as which it was last sent to the store.
-    sent_as: Option<u64>,
+    sent_version: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(super) enum SyncOutput {
     Store(RequestId, StoreRequest),
     Answer(CommandId, Answer),
-    /// The store had lost the record or a part of it, and has it again.
-    Restored,
+    Event(DriverEvent),
 }
 
 impl RecordSync {
@@ -87,8 +86,8 @@ impl RecordSync {
             id,
             change,
             deadline: now + COMMAND_TIMEOUT_MS,
-            after: self.id,
-            sent_as: None,
+            arrived_after: self.id,
+            sent_version: None,
         });
         self.poll(now, 0);
     }
@@ -101,7 +100,7 @@ impl RecordSync {
                 .as_deref()
                 .unwrap_or("the store has not answered in time");
             // The write is not repeated after the answer.
-            self.pending.take_if(|_| command.sent_as.is_some());
+            self.pending.take_if(|_| command.sent_version.is_some());
             self.answer(Err(AdminError::Unavailable(reason.to_owned())));
         }
         match &self.pending {
@@ -129,7 +128,7 @@ impl RecordSync {
         let Some(command) = self.commands.pop_front() else {
             return;
         };
-        let answer = answer.map_err(|error| match command.sent_as {
+        let answer = answer.map_err(|error| match command.sent_version {
             Some(_) => AdminError::outcome_unknown(&error.to_string()),
             None => error,
         });
@@ -143,6 +142,11 @@ impl RecordSync {
         };
         let stored = Catalog::decode(stored.clone())?;
         let merged = self.catalog.record().merge(stored.record());
+        let known = self.catalog.record();
+        if merged.version() != known.version() && !merged.supersedes(known) {
+            self.outputs
+                .push(SyncOutput::Event(DriverEvent::CommandsLost));
+        }
         let is_lost = merged != *stored.record();
         if merged != *self.catalog.record() {
             self.catalog = Arc::new(self.catalog.with_record(merged));
@@ -161,8 +165,10 @@ impl RecordSync {
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
             (Some(StoreRequest::SwapRecord(_, new)), StoreReply::Committed(_)) => {
-                self.outputs
-                    .extend(Arc::ptr_eq(new, &self.catalog).then_some(SyncOutput::Restored));
+                self.outputs.extend(
+                    Arc::ptr_eq(new, &self.catalog)
+                        .then_some(SyncOutput::Event(DriverEvent::RecordRestored)),
+                );
                 Some(new.encoded().clone())
             }
             (Some(_), StoreReply::Record(stored)) => stored,
@@ -181,7 +187,11 @@ impl RecordSync {
             Ok(is_lost) => is_lost,
             // Another build may have written it, so it is not replaced.
             Err(reason) => {
-                self.error = Some(RecordError::Cluster(reason).to_string());
+                let reason = RecordError::Cluster(reason).to_string();
+                if self.error.replace(reason.clone()).as_ref() != Some(&reason) {
+                    self.outputs
+                        .push(SyncOutput::Event(DriverEvent::RecordUnreadable(reason)));
+                }
                 return;
             }
         };
@@ -204,7 +214,7 @@ impl RecordSync {
         let Some(command) = self.commands.front_mut() else {
             return;
         };
-        let Some(number) = command.sent_as else {
+        let Some(number) = command.sent_version else {
             return;
         };
         let history = &self.catalog.record().history;
@@ -230,19 +240,22 @@ impl RecordSync {
                     "the reply of the store was lost".to_owned(),
                 )));
             }
-            _ => command.sent_as = None,
+            _ => command.sent_version = None,
         }
     }
 
     /// The record after the next valid command. Refuses those before it.
     fn apply_next(&mut self, topology: &Topology) -> Option<Catalog> {
         loop {
-            let command = self.commands.front_mut().filter(|it| it.after < self.id)?;
+            let command = self
+                .commands
+                .front_mut()
+                .filter(|it| it.arrived_after < self.id)?;
             match self.catalog.apply(command.id, &command.change, &|node| {
                 topology.id_of(node).is_some()
             }) {
                 Ok(next) => {
-                    command.sent_as = Some(next.record().version().number);
+                    command.sent_version = Some(next.record().version().number);
                     return Some(next);
                 }
                 Err(error) => self.answer(Err(error)),

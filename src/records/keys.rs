@@ -204,7 +204,7 @@ pub enum RecordError {
     },
     /// The cluster record can't be decoded.
     #[error(
-        "the cluster record (key cluster/identity) is damaged or of another build ({0}): use the build that wrote it, restore a backup, or begin with an empty store"
+        "the cluster record (key cluster/identity) is damaged or of another build ({0}): if a driver of this build is running, delete the key, and it is stored again. Otherwise use the build that wrote it, or restore a backup"
     )]
     Cluster(String),
     /// The next delta is missing, but a later one exists.

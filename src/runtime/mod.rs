@@ -61,6 +61,11 @@ pub enum DaemonError {
         /// The reason.
         reason: String,
     },
+    /// The store has this number of leases, but no record of their tables.
+    #[error(
+        "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
+    )]
+    RecordMissing(usize),
     /// Another process uses the store.
     #[error("{0}")]
     InUse(String),

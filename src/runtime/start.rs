@@ -75,6 +75,20 @@ impl Start {
                 )
             }
         };
+        if let (None, Some(leases)) = (&old, data.leases().filter(|it| !it.is_empty())) {
+            let fits = leases.len() as u64 == record.tables.group_count()
+                && leases
+                    .rows()
+                    .iter()
+                    .all(|it| record.tables.contains(it.group()));
+            if !fits && !may_resize {
+                return Err(DaemonError::RecordMissing(leases.len()));
+            }
+            notes.push(
+                "the cluster record is lost: node states and settings are those of a new cluster"
+                    .to_owned(),
+            );
+        }
         let scenario = settings.to_scenario()?;
         if settings.origin("operation") != Origin::Stored
             && scenario.operations.iter().any(|it| it.every.is_some())
@@ -106,6 +120,11 @@ impl Start {
             data,
             time,
         })
+    }
+
+    /// Whether the store has leases, and another record than that of this start.
+    pub fn changes_cluster(&self) -> bool {
+        self.data.state.is_some() && self.replaced.as_ref() != Some(self.catalog.encoded())
     }
 
     /// Stores the record. Returns false if another driver has changed it since [`plan`](Self::plan).
@@ -268,7 +287,13 @@ fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut
         record.pinned = Arc::default();
     }
     let members = &mut record.members;
-    members.min_nodes = nodes.unwrap_or(members.min_nodes);
+    if let Some(nodes) = nodes.filter(|it| *it != members.min_nodes) {
+        notes.push(format!(
+            "changing nodes from {} to {nodes}",
+            members.min_nodes
+        ));
+        members.min_nodes = nodes;
+    }
     let (expected, known) = (members.count(), members.names().len());
     if expected > known && members.joins() > known {
         notes.push(format!("--nodes is {expected}, but the cluster has {known} after a removal, so new leases wait after each takeover: \
@@ -307,7 +332,9 @@ pub fn scenario_of_entries(entries: &[Entry]) -> Result<Option<(Scenario, Settin
     };
     let catalog = Catalog::decode(record.value.clone()).map_err(RecordError::Cluster)?;
     let mut settings = stored::to_layer(catalog.record())?;
-    settings.remove(|key| key.scope == Scope::Workload);
+    // Real drivers don't know their number.
+    let is_real = catalog.record().kind == ClusterKind::Real;
+    settings.remove(|key| key.scope == Scope::Workload || (is_real && key.name == "drivers"));
     let mut scenario = settings.to_scenario()?;
     scenario.initial_state = Some(Arc::new(InitialState {
         catalog: Arc::new(catalog),

@@ -124,7 +124,7 @@ impl ViewUpdater {
     }
 
     /// Shows changed settings of the store.
-    pub fn on_settings_changed(&self, scenario: &Scenario) {
+    fn on_settings_changed(&self, scenario: &Scenario) {
         self.view.set_scenario(scenario.clone());
         (self.view).update_status(|status| status.set_store_settings(&scenario.store));
     }
@@ -703,9 +703,14 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
         }
         DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
+        DriverEvent::CommandsLost => warn!(
+            driver,
+            "commands are lost: the store has lost them and has accepted others since. Check tables, nodes and settings"
+        ),
+        DriverEvent::RecordUnreadable(reason) => warn!(driver, "{reason}"),
         DriverEvent::RecordRestored => warn!(
             driver,
-            "the store had lost tables, nodes or settings: they are stored again"
+            "the stored cluster record was incomplete: it is stored again"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
         DriverEvent::WaitingForNodes {

@@ -80,7 +80,11 @@ fn every_answer_begins_with_the_stored_settings() {
     }
     assert!(stdout_of(path, 0, "compare --tables 1").contains("lease-interval 5s*"));
     let crash = json(path, 0, "check --data d --do crash-node+node2 --json");
-    assert!(crash["measures"]["unserved_us"]["max"].as_u64().unwrap() > 20_000_000);
+    // The rest of the lease and the skew, but not the wait of a new term.
+    assert!(
+        (20_000_000..21_000_000)
+            .contains(&crash["measures"]["unserved_us"]["max"].as_u64().unwrap())
+    );
     assert_eq!(
         crash["settings"]["assumed"],
         json!(["store-latency", "network-delay", "clock-skew"])

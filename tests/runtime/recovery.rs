@@ -1,13 +1,18 @@
 //! A cluster in a store that is started again, with the same or other settings.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use leasehold::internals::catalog::command::RecordChange;
 use leasehold::internals::catalog::record::ClusterKind;
 use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::records::cluster::{read_catalog, swap_record};
+use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
+use leasehold::internals::records::cluster::{RECORD_KEY, read_catalog, swap_record};
 use leasehold::internals::runtime::DaemonError;
 use leasehold::internals::runtime::start::{Recovered, Start};
+use leasehold::internals::sim::Simulation;
 use leasehold::internals::sim::cluster::Cluster;
+use leasehold::internals::sim::scenario::Scenario;
 use leasehold::internals::sim::settings::stored::{continue_with, to_layer};
 use leasehold::internals::sim::settings::{Origin, Settings, SettingsFile};
 
@@ -186,5 +191,28 @@ fn change_keeps_the_first_tables_and_reports_the_others() {
         // From now on these are the settings of the cluster.
         assert_eq!(tables(&start(&store, text, false).unwrap()), after);
         assert_eq!(tables(&start(&store, "", false).unwrap()), after);
+    }
+}
+
+#[test]
+fn leases_without_a_record_are_not_replaced_by_another_cluster() {
+    let store = MemoryStore::new();
+    let mut simulation =
+        Simulation::new(Scenario::parse(FIRST).unwrap(), Arc::new(store.clone())).unwrap();
+    simulation
+        .run_for(Duration::from_secs(10), &mut ())
+        .unwrap();
+    store
+        .invoke(Transaction {
+            success: vec![Op::Delete(RECORD_KEY.into())],
+            ..Transaction::default()
+        })
+        .unwrap();
+    assert!(matches!(
+        plan(&store, "", false),
+        Err(DaemonError::RecordMissing(6))
+    ));
+    for (text, change_cluster) in [(FIRST, false), ("", true)] {
+        assert!(plan(&store, text, change_cluster).unwrap().notes[0].contains("is lost"));
     }
 }

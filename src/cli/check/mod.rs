@@ -33,6 +33,7 @@ use crate::sim::campaign::{
 use crate::sim::check::Budgets;
 use crate::sim::cluster::context::Micros;
 use crate::sim::expectations::evaluate;
+use crate::sim::first_renewal_ms;
 use crate::sim::scenario::{Action, Operation, Scenario};
 use crate::sim::settings::Origin;
 use crate::sim::shrink::shrink;
@@ -174,10 +175,16 @@ impl Check {
             operation
                 .validate(&scenario.process_names())
                 .map_err(invalid)?;
-            // A new cluster has no leases yet.
-            if self.cluster.flag().is_none() && !text.split_whitespace().any(|word| word == "at") {
-                operation.at =
-                    Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000));
+            if !text.split_whitespace().any(|word| word == "at") {
+                operation.at = match scenario.initial_state {
+                    // A new cluster has no leases yet.
+                    None => Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000)),
+                    Some(_) if scenario.rules().nodes_watch_store => Duration::ZERO,
+                    // The nodes must connect first, and confirm the term of the driver.
+                    Some(_) => Duration::from_millis(
+                        first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms(),
+                    ),
+                };
             }
             if let Some(reason) = why_ineffective(&operation, scenario) {
                 return Err(CommandError::Usage(format!("--do '{text}': {reason}")));

@@ -692,7 +692,7 @@ impl KeyDistribution {
 }
 
 /// A key as text: printable characters unchanged, a backslash as `\\`, and other bytes as `\x00`.
-pub fn escape_key(key: &Key) -> String {
+fn escape_key(key: &Key) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {

@@ -29,7 +29,7 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 const MAX_STEP_MS: u64 = 3_600_000;
 
 /// Maximum drift of a clock, parts per million.
-pub(super) const MAX_PPM: i64 = 100_000;
+const MAX_PPM: i64 = 100_000;
 
 /// An operation: a fault, or a change that an operator could make. Each [`Action`] takes some of the settings.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

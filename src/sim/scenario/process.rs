@@ -182,7 +182,7 @@ impl ProcessNames {
     }
 
     /// The nodes, for messages: `node1 to node3`, or `east, west`.
-    pub fn list_nodes(&self) -> String {
+    fn list_nodes(&self) -> String {
         let is_numbered =
             (self.nodes.iter().zip(1..)).all(|(name, n)| number(name, "node") == Some(n));
         match &self.nodes[..] {

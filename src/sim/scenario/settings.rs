@@ -20,7 +20,7 @@ use crate::model::ids::GroupKind;
 use crate::model::setting::settings;
 
 /// Maximum delay of a message or of a store request, microseconds.
-pub const MAX_DELAY_US: u64 = 15_000_000;
+const MAX_DELAY_US: u64 = 15_000_000;
 
 /// Reason why a scenario is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
