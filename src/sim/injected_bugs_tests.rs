@@ -50,13 +50,13 @@ const FAST_CLOCK: &str = "
     ]
 ";
 
-/// Offers are lost, and no other replica can get them.
+/// Offers are lost with their connection, and no other replica can get them.
 const LOST_OFFERS: &str = "
-duration = '1m'
+duration = '90s'
 cluster = { tables = 4, partitions = 5, nodes = 3, replicas = 1 }
 operation = [
     { at = '20100ms', do = 'create-tables' },
-    { at = '20400ms', do = 'cut', from = 'drivers', to = 'nodes', for = '300ms' },
+    { at = '20400ms', do = 'corrupt-packets', percent = 100, from = 'drivers', to = 'nodes', for = '300ms' },
 ]
 ";
 
