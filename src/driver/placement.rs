@@ -150,11 +150,6 @@ impl PlacementDriver {
         self.election.term().map_or(0, |it| it.without_candidate)
     }
 
-    /// The assignments of all groups.
-    pub fn assignments(&self) -> &Assignments {
-        &self.roster.assignments
-    }
-
     /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
     pub fn kept_by(&self, node: &str) -> &[GroupId] {
         (self.election.term()).map_or(&[], |it| it.moves.by_share.kept_by(node))

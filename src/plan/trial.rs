@@ -181,8 +181,14 @@ impl Trial {
     ) -> Result<bool, SimulationError> {
         let (mut simulation, mut outages) = (self.start(faults)?, EndedOutages::default());
         let end = START_TIME_US + self.steady_from() + duration;
+        // A renewal that arrives at the instant of the expiration is in time.
+        let is_interrupted = |it: &Cluster| {
+            it.serving()
+                .outage(it.now())
+                .is_some_and(|it| it.longest > 0)
+        };
         while outages.groups.is_empty()
-            && simulation.cluster().serving().outage(end).is_none()
+            && !is_interrupted(simulation.cluster())
             && simulation.cluster().now() < end
         {
             simulation.step(&mut [&mut outages])?;

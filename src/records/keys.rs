@@ -91,6 +91,7 @@ pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range
 }
 
 /// Returns the range of all size rows written at `since` or later, oldest first.
+#[cfg(feature = "internals")]
 pub fn size_range(since: Option<HybridTimestamp>) -> Range {
     let mut range = Range::prefix(SIZE_PREFIX);
     if let Some(since) = since {

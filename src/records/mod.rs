@@ -44,10 +44,10 @@ mod write;
 
 pub use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError,
-    decode_done, decode_time, delta_key, encode_time, has_checksum, size_key, size_range,
+    decode_done, decode_time, delta_key, encode_time, has_checksum, size_key,
 };
 #[cfg(feature = "internals")]
-pub use crate::records::keys::{SIZE_BUCKET_PREFIX, SIZE_PREFIX};
+pub use crate::records::keys::{SIZE_BUCKET_PREFIX, SIZE_PREFIX, size_range};
 #[cfg(feature = "internals")]
 pub use crate::records::read::decode_batch;
 pub use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read, read_last_record};

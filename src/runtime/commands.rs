@@ -34,8 +34,6 @@ pub enum Command {
     Driver(DriverCommand),
     /// The result of a store call, or an event of the watch.
     Store(StoreEvent),
-    /// No command: tests whether the event loop is running.
-    Ping,
 }
 
 /// An input of a driver's process that a simulated cluster does not have.
@@ -75,11 +73,6 @@ impl CommandQueue {
     /// Ends the event loop.
     pub fn stop(&self) {
         self.send(Command::Stop);
-    }
-
-    /// Whether the event loop has ended.
-    pub fn has_ended(&self) -> bool {
-        !self.send(Command::Ping)
     }
 
     /// The number of a new connection.

@@ -233,7 +233,7 @@ impl EventLoop {
 
     fn handle_command(&mut self, command: Command) -> Result<(), DaemonError> {
         match command {
-            Command::Stop | Command::Ping => {}
+            Command::Stop => {}
             Command::Admin(command, reply) => return self.execute(command, Some(reply)),
             Command::Store(event) => return self.on_store_event(event),
             Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),

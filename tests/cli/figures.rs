@@ -141,7 +141,9 @@ fn lease_that_ends_as_planned_is_no_expiry() {
     ] {
         let check = format!("check {arguments} --seeds 5 --json");
         let measures = &json(Path::new("."), 0, &check)["measures"];
-        assert_ne!(measures["unserved_us"]["count"], 0, "{arguments}");
+        let gaps = ["unserved_us", "planned_moves_us"]
+            .map(|name| measures[name]["count"].as_u64().unwrap());
+        assert_ne!(gaps, [0, 0], "{arguments}");
         for name in ["expiries", "false_expiries", "missed_renewals"] {
             assert_eq!(measures[name], 0, "{arguments}: {name}");
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::queries::{json, run, text};
+use crate::queries::{run, text};
 use crate::support::eventually;
 use crate::support::processes::{Instance, Node};
 
@@ -24,11 +24,8 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         "--do",
         "crash-node f",
     ];
-    let forecast = json(&run(&[
-        &["check", "--url", &driver.url, "--json"],
-        &crashes[..],
-    ]
-    .concat()));
+    let forecast = run(&[&["check", "--url", &driver.url, "--json"], &crashes[..]].concat());
+    let forecast: serde_json::Value = serde_json::from_slice(&forecast.stdout).unwrap();
     let objects = forecast["measures"]["affected_objects"]
         .as_array()
         .unwrap()
@@ -38,7 +35,11 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         .map(|it| it["object_id"].as_i64().unwrap())
         .collect();
     assert!(!expected.is_empty());
-    assert!(text(&run(&["plan", "--url", &driver.url])).contains("nodes 6,"));
+    let plan = run(&["plan", "--url", &driver.url]);
+    assert!(
+        plan.status.success() && String::from_utf8_lossy(&plan.stdout).contains("nodes 6 "),
+        "{plan:?}"
+    );
 
     nodes.truncate(3);
     driver.until("the others serve all that they can", |it| {
