@@ -69,10 +69,14 @@ impl Takeover {
         let fewer = (self.impaired_reach(now, &timings))
             .filter(|nodes| *nodes < own && !bug_enabled(Bug::IsolatedDriverKept));
         self.reaches_more_since = fewer.and(self.reaches_more_since.or(Some(now)));
+        // The reports must cover the whole time: the active driver may have recovered since the last one.
+        let reported_until = self
+            .reached_by_active
+            .map_or(0, |(_, at)| now.min(at + timings.tick_ms));
         let heartbeat = match fewer.zip(self.reaches_more_since) {
             _ if self.is_forbidden || step.store.undecided_since().is_some() => return,
             _ if self.is_silent(now, &timings) => Some(self.heartbeat),
-            Some((active, since)) if now >= since + 2 * timings.takeover_ms => {
+            Some((active, since)) if reported_until >= since + 2 * timings.takeover_ms => {
                 step.emit(DriverEvent::ReachesMoreNodes { own, active });
                 None
             }
