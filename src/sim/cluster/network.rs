@@ -363,7 +363,7 @@ impl Network {
         now: Micros,
         rng: &mut ChaCha8Rng,
     ) -> Delivery {
-        let (mut message, mut duplicate) = (Some(0), None);
+        let (mut message, mut duplicate, mut slow) = (Some(0), None, 0);
         for fault in self.faults_on(from, to) {
             match fault.kind {
                 FaultKind::Cut => message = None,
@@ -381,7 +381,10 @@ impl Network {
                     let extra = rng.random_range(0..=max);
                     message = message.map(|delay| delay + extra);
                 }
-                FaultKind::Slow(extra) => message = message.map(|delay| delay + extra),
+                FaultKind::Slow(extra) => {
+                    slow += extra;
+                    message = message.map(|delay| delay + extra);
+                }
                 FaultKind::Clog => {
                     let remaining = fault.until - now;
                     message = message.map(|delay| delay.max(remaining));
@@ -390,6 +393,8 @@ impl Network {
                 FaultKind::Corrupt(_) | FaultKind::CutWatch | FaultKind::LagWatch(_) => {}
             }
         }
+        // A copy takes the same slow link.
+        let duplicate = duplicate.map(|delay| delay + slow);
         Delivery {
             message,
             duplicate: message.and(duplicate),
