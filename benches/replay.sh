@@ -32,7 +32,7 @@ expect() { [ "$2" = "$3" ] || { echo "error: $1: expected $3, found $2" >&2; exi
 # `measure VERSION COMPRESSION` appends one replay to results.json.
 measure() {
     local version=$1 compression=$2
-    "$program" driver --store memory --tables 40 --allow-faults --listen "127.0.0.1:$port" &>driver.log &
+    "$program" driver --store memory --tables 40 --listen "127.0.0.1:$port" &>driver.log &
     for i in 1 2 3; do
         "$program" node --name "node$i" --host far --driver "$url" --listen "127.0.0.1:$((port + i))" &>"node$i.log" &
     done

@@ -92,3 +92,10 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has {{ $value | humanize }} times the average load of a node"
           description: "`leasehold hot` shows which tables and keys cause it."
+      # Choose a shorter time if your certificates are renewed later than a week before they expire.
+      - alert: LeaseholdCertificateExpires
+        expr: leasehold_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: Replace the file. The process reads it without a restart, and logs a warning if it is not valid.

@@ -107,9 +107,11 @@ mod runtime;
 /// The part of the runtime that an embedded node needs.
 #[cfg(all(feature = "node", not(feature = "program")))]
 mod runtime {
+    pub mod bearer;
     pub mod clock;
     pub mod http_client;
     pub mod node;
+    pub mod reload;
     pub mod sockets;
     pub mod tls;
 }
@@ -163,7 +165,11 @@ pub use crate::runtime::node::{
     events::{LeaseEvent, LeaseEvents},
 };
 #[cfg(feature = "node")]
-pub use crate::runtime::tls::{Tls, TlsFiles};
+pub use crate::runtime::{
+    bearer::BearerTokens,
+    reload::CredentialsError,
+    tls::{Tls, TlsFiles},
+};
 
 // Stores.
 #[cfg(feature = "simulator")]

@@ -60,7 +60,7 @@ pub(crate) struct ClusterArgs {
     /// Begin with those of the running driver at this URL, as if all its nodes were up
     #[arg(long, value_name = "URL", conflicts_with_all = ["data", "tables", "partitions", "nodes"])]
     url: Option<String>,
-    /// File with the token for this driver
+    /// File with an admin token of this driver: the command reads a backup
     #[arg(long, value_name = "FILE", hide_short_help = true, requires = "url")]
     token_file: Option<PathBuf>,
     #[command(flatten)]

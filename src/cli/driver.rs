@@ -105,7 +105,7 @@ impl Driver {
                 .event_loop(&context, recovered, "driver", REAL_TIME, self.run_for)?;
         let nodes = NodeDirectory::new(
             view.clone(),
-            context.access.token.as_deref(),
+            context.access.token.as_ref(),
             &context.access.tls,
         );
         context

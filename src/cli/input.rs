@@ -12,7 +12,7 @@ use crate::metastorage::backup::is_backup;
 /// More than 5,000,000 leases in the largest format.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// Largest file with a report, a token or a password.
+/// Largest file with a report or a password.
 pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
 
 /// More than 100,000 operations.

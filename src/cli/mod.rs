@@ -57,7 +57,7 @@ use crate::cli::store_bench::StoreBench;
 #[derive(Debug, Parser)]
 #[command(
     name = "leasehold",
-    version,
+    version = version(),
     propagate_version = true,
     max_term_width = 80
 )]
@@ -142,10 +142,29 @@ pub fn main() -> ExitCode {
     exit_code
 }
 
+/// The release, and the optional features that this build has.
+fn version() -> String {
+    let features = [
+        ("etcd", cfg!(feature = "etcd")),
+        ("tls", cfg!(feature = "tls")),
+        ("zstd", cfg!(feature = "zstd")),
+    ];
+    let enabled: Vec<_> = features
+        .into_iter()
+        .filter_map(|(name, is_on)| is_on.then_some(name))
+        .collect();
+    format!(
+        "{} (features: {})",
+        env!("CARGO_PKG_VERSION"),
+        enabled.join(", ")
+    )
+}
+
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.
 fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
-        help::shorten(args::settings::add_flags(command)).mut_args(|arg| {
+        let command = help::shorten(args::settings::add_flags(command));
+        args::environment::add_variables(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
             arg.allow_negative_numbers(has_value)
         })
@@ -155,8 +174,11 @@ fn program() -> clap::Command {
 /// Parses the command line and its settings files. Prints errors, `--help` and
 /// `--version`, and then returns the exit code.
 fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
-    let matches = program().try_get_matches().map_err(print_clap_error)?;
-    let mut program = program();
+    let mut program = args::environment::remove_unused(program());
+    let matches = program
+        .clone()
+        .try_get_matches()
+        .map_err(print_clap_error)?;
     let given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
     let matches = program.try_get_matches().map_err(print_clap_error)?;
     let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;

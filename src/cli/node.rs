@@ -1,7 +1,6 @@
 //! `leasehold node`: runs one node as a separate process.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 
 use clap::Args;
 
@@ -46,10 +45,8 @@ pub(crate) struct Node {
     #[arg(long, value_name = "ADDRESS", default_value_t = (Ipv4Addr::LOCALHOST, 0).into(),
         value_parser = args::parse_listen_address)]
     listen: SocketAddr,
-    /// File with the token that this node sends to the drivers and requires from its own clients.
-    /// Required if other machines can reach the address
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tokens: args::TokenArgs,
     #[command(flatten)]
     protocol: ProtocolArgs,
     #[command(flatten)]
@@ -61,10 +58,10 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let live = self.log.start()?;
-        let access = args::access_for_address(self.listen, self.token_file.as_deref(), &self.tls)?;
+        let access = args::access_for_address(self.listen, &self.tokens, &self.tls)?;
         let mut drivers = Vec::new();
         for text in &self.driver {
-            drivers.push(server_url(text, access.token.as_deref(), &access.tls)?.to_string());
+            drivers.push(server_url(text, access.token.as_ref(), &access.tls)?.to_string());
         }
         let (runtime, mut signals) = live::start_runtime(1)?;
         let (listener, address) = runtime.block_on(args::listen(self.listen))?;

@@ -77,8 +77,9 @@ impl ServiceArgs {
         speed: Speed,
         live: bool,
     ) -> Result<ServiceContext, CommandError> {
-        let access = self.access.access()?;
+        let mut access = self.access.access()?;
         let kind = self.store.kind(&self.data)?;
+        access.store_tls = kind.certificates().unwrap_or_default();
         // The settings of a stored cluster are known when the store is open. A new one gets no directory if they are invalid.
         if kind == StoreKind::Memory
             || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
@@ -166,7 +167,7 @@ impl ServiceArgs {
                 .map(|data| data.display().to_string()),
             speed: speed.to_string(),
             seed: settings.seed,
-            faults_allowed: context.access.allow_faults,
+            faults_allowed: context.access.allow_faults && !context.access.allow_nodes,
             ..Status::default()
         };
         status.set_store_settings(&settings.store);

@@ -311,6 +311,7 @@ impl EventLoop {
                 ..self.machine.scenario().store
             };
         }
+        self.view.on_call(&call.request);
         let retry = (self.speed == Speed::Max).then(|| call.clone());
         let Some(completed) = self.store.request(call) else {
             return Ok(());

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full, Limited};
@@ -22,6 +22,7 @@ use thiserror::Error;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::tls::{Connector, Tls};
 
 /// Time-out for a TCP connection.
@@ -167,6 +168,10 @@ fn with_tls_hint(error: String) -> String {
             "UnknownCA",
             "the server does not trust the CA of --cert-file",
         ),
+        (
+            "CertificateExpired",
+            "the certificate of --cert-file has expired",
+        ),
         ("InvalidContentType", "the server probably has no TLS"),
         ("invalid HTTP version", "the server may require https://"),
     ];
@@ -180,11 +185,14 @@ fn with_tls_hint(error: String) -> String {
 /// share them.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    client: Client<Connector, Full<Bytes>>,
-    /// Value of the `Authorization` header.
-    authorization: Option<String>,
+    /// The connections, and the [`Tls::reloads`] whose certificates they use.
+    pool: Arc<Mutex<(Pool, u64)>>,
+    tls: Tls,
+    token: Option<BearerTokens>,
     timeout: Duration,
 }
+
+type Pool = Client<Connector, Full<Bytes>>;
 
 /// A connection that was upgraded to another protocol, and its addresses. Writes must be flushed.
 pub type UpgradedConnection = (TokioIo<Upgraded>, HttpInfo);
@@ -192,19 +200,34 @@ pub type UpgradedConnection = (TokioIo<Upgraded>, HttpInfo);
 impl HttpClient {
     /// A client that sends `token`, if there is one. `timeout` is the time until the head of a response, with
     /// the TLS handshake.
-    pub fn new(token: Option<&str>, tls: &Tls, timeout: Duration) -> Self {
+    pub fn new(token: Option<&BearerTokens>, tls: &Tls, timeout: Duration) -> Self {
+        Self {
+            pool: Arc::new(Mutex::new((Self::new_pool(tls), 0))),
+            tls: tls.clone(),
+            token: token.cloned(),
+            timeout,
+        }
+    }
+
+    fn new_pool(tls: &Tls) -> Pool {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         // Requests and packets are complete, so they must not wait for an acknowledgement.
         connector.set_nodelay(true);
         let mut builder = Client::builder(TokioExecutor::new());
-        Self {
-            client: builder
-                .pool_idle_timeout(IDLE_TIMEOUT)
-                .build(tls.connector(connector)),
-            authorization: token.map(|token| format!("Bearer {token}")),
-            timeout,
+        builder
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build(tls.connector(connector))
+    }
+
+    /// The connections with the present certificates.
+    fn pool(&self) -> Pool {
+        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let reloads = self.tls.reloads();
+        if pool.1 != reloads {
+            *pool = (Self::new_pool(&self.tls), reloads);
         }
+        pool.0.clone()
     }
 
     /// Sends a GET request.
@@ -272,14 +295,15 @@ impl HttpClient {
     }
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Incoming>, HttpError> {
-        let request = match &self.authorization {
-            Some(authorization) => request.header(AUTHORIZATION, authorization),
+        let tokens = self.token.as_ref().map(BearerTokens::current);
+        let request = match tokens.as_deref().and_then(<[_]>::first) {
+            Some(token) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),
             None => request,
         };
         let request = request.body(Full::new(body));
         let request = request.map_err(|error| HttpError::unreachable(&error))?;
         let response = async {
-            let response = self.client.request(request).await;
+            let response = self.pool().request(request).await;
             let response = response.map_err(|error| match HttpError::unreachable(&error) {
                 HttpError::Unreachable(why) if error.is_connect() => HttpError::NoConnection(why),
                 other => other,
@@ -334,7 +358,7 @@ impl BlockingHttpClient {
     ///
     /// # Errors
     /// If the system refuses the resources for a runtime.
-    pub fn new(token: Option<&str>, tls: &Tls, timeout: Duration) -> io::Result<Self> {
+    pub fn new(token: Option<&BearerTokens>, tls: &Tls, timeout: Duration) -> io::Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         Ok(Self {
             runtime: Arc::new(runtime.enable_all().build()?),

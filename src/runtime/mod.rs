@@ -9,8 +9,10 @@
 //!   cluster;
 //! * [`node`] runs the node of `leasehold node`, [`node_client`] calls the HTTP API of such nodes;
 //! * [`sockets`] connect drivers and nodes;
-//! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`].
+//! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`] and [`bearer`] tokens, whose
+//!   files [`reload`] follows.
 
+pub mod bearer;
 pub mod clock;
 pub mod commands;
 pub mod driver;
@@ -21,6 +23,7 @@ pub mod node;
 pub mod node_client;
 mod outage_log;
 pub mod recovery;
+pub mod reload;
 pub mod resize;
 mod simulated;
 pub mod sockets;

@@ -17,6 +17,7 @@ use crate::metastorage::store::StoreError;
 use crate::runtime::DaemonError;
 use crate::runtime::clock::Speed;
 use crate::runtime::store_client::OpenStore;
+use crate::runtime::tls::{Tls, TlsFiles};
 
 /// The kind and place of a store.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,6 +28,28 @@ pub enum StoreKind {
     Memory,
     /// etcd.
     Etcd(Box<EtcdOptions>),
+}
+
+impl StoreKind {
+    /// Follows the certificate files for etcd, for the warnings and the metric of their expiry.
+    pub fn certificates(&self) -> Option<Tls> {
+        let Self::Etcd(options) = self else {
+            return None;
+        };
+        // A pipe can be read only once, and the store needs it.
+        if ![&options.cacert, &options.cert, &options.key]
+            .into_iter()
+            .flatten()
+            .all(|it| it.is_file())
+        {
+            return None;
+        }
+        let files = TlsFiles {
+            trusted_ca: options.cacert.clone().or(options.cert.clone())?,
+            identity: options.cert.clone().zip(options.key.clone()),
+        };
+        Tls::load(&files, false).ok()
+    }
 }
 
 /// Cluster time between two cleanups of sled. Each one syncs its file.
@@ -124,7 +147,7 @@ pub struct Instance {
     pub token_file: Option<PathBuf>,
     /// TLS files of its server, if it has TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<crate::runtime::tls::TlsFiles>,
+    pub tls: Option<TlsFiles>,
 }
 
 impl Instance {

@@ -31,6 +31,12 @@ use crate::sketch::statistics::KeySnapshot;
 /// Time by which an event loop must be late to count as standing still.
 pub const MAX_STALL: Duration = Duration::from_secs(3);
 
+/// The error of an event loop whose turn was due at this [`uptime`], if it stands still.
+pub fn stall_error(due_at: u64) -> Option<String> {
+    let late = Duration::from_micros(uptime().saturating_sub(due_at));
+    (late > MAX_STALL).then(|| format!("the event loop has stood still for {} s", late.as_secs()))
+}
+
 /// Maximum number of events that are queued for a subscriber. A slower subscriber loses the oldest ones.
 const MAX_QUEUED_EVENTS: usize = 65_536;
 
@@ -124,17 +130,16 @@ impl View {
     /// The status of the daemon.
     pub fn status(&self) -> Status {
         let mut status = self.status.borrow().clone();
-        let late = Duration::from_micros(
-            uptime().saturating_sub(self.turn_due_at.load(Ordering::Relaxed)),
-        );
-        if late > MAX_STALL {
-            status.error = Some(format!(
-                "the event loop has stood still for {} s",
-                late.as_secs()
-            ));
+        if let Some(stall) = self.stall() {
+            status.error = Some(stall);
             (status.served, status.unknown) = (0, status.groups);
         }
         status
+    }
+
+    /// The error of the event loop, if it stands still.
+    pub fn stall(&self) -> Option<String> {
+        stall_error(self.turn_due_at.load(Ordering::Relaxed))
     }
 
     /// Sets the time within which the event loop takes its next turn. If it does not, the status has an error.
@@ -354,6 +359,8 @@ pub struct Status {
     pub url: String,
     /// Why the cluster is degraded, if it is.
     pub error: Option<String>,
+    /// Why this process can't use the store now.
+    pub store_error: Option<String>,
     /// Kind of the store: `sled`, `memory` or `etcd`.
     pub store: String,
     /// Data directory, if the store has one.
@@ -439,7 +446,7 @@ pub struct Status {
     #[serde(default)]
     #[schemars(extend("enum" = ["run", "driver"]))]
     pub command: String,
-    /// Whether admin commands may inject faults and change the cluster.
+    /// Whether administrators may inject simulated faults.
     pub faults_allowed: bool,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,

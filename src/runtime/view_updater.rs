@@ -19,7 +19,7 @@ use crate::model::lease::Lease;
 use crate::model::setting::to_text;
 use crate::model::tracker::{TrackerEvent, tracker_events};
 use crate::records::StoredState;
-use crate::records::request::StoreReply;
+use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
 use crate::runtime::DaemonError;
 use crate::runtime::clock::{ClockStepDetector, Speed, monotonic as now};
@@ -28,7 +28,8 @@ use crate::runtime::outage_log::OutageLog;
 use crate::runtime::state_machine::{LeasesByHolder, StateMachine};
 use crate::runtime::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
 use crate::runtime::view::{
-    BatchStats, LeaseInfo, LiveEvent, NodeLoad, Renewal, Status, SteadyState, UnservedPeriod, View,
+    BatchStats, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, Renewal, Status, SteadyState,
+    UnservedPeriod, View,
 };
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::ClusterEvent;
@@ -59,8 +60,10 @@ pub struct ViewUpdater {
     view: Arc<View>,
     speed: Speed,
     started_at: Instant,
-    /// Why the store refuses writes, while it does.
+    /// Why the store has refused a write, until any process has written again.
     store_error: Option<String>,
+    /// When the first request after the last answer of the store was sent.
+    unanswered_since: Option<Instant>,
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
     /// The outages.
@@ -96,6 +99,7 @@ impl ViewUpdater {
             speed,
             started_at: now(),
             store_error: None,
+            unanswered_since: None,
             accepted: LeasesByHolder::new(),
             outages: OutageLog::new(view.clone(), cluster.is_simulated()),
             redirected: GroupSet::default(),
@@ -148,9 +152,37 @@ impl ViewUpdater {
         observe(&self.view.metrics().lag, lag);
     }
 
+    /// Records a request to the store. Only those count that a driver repeats until it has an answer.
+    pub fn on_call(&mut self, request: &StoreRequest) {
+        if matches!(
+            request,
+            StoreRequest::ReadRecord | StoreRequest::SwapRecord(..) | StoreRequest::Write(_)
+        ) {
+            self.unanswered_since.get_or_insert_with(now);
+        }
+    }
+
+    /// The error of a driver that gets no answers. A store that hangs refuses nothing, and a standby may not write.
+    fn silence_error(&self, cluster: &dyn StateMachine) -> Option<String> {
+        let silence = self
+            .unanswered_since
+            .filter(|_| !cluster.is_simulated())?
+            .elapsed();
+        let limit =
+            Duration::from_millis(cluster.scenario().timings.due_within_ms()).max(MAX_STALL);
+        (silence > limit).then(|| format!("the store has not answered for {} s", silence.as_secs()))
+    }
+
     /// Shows whether the store accepts writes, and records how long a batch write took.
     pub fn on_call_completed(&mut self, completed: &CompletedCall) {
+        if !matches!(
+            completed.reply,
+            StoreReply::Unknown(_) | StoreReply::Unavailable(_)
+        ) {
+            self.unanswered_since = None;
+        }
         match &completed.reply {
+            StoreReply::Unknown(_) => {}
             // Reads and deletions succeed on a full disk.
             StoreReply::Read(_)
             | StoreReply::Record(_)
@@ -177,7 +209,10 @@ impl ViewUpdater {
             _ => {}
         }
         self.store_error = error.map(str::to_owned);
-        (self.view).update_status(|status| status.error.clone_from(&self.store_error));
+        (self.view).update_status(|status| {
+            status.error.clone_from(&self.store_error);
+            status.store_error.clone_from(&self.store_error);
+        });
     }
 
     /// Shows and logs an event of the cluster.
@@ -301,6 +336,8 @@ impl ViewUpdater {
         // After the leases: readers wait for the safe time.
         if let Some(time) = event.heartbeat {
             self.view.advance_safe_time(time);
+            // A standby whose takeover was refused has no further write of its own.
+            self.set_store_error(None);
         }
     }
 
@@ -552,7 +589,11 @@ impl ViewUpdater {
         for node in &mut status.nodes {
             node.starts += self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
         }
-        let error = self.store_error.clone().or(status.error.take());
+        status.store_error = self
+            .store_error
+            .clone()
+            .or_else(|| self.silence_error(cluster));
+        let error = status.store_error.clone().or(status.error.take());
         status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
     }
 

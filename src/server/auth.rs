@@ -1,32 +1,42 @@
 //! Authorization of requests.
 //!
-//! * A server that other machines can reach requires a token. The token permits reads.
-//! * Changes to the cluster need a permission of the server ([`Access`]). Pages of other origins cannot make them.
+//! * Each route needs an [`AccessRole`]. A client gets its role from its token or its certificate.
+//! * A server without credentials listens on a loopback address only. Each of its clients is an administrator.
+//! * Pages of other origins can't call routes that need more than a reader: a browser sends its certificate for them too.
 //! * A server that only this machine can reach accepts `localhost` and IP addresses as host. Otherwise a web page
 //!   could read it through a DNS name that resolves to 127.0.0.1 (DNS rebinding).
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
+use tracing::{Instrument, Span, debug, field, info, info_span};
 
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::sockets::CONNECT_PATH;
-use crate::runtime::tls::Tls;
-use crate::server::extract::ApiError;
+use crate::runtime::tls::{ClientCertificate, Tls};
+use crate::server::extract::{ApiError, PeerAddress};
+use crate::server::roles::AccessRole;
 
 /// Authentication and permissions of a server.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// Token that requests must send.
-    pub token: Option<String>,
+    /// The tokens with the role `node`. This process sends the first one to others.
+    pub token: Option<BearerTokens>,
+    /// The tokens with the role `reader`.
+    pub reader_tokens: Option<BearerTokens>,
+    /// The tokens with the role `admin`.
+    pub admin_tokens: Option<BearerTokens>,
     /// Certificates of the server, and whether clients need one.
     pub tls: Tls,
-    /// Clients may change the cluster.
+    /// The certificates for etcd. The server only reports their expiry.
+    pub store_tls: Tls,
+    /// Administrators may inject faults into a simulated cluster.
     pub allow_faults: bool,
 
     /// Node processes may connect.
@@ -35,66 +45,164 @@ pub struct Access {
     pub local_only: bool,
 }
 
-/// Middleware that refuses unauthorized requests.
+/// The sender of a request.
+struct Caller {
+    role: AccessRole,
+    /// Its credentials, without secrets.
+    name: String,
+}
+
+impl Access {
+    /// The token files, from the lowest role to the highest.
+    pub fn tokens(&self) -> impl Iterator<Item = (AccessRole, &BearerTokens)> {
+        let all = [
+            (AccessRole::Reader, &self.reader_tokens),
+            (AccessRole::Node, &self.token),
+            (AccessRole::Admin, &self.admin_tokens),
+        ];
+        all.into_iter()
+            .filter_map(|(role, tokens)| Some((role, tokens.as_ref()?)))
+    }
+
+    /// Whether clients need a token or a certificate.
+    pub fn has_credentials(&self) -> bool {
+        self.tokens().next().is_some() || self.tls.verifies_clients()
+    }
+
+    /// The role and the name of a token. One that is in several files has the lowest of their roles.
+    pub fn find_token(&self, secret: &str) -> Option<(AccessRole, String)> {
+        self.tokens().find_map(|(role, tokens)| {
+            let tokens = tokens.current();
+            let token = tokens
+                .iter()
+                .find(|it| it.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
+            Some((role, token.name.clone()))
+        })
+    }
+
+    /// A client with a token and a certificate has the higher of their roles.
+    fn authenticate(&self, request: &Request) -> Caller {
+        if !self.has_credentials() {
+            return Caller {
+                role: AccessRole::Admin,
+                name: "a local client".to_owned(),
+            };
+        }
+        let (mut role, mut names) = (AccessRole::Anonymous, Vec::new());
+        if let Some(certificate) = request.extensions().get::<ClientCertificate>() {
+            let named = certificate
+                .organizations
+                .iter()
+                .filter_map(|it| AccessRole::of_organization(it));
+            let default = self
+                .tokens()
+                .next()
+                .map_or(AccessRole::Reader, |_| AccessRole::Anonymous);
+            role = named.max().unwrap_or(default);
+            names.push(format!("certificate {}", certificate.names.join(",")));
+        }
+        if let Some((of_token, name)) =
+            bearer_token(request.headers()).and_then(|it| self.find_token(it))
+        {
+            role = role.max(of_token);
+            names.push(format!("{of_token} token {name}"));
+        }
+        Caller {
+            role,
+            name: names.join(" and "),
+        }
+    }
+
+    fn authorize(
+        &self,
+        headers: &HeaderMap,
+        role: AccessRole,
+        required: AccessRole,
+    ) -> Result<(), ApiError> {
+        let forbidden = |detail: &str| Err(ApiError::new(StatusCode::FORBIDDEN, detail));
+        if self.local_only && !headers.get(HOST).is_none_or(is_local) {
+            return forbidden("the host must be localhost or an IP address");
+        }
+        if required > AccessRole::Reader && !is_same_origin(headers) {
+            return forbidden("pages of other origins cannot change the cluster");
+        }
+        if role >= required {
+            return Ok(());
+        }
+        let mut hint = format!(
+            "send `Authorization: Bearer TOKEN` with a token of the server's {}",
+            required.token_flag()
+        );
+        if self.tls.verifies_clients() {
+            hint += &format!(", or use a certificate with O=leasehold:{required}");
+        }
+        match role {
+            AccessRole::Anonymous => Err(ApiError::new(
+                StatusCode::UNAUTHORIZED,
+                format!("token missing or wrong: {hint}"),
+            )),
+            _ => forbidden(&format!(
+                "this needs the role {required}, but the client has the role {role}: {hint}"
+            )),
+        }
+    }
+}
+
+/// Middleware that refuses unauthorized requests, and logs the senders of those that can change the cluster.
 pub(super) async fn check(
     State(access): State<Arc<Access>>,
     request: Request,
     next: Next,
-) -> Response {
-    match authorize(&access, &request) {
-        Ok(()) => next.run(request).await,
-        Err(error) => error.into_response(),
+) -> Result<Response, ApiError> {
+    let (method, path) = (request.method(), request.uri().path());
+    let required = match request.extensions().get::<MatchedPath>() {
+        Some(route) => {
+            AccessRole::required_for(method.as_str(), route.as_str()).ok_or_else(|| {
+                let detail =
+                    format!("no role may use the method {method} for {path}: see /openapi.json");
+                ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
+            })?
+        }
+        // The router's fallback responds with an error.
+        None => AccessRole::Reader,
+    };
+    let Caller { role, name: by } = access.authenticate(&request);
+    let from = request
+        .extensions()
+        .get()
+        .map(|PeerAddress(address)| field::display(*address));
+    if let Err(error) = access.authorize(request.headers(), role, required) {
+        // Clients without credentials must not be able to fill the log.
+        match role {
+            AccessRole::Anonymous => debug!(%method, path, from, "request refused"),
+            _ => info!(%method, path, by, from, "request refused"),
+        }
+        return Err(error);
     }
+    let mut span = Span::none();
+    if required == AccessRole::Admin || path == CONNECT_PATH {
+        // Before the handler: a change is also made if its client does not wait for the response.
+        info!(%method, path, by, from, "request authorized");
+        span = info_span!("request", by, from);
+    }
+    let response = next.run(request).instrument(span).await;
+    Ok(([("leasehold-role", role.name())], response).into_response())
 }
 
-fn authorize(access: &Access, request: &Request) -> Result<(), ApiError> {
-    let forbidden = |detail: &str| Err(ApiError::new(StatusCode::FORBIDDEN, detail));
-    let (headers, path) = (request.headers(), request.uri().path());
-    if access.local_only && !headers.get(HOST).is_none_or(is_local) {
-        return forbidden("the host must be localhost or an IP address");
-    }
-    if let Some(token) = &access.token
-        && !is_public(path)
-        && !has_token(headers, token)
-    {
-        let detail = "token missing or wrong: send `Authorization: Bearer TOKEN` with the token from the \
-                      server's --token-file";
-        return Err(ApiError::new(StatusCode::UNAUTHORIZED, detail));
-    }
-    // Nodes connect with a GET request, but change the cluster. The handler checks their permissions.
-    let is_connection = path == CONNECT_PATH;
-    if request.method().is_safe() && !is_connection {
-        return Ok(());
-    }
-    if !access.allow_faults && !is_connection {
-        return forbidden(
-            "the cluster is read-only: start this process with --allow-faults to change it",
-        );
-    }
-    if !is_same_origin(headers) {
-        return forbidden("pages of other origins cannot change the cluster");
-    }
-    Ok(())
-}
-
-/// Paths that need no token, because they show no data of the cluster.
-fn is_public(path: &str) -> bool {
-    matches!(path, "/" | "/healthz" | "/openapi.json") || path.starts_with("/page/")
-}
-
-fn has_token(headers: &HeaderMap, token: &str) -> bool {
-    let sent = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok());
-    let sent = sent.and_then(|it| it.split_once(' '));
-    sent.is_some_and(|(scheme, sent)| {
-        scheme.eq_ignore_ascii_case("bearer")
-            && bool::from(sent.trim().as_bytes().ct_eq(token.as_bytes()))
-    })
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then_some(token.trim())
 }
 
 /// Whether a request comes from a page of this server, or not from a web page.
 fn is_same_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else {
-        return true;
+        // Links and images have no `Origin`.
+        return headers
+            .get("sec-fetch-site")
+            .is_none_or(|site| site == "same-origin" || site == "none");
     };
     let host = headers.get(HOST).map(HeaderValue::as_bytes);
     let origin = origin.as_bytes();
@@ -126,13 +234,20 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(axum::body::Body::empty()).unwrap();
-        authorize(access, &request).is_ok()
+        let required = AccessRole::required_for(method, path).unwrap();
+        access
+            .authorize(
+                request.headers(),
+                access.authenticate(&request).role,
+                required,
+            )
+            .is_ok()
     }
 
     #[test]
     fn protected_paths_require_the_token() {
         let access = Access {
-            token: Some("secret".to_owned()),
+            token: Some(BearerTokens::fixed("secret")),
             ..Access::default()
         };
         let path = "/v1/status";
@@ -154,14 +269,41 @@ mod tests {
     }
 
     #[test]
-    fn cross_origin_changes_are_refused() {
-        let closed = Access::default();
-        let open = Access {
-            allow_faults: true,
+    fn certificate_without_a_role_does_not_replace_a_token() {
+        let access = Access {
+            token: Some(BearerTokens::fixed("secret")),
             ..Access::default()
         };
+        for (organization, token, role) in [
+            ("admin", "", AccessRole::Anonymous),
+            ("admin", "secret", AccessRole::Node),
+            ("leasehold:reader", "wrong", AccessRole::Reader),
+            ("leasehold:admin", "secret", AccessRole::Admin),
+        ] {
+            let certificate = ClientCertificate {
+                names: Vec::new(),
+                organizations: vec![organization.to_owned()],
+            };
+            let request = Request::builder()
+                .extension(certificate)
+                .header(AUTHORIZATION, format!("Bearer {token}"));
+            assert_eq!(
+                access.authenticate(&request.body(().into()).unwrap()).role,
+                role
+            );
+        }
+    }
+
+    #[test]
+    fn cross_origin_changes_are_refused() {
+        let open = Access::default();
         let path = "/v1/snapshot";
-        assert!(!allowed(&closed, "POST", path, &[]));
+        for (site, passes) in [("none", true), ("same-site", false), ("cross-site", false)] {
+            assert_eq!(
+                allowed(&open, "GET", "/v1/backup", &[("sec-fetch-site", site)]),
+                passes
+            );
+        }
         assert!(allowed(&open, "POST", path, &[]));
         for (origin, passes) in [
             ("http://localhost:7117", true),
@@ -171,8 +313,8 @@ mod tests {
         ] {
             let headers = [("host", "localhost:7117"), ("origin", origin)];
             assert_eq!(allowed(&open, "POST", path, &headers), passes, "{origin}");
-            assert!(allowed(&closed, "GET", path, &headers));
-            assert_eq!(allowed(&closed, "GET", CONNECT_PATH, &headers), passes);
+            assert!(allowed(&open, "GET", "/v1/status", &headers));
+            assert_eq!(allowed(&open, "GET", CONNECT_PATH, &headers), passes);
         }
     }
 

@@ -29,6 +29,7 @@ use tracing::{debug, warn};
 
 use crate::runtime::tls::Tls;
 use crate::server::app::ShutdownSignal;
+use crate::server::extract::PeerAddress;
 
 /// Connections at the same time, without those that have [released](ConnectionSlot::release) their slot.
 const MAX_CONNECTIONS: usize = 512;
@@ -59,11 +60,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause after an error of `accept`, such as too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The address from which a client has connected. Each request carries it as an extension. An IPv4 client of an
-/// IPv6 socket has its IPv4 address.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PeerAddress(pub IpAddr);
 
 /// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress. Does not wait
 /// for upgraded connections.

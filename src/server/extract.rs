@@ -3,6 +3,7 @@
 //! All errors are problem details (RFC 9457). The extractors wrap those of axum, whose errors are plain text.
 
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use axum::body::Bytes;
@@ -212,3 +213,8 @@ impl<T: Serialize> IntoResponse for Json<T> {
         axum::Json(self.0).into_response()
     }
 }
+
+/// The address from which a client has connected. Each request carries it as an extension. An IPv4 client of an
+/// IPv6 socket has its IPv4 address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerAddress(pub IpAddr);

@@ -1,5 +1,6 @@
 //! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 
@@ -26,6 +27,7 @@ use crate::runtime::view::{Exchange, View};
 use crate::server::api::load::node_costs;
 use crate::server::api::{CountEntry, Formats, TrafficTotals};
 use crate::server::app::App;
+use crate::server::auth::Access;
 use crate::server::extract::ApiError;
 use crate::server::memory::Accounted;
 
@@ -44,8 +46,9 @@ pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 /// `GET /metrics`
 pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
     let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
+    let access = app.access.clone();
     let encode = move |view: &View| {
-        respond(|leasehold| {
+        respond(&access, |leasehold| {
             view.metrics().register(leasehold);
             requests.register(leasehold);
             register_leases(view, &format_sizes.measure_newest(view), leasehold);
@@ -72,8 +75,9 @@ pub struct ClientRequestMetrics {
 pub fn node_metrics(
     node: &NodeSummary,
     requests: &ClientRequestMetrics,
+    access: &Access,
 ) -> Result<Response, ApiError> {
-    respond(|registry| {
+    respond(access, |registry| {
         registry.register(
             "node_groups_served",
             "Partitions that this node serves",
@@ -143,7 +147,7 @@ pub fn node_metrics(
 }
 
 /// Responds with the metrics that every process has, and those that `register` adds under the prefix `leasehold`.
-fn respond(register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
+fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
     let mut registry = Registry::default();
     register_process(&mut registry);
     let leasehold = registry.sub_registry_with_prefix("leasehold");
@@ -154,6 +158,19 @@ fn respond(register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
         .map_or(0, |it| it.dropped_lines() as u64);
     let help = "Log lines that were dropped because standard error was not read";
     leasehold.register("log_lines_dropped", help, ConstCounter::new(lines));
+    let validities = [&access.tls, &access.store_tls]
+        .into_iter()
+        .flat_map(|tls| tls.validities());
+    let expiries: BTreeMap<_, _> = validities
+        .map(|it| (it.file.display().to_string(), it.until))
+        .collect();
+    let help = "When a certificate in use expires, since the Unix epoch";
+    leasehold.register_with_unit(
+        "certificate_expiry_timestamp",
+        help,
+        Unit::Seconds,
+        gauges("file", expiries),
+    );
     register(leasehold);
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;

@@ -14,6 +14,8 @@ mod memory;
 pub(crate) mod metrics;
 pub mod node;
 mod openapi;
+mod probes;
+pub mod roles;
 mod routes;
 
 use std::future::Future;

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
@@ -19,10 +18,9 @@ use tokio::net::TcpListener;
 use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
-use crate::runtime::clock::uptime;
 use crate::runtime::node::handle::NodeHandle;
 use crate::runtime::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
-use crate::runtime::view::MAX_STALL;
+use crate::runtime::view::stall_error;
 use crate::server::api::load::WindowParameters;
 use crate::server::api::{Health, optional_text};
 use crate::server::app::RequestMetrics;
@@ -31,6 +29,7 @@ use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory::{self, MemoryBudget};
 use crate::server::metrics::{self, ClientRequestMetrics};
+use crate::server::probes::Probe;
 use crate::server::routes::with_layers;
 
 /// Client requests that are served at once. The node handles no packet meanwhile.
@@ -53,9 +52,7 @@ pub struct NodeService {
 }
 
 /// Serves requests until the future is dropped.
-pub async fn serve(listener: TcpListener, mut service: NodeService) {
-    // Client requests do not change the cluster, so they need no permission.
-    service.access.allow_faults = true;
+pub async fn serve(listener: TcpListener, service: NodeService) {
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
     let account_body = from_fn_with_state((memory.clone(), MAX_CHUNK_BYTES), memory::account_body);
@@ -64,6 +61,8 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
         .layer(account_body);
     let routes = Router::new()
         .route("/healthz", get(health))
+        .route("/livez", get(live))
+        .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .route(LEASES, get(leases))
         .route(KEY_STATISTICS, get(windows))
@@ -79,23 +78,33 @@ pub async fn serve(listener: TcpListener, mut service: NodeService) {
 async fn not_found(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(200).collect();
     ApiError::not_found(format!(
-        "no route {path}: this is a node, with the routes /healthz, /metrics, {LEASES}, {KEY_STATISTICS} and {REQUESTS}"
+        "no route {path}: this is a node, with the routes /healthz, /livez, /readyz, /metrics, {LEASES}, {KEY_STATISTICS} and {REQUESTS}"
     ))
 }
 
 async fn health(State(service): State<NodeService>) -> Health {
     let node = service.node.summary();
-    let silence = Duration::from_micros(uptime().saturating_sub(node.updated_at));
-    let stall = (silence > MAX_STALL)
-        .then(|| format!("the event loop has stood still for {} s", silence.as_secs()));
+    let stall = stall_error(node.updated_at);
     Health {
         served: stall.is_none().then_some(node.serving),
         ..Health::new(stall.or(node.error))
     }
 }
 
+async fn live(State(service): State<NodeService>, probe: Probe) -> Response {
+    probe.respond(&[("event_loop", stall_error(service.node.summary().updated_at))])
+}
+
+async fn ready(State(service): State<NodeService>, probe: Probe) -> Response {
+    let node = service.node.summary();
+    probe.respond(&[
+        ("event_loop", stall_error(node.updated_at)),
+        ("leases", node.error),
+    ])
+}
+
 async fn metrics(State(service): State<NodeService>) -> Result<Response, ApiError> {
-    metrics::node_metrics(&service.node.summary(), &service.requests)
+    metrics::node_metrics(&service.node.summary(), &service.requests, &service.access)
 }
 
 #[derive(Deserialize)]

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::server::api::Problem;
 use crate::server::app::App;
+use crate::server::roles::AccessRole;
 
 /// The parts of the document that belong to no single route. `tests/http/openapi.rs` checks the complete document.
 const BASE: &str = include_str!("openapi.json");
@@ -147,6 +148,12 @@ pub fn document(methods: Vec<RouteMethod>) -> String {
     for mut route in methods {
         for generate in route.schemas {
             generate(&mut generator);
+        }
+        if let Some(role) = AccessRole::required_for(&route.method.to_uppercase(), route.path) {
+            route.description["security"] = match role {
+                AccessRole::Anonymous => json!([]),
+                role => json!([{"token": [role.name()]}, {"certificate": [role.name()]}]),
+            };
         }
         route.description["parameters"] = route.parameters.into();
         document["paths"][route.path][route.method] = route.description;

@@ -30,6 +30,7 @@ use crate::server::auth::{self, Access};
 use crate::server::extract::ApiError;
 use crate::server::memory::{self, Accounted, MemoryBudget};
 use crate::server::openapi::{self, RouteMethod, reference};
+use crate::server::probes::Probe;
 use crate::server::{dashboard, metrics};
 
 /// Largest request body, bytes. Some routes have their own limit.
@@ -105,6 +106,16 @@ fn reading() -> Vec<RouteMethod> {
             .summary("health", "Health check")
             .json::<Health>(200, "Healthy")
             .json::<Health>(503, "Degraded"),
+        RouteMethod::get("/livez", status::live)
+            .summary("live", "Whether the process works, or needs a restart")
+            .query::<Probe>()
+            .json::<Health>(200, "Alive")
+            .json::<Health>(503, "The check `event_loop` fails"),
+        RouteMethod::get("/readyz", status::ready)
+            .summary("ready", "Whether the process can take nodes and commands")
+            .query::<Probe>()
+            .json::<Health>(200, "Ready, also as a standby and without nodes")
+            .json::<Health>(503, "The check `event_loop` or `store` fails"),
         RouteMethod::get("/metrics", metrics::metrics)
             .summary("metrics", "Metrics for Prometheus")
             .media("OpenMetrics text format", &["application/openmetrics-text"]),

@@ -3,8 +3,8 @@
 use leasehold::internals::records::cluster::read_catalog;
 
 use crate::support::etcd::Etcd;
-use crate::support::eventually;
 use crate::support::processes::{Instance, Node};
+use crate::support::{eventually, wait_until};
 
 #[test]
 #[ignore = "needs etcd"]
@@ -73,4 +73,38 @@ fn change_on_a_stalled_etcd_fails_and_is_not_made_later() {
     driver.create_tables(1);
     let status = driver.until("a table is created", |status| status.tables > 8);
     assert_eq!(status.tables, 8 + 1);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn health_of_all_drivers_follows_the_store() {
+    let mut etcd = Etcd::cluster(1, &[]);
+    drop(etcd.open("warm"));
+    let arguments = ["--store", &etcd.address("health"), "--nodes", "1"];
+    let drivers = [0, 1].map(|_| Instance::start(&arguments));
+    let _node = Node::start(&drivers[0], "a", &["--driver", &drivers[1].url]);
+    let until_all = |path: &str, is_ok: bool| {
+        for driver in &drivers {
+            wait_until(path, || {
+                ureq::get(format!("{}{path}", driver.url)).call().is_ok() == is_ok
+            });
+        }
+    };
+    drivers[0].until_held();
+    etcd.kill_member(0);
+    until_all("/readyz", false);
+    until_all("/livez", true);
+    etcd.start_member(0);
+    until_all("/healthz", true);
+    etcd.signal_member(0, "STOP");
+    for driver in &drivers {
+        driver.until("it reports the silence", |status| {
+            status
+                .store_error
+                .as_ref()
+                .is_some_and(|it| it.contains("not answered"))
+        });
+    }
+    etcd.signal_member(0, "CONT");
+    until_all("/readyz", true);
 }

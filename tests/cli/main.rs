@@ -6,6 +6,8 @@
     reason = "processes, servers and stores take real time"
 )]
 
+#[cfg(unix)]
+mod access;
 mod backup;
 #[cfg(target_os = "linux")]
 mod blocked_output;
@@ -15,6 +17,8 @@ mod config_file;
 mod documents;
 #[cfg(all(unix, feature = "etcd"))]
 mod drivers;
+#[cfg(unix)]
+mod environment;
 mod etcd;
 #[cfg(unix)]
 mod figures;

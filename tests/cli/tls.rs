@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-fn leasehold(directory: &Path, arguments: &str) -> Command {
+pub fn leasehold(directory: &Path, arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
     command
         .current_dir(directory)
@@ -13,7 +13,7 @@ fn leasehold(directory: &Path, arguments: &str) -> Command {
 
 /// Checks the exit code of a command, and a part of its outputs.
 #[track_caller]
-fn assert_output(directory: &Path, arguments: &str, code: i32, part: &str) {
+pub fn assert_output(directory: &Path, arguments: &str, code: i32, part: &str) {
     let output = leasehold(directory, arguments).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
@@ -50,11 +50,12 @@ mod enabled {
     use std::net::TcpStream;
 
     use leasehold::internals::runtime::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
-    use leasehold::internals::runtime::tls::{ClientNames, Tls, TlsFiles};
+    use leasehold::internals::runtime::tls::{Tls, TlsFiles};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::support::processes::start_run;
+    use crate::access::{SMALL_CLUSTER, assert_role_on_every_route, status};
+    use crate::support::processes::{Node, start_run};
     use crate::support::{TIMEOUT, wait_until};
 
     /// Creates the authorities `ca` and `other-ca`, and certificates of both.
@@ -64,12 +65,20 @@ mod enabled {
             ("ca", "", ""),
             ("other-ca", "", ""),
             ("server", "ca", "IP:127.0.0.1"),
+            ("admin", "ca", "DNS:admin"),
+            ("reader", "ca", "DNS:reader"),
             ("named", "ca", "DNS:named.example"),
             ("node1", "ca", "DNS:a.example,IP:127.0.0.1,DNS:b.example"),
             ("stranger", "other-ca", "IP:127.0.0.1"),
         ] {
+            let role = match name {
+                "node1" => "/O=Example/O=leasehold:node",
+                "admin" => "/O=leasehold:admin",
+                "reader" => "/O=leasehold:reader",
+                _ => "",
+            };
             let mut arguments = format!(
-                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}{role} \
                  -keyout {name}.key -out {name}.pem"
             );
             if !ca.is_empty() {
@@ -211,6 +220,87 @@ mod enabled {
         );
     }
 
+    #[test]
+    #[ignore = "needs openssl"]
+    fn certificates_have_the_same_roles_as_tokens() {
+        let directory = certificates();
+        let path = directory.path();
+        let driver = format!(
+            "driver {SMALL_CLUSTER} --client-cert-auth {}",
+            flags("server")
+        );
+        let (_driver, url, _) = start_run(&mut leasehold(path, &driver));
+        for (name, role) in [
+            ("named", "reader"),
+            ("reader", "reader"),
+            ("node1", "node"),
+            ("admin", "admin"),
+        ] {
+            let client = BlockingHttpClient::new(None, &load(path, name), TIMEOUT).unwrap();
+            assert_role_on_every_route(&client, role, &url);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn server_and_client_follow_their_files_and_report_the_expiry() {
+        let [directory, old, new] = [(); 3].map(|()| certificates());
+        let install = |from: &TempDir, files: &[&str]| {
+            for file in files {
+                std::fs::copy(from.path().join(file), directory.path().join(file)).unwrap();
+            }
+        };
+        let all = ["server.pem", "server.key", "ca.pem"];
+        install(&old, &all);
+        let flags = flags("server")
+            .replace("-file ", &format!("-file {}/", directory.path().display()))
+            + " --client-cert-auth";
+        let node = Node::start_at(
+            "https://127.0.0.1:1",
+            "a",
+            &flags.split(' ').collect::<Vec<_>>(),
+        );
+        let url = node.url();
+        let logs = |text: &str| node.until(text, |line| line.to_string().contains(text));
+        let client = |files: &TempDir| {
+            BlockingHttpClient::new(None, &load(files.path(), "server"), TIMEOUT).unwrap()
+        };
+        let works = |client: &BlockingHttpClient| status(client, "get", &url, "/metrics") == 200;
+        let following = client(&directory);
+
+        install(&new, &["server.key"]);
+        logs("it is not the key of");
+        assert!(works(&client(&old)) && !works(&client(&new)));
+        install(&new, &all);
+        wait_until("the server has the new files", || works(&client(&new)));
+        assert!(!works(&client(&old)));
+        wait_until("the client has the new files", || works(&following));
+
+        let metrics =
+            std::io::read_to_string(following.get(&url.parse().unwrap(), "/metrics").unwrap())
+                .unwrap();
+        let expiries = metrics
+            .lines()
+            .filter(|it| it.starts_with("leasehold_certificate_expiry_timestamp_seconds{file="));
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+        let days = expiries.map(|it| {
+            ((it.rsplit(' ').next().unwrap().parse::<f64>().unwrap() - now) / 86_400.0).round()
+        });
+        assert_eq!(days.collect::<Vec<_>>(), [30.0; 2]);
+        assert!(!node.lines().concat().contains("a certificate"));
+        let expire = "x509 -in ca.pem -key ca.key -days 0 -out ca.pem".split(' ');
+        assert!(
+            Command::new("openssl")
+                .current_dir(&new)
+                .args(expire)
+                .status()
+                .unwrap()
+                .success()
+        );
+        install(&new, &["ca.pem"]);
+        logs("a certificate has expired");
+    }
+
     fn load(directory: &Path, name: &str) -> Tls {
         let file = |extension| directory.join(name).with_extension(extension);
         let files = TlsFiles {
@@ -231,7 +321,7 @@ mod enabled {
         let (stream, _) = listener.accept().await.unwrap();
         let (_, names) = server.accept(stream).await.unwrap();
         let expected = ["a.example", "b.example", "node1"].map(str::to_owned);
-        assert_eq!(names, Some(ClientNames(expected.into())));
+        assert_eq!(names.unwrap().names, expected);
     }
 
     #[test]
@@ -248,7 +338,7 @@ mod enabled {
             ("server.key", "server.pem", "no unencrypted private key"),
             ("server.key", "node1.key", "it is not the key of"),
             ("ca.pem", "damaged.pem", "not valid X.509"),
-            ("ca.pem", "/dev/zero", "no certificate in PEM"),
+            ("ca.pem", "/dev/zero", "more than 1048576 bytes"),
             ("ca.pem", ".", "directory"),
             ("--key-file server.key", "", "used together"),
             ("--trusted-ca-file ca.pem", "", "requires --trusted-ca-file"),

@@ -188,7 +188,11 @@ fn page_asks_for_the_token_and_hides_forbidden_controls() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery-staple\n").unwrap();
-    let cluster = Cluster::start(&["--token-file", file.to_str().unwrap()]);
+    let cluster = Cluster::start(&[
+        "--allow-faults",
+        "--reader-token-file",
+        file.to_str().unwrap(),
+    ]);
     browser.visit(&cluster.url);
     browser.wait("document.getElementById('token').open");
     browser.press("wrong");
@@ -273,6 +277,29 @@ fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
     assert_eq!(browser.value(&text("role")), "active");
     assert_eq!(browser.value(&format!("{KILL}.checkVisibility()")), false);
     assert_eq!(browser.value(&is_visible("create")), true);
+
+    // Each control asks first, and Enter cancels.
+    let choose_format = "(format.value = 'naive', format.onchange(), 0)";
+    for control in [
+        choose_format,
+        "create.requestSubmit()",
+        "snapshot.click()",
+        "document.querySelector('.drain').click()",
+    ] {
+        browser.value(control);
+        browser.wait(&is_visible("confirm"));
+        browser.press(ENTER);
+        browser.wait(&format!(
+            "!{} && format.value === 'columnar'",
+            is_visible("confirm")
+        ));
+    }
+    assert_eq!(browser.value(&text("command-result")), "");
+    assert_eq!(driver.status().format, "columnar");
+    browser.value(choose_format);
+    browser.press(&format!("{TAB}{ENTER}"));
+    driver.until("the format has changed", |status| status.format == "naive");
+
     let status = driver.status();
     let holder = status.nodes.iter().max_by_key(|node| node.leases).unwrap();
     nodes[names

@@ -7,6 +7,7 @@ use crate::client::{assert_errors, call, get};
 use crate::support::processes::{Instance, Node};
 use crate::support::server::serve_simulation;
 use crate::support::slow_clients::{connect, repeated_request};
+use crate::support::wait_until;
 
 #[test]
 fn simulated_cluster_refuses_nodes_and_driver_refuses_faults() {
@@ -70,4 +71,24 @@ fn clients_that_never_read_do_not_delay_a_node() {
     let _more_clients = connect(&driver.url, 200, &repeated_request("/v1/leases"));
     let status = driver.until("leases are renewed", |status| status.renewals > before + 2);
     assert_eq!((status.served, status.expired), (40, 0));
+}
+
+#[test]
+fn driver_is_ready_without_nodes_and_node_is_alive_without_drivers() {
+    let probes =
+        |url: &str| ["/livez", "/readyz", "/healthz"].map(|path| call(url, "GET", path, "").status);
+    let mut driver = Instance::start(&["--nodes", "1"]);
+    wait_until("only /healthz fails", || {
+        probes(&driver.url) == [200, 200, 503]
+    });
+    let lines = call(&driver.url, "GET", "/readyz?verbose", "").body;
+    assert_eq!(lines, "[+]event_loop ok\n[+]store ok\nok\n");
+    let node = Node::start(&driver, "a", &[]);
+    let url = node.url();
+    wait_until("the node is ready", || probes(&url) == [200; 3]);
+    driver.kill();
+    wait_until("the node is only alive", || probes(&url) == [200, 503, 503]);
+    let response = call(&url, "GET", "/readyz?verbose", "");
+    assert!(response.status == 503 && response.body.contains("[-]leases failed: no connection"));
+    get(&url, "/readyz?exclude=leases&exclude=store");
 }

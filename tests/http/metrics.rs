@@ -92,6 +92,8 @@ fn dashboards_and_alerts_use_existing_metrics() {
         );
     }
     assert!(used.len() > 25, "{used:?}");
+    // Only a build with TLS has it: tests/cli/tls.rs checks its name.
+    assert!(used.remove("leasehold_certificate_expiry_timestamp_seconds"));
     let missing: Vec<_> = used.difference(&existing).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

@@ -160,7 +160,12 @@ fn errors_name_the_problem() {
             ("/page/none.js", 404, "no such file"),
         ],
     );
-    let response = call(&server.url, "POST", "/v1/snapshot", "");
+    let response = call(
+        &server.url,
+        "POST",
+        "/v1/operations",
+        r#"{"do":"crash-node"}"#,
+    );
     assert_eq!(response.status, 403, "{response:?}");
     assert!(response.body.contains("--allow-faults"));
 }

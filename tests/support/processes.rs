@@ -60,7 +60,7 @@ impl Instance {
         let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
         command.env_remove("ETCDCTL_USER");
         command.args(["driver", "--config"]).arg(scenario.path());
-        command.args(["--allow-faults", "--listen"]);
+        command.arg("--listen");
         command.arg(url.strip_prefix("http://").unwrap());
         if !more.contains(&"--store") {
             command.args(["--store", "memory"]);

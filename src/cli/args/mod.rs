@@ -1,5 +1,6 @@
 //! Flags that several commands share: settings, store, listening address, token and TLS, protocol versions.
 
+pub(crate) mod environment;
 pub(crate) mod given;
 pub(crate) mod settings;
 pub(crate) mod store;
@@ -13,10 +14,10 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tokio::net::TcpListener;
 
 use crate::cli::args::tls::TlsArgs;
-use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::cli::output::{CommandError, Context, warn};
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::http_client::ServerUrl;
 use crate::runtime::sockets::host_name;
 use crate::runtime::tls::{Tls, TlsFiles};
@@ -24,9 +25,6 @@ use crate::server::auth::Access;
 
 /// Default port of `leasehold run`.
 const DEFAULT_PORT: u16 = 7117;
-
-/// Characters. Shorter tokens can be guessed.
-const MIN_TOKEN_LENGTH: usize = 16;
 
 /// Parses a name into the value of `all` that has it. The help lists the names.
 pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
@@ -39,18 +37,30 @@ pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
     })
 }
 
+/// The token files of a server, one for each role.
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgs {
+    /// File with the tokens of nodes and drivers. They allow to read, and to join as a node. Each line is TOKEN, or TOKEN
+    /// NAME for the log. This process sends the first one. Changes of token and TLS files need no restart
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// File with tokens that only allow to read, for example /metrics
+    #[arg(long, hide_short_help = true, value_name = "FILE")]
+    reader_token_file: Option<PathBuf>,
+    /// File with tokens that also allow to change the cluster and to take backups. A node needs none
+    #[arg(long, hide_short_help = true, value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+}
+
 /// Listening address and permissions of `run` and `driver`.
 #[derive(Debug, Args)]
 pub(crate) struct AccessArgs {
     /// Address to serve HTTP on. Port 0 selects a free port [default: 127.0.0.1:7117]
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
     listen: Option<SocketAddr>,
-    /// File with the token that requests must send (`Authorization: Bearer TOKEN`). Required if
-    /// other machines can reach the address
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
-    /// Allow HTTP requests that change the cluster: create or drop tables, move leases, drain,
-    /// add or remove nodes, and with `run` inject faults
+    #[command(flatten)]
+    tokens: TokenArgs,
+    /// Allow simulated faults over HTTP. Only `run` has them
     #[arg(long)]
     allow_faults: bool,
     #[command(flatten)]
@@ -59,23 +69,34 @@ pub(crate) struct AccessArgs {
 
 impl AccessArgs {
     pub(crate) fn access(&self) -> Result<Access, CommandError> {
-        let access = access_for_address(self.address(), self.token_file.as_deref(), &self.tls)?;
+        let access = access_for_address(self.address(), &self.tokens, &self.tls)?;
         Ok(Access {
             allow_faults: self.allow_faults,
             ..access
         })
     }
 
-    /// Absolute path of the token file.
+    /// Absolute path of the token file with the highest role, for commands on this machine.
     pub(crate) fn token_file(&self) -> Option<PathBuf> {
-        let file = self.token_file.as_ref()?;
+        let TokenArgs {
+            admin_token_file,
+            token_file,
+            reader_token_file,
+        } = &self.tokens;
+        let file = [admin_token_file, token_file, reader_token_file]
+            .into_iter()
+            .flatten()
+            .next()?;
         Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
     }
 
     /// The flags that a node needs for this server, each after a space.
     pub(crate) fn node_flags(&self) -> String {
         let token = self
-            .token_file()
+            .tokens
+            .token_file
+            .as_ref()
+            .and_then(|file| std::path::absolute(file).ok())
             .map(|file| format!(" --token-file {}", file.display()));
         let tls = self
             .tls_files()
@@ -102,32 +123,45 @@ impl AccessArgs {
     }
 }
 
-/// Permissions for requests to an address. An address that other machines can reach requires a
-/// token, and causes a warning without TLS.
+/// Permissions for requests to an address. An address that other machines can reach requires
+/// tokens or client certificates, and causes a warning without TLS.
 pub(crate) fn access_for_address(
     listen: SocketAddr,
-    token_file: Option<&Path>,
+    tokens: &TokenArgs,
     tls: &TlsArgs,
 ) -> Result<Access, CommandError> {
-    let local = listen.ip().is_loopback();
-    if !local && token_file.is_none() {
+    let read = |file: &Option<PathBuf>| file.as_deref().map(read_token).transpose();
+    let access = Access {
+        token: read(&tokens.token_file)?,
+        reader_tokens: read(&tokens.reader_token_file)?,
+        admin_tokens: read(&tokens.admin_token_file)?,
+        tls: tls.load()?,
+        local_only: listen.ip().is_loopback(),
+        ..Access::default()
+    };
+    for (role, tokens) in access.tokens() {
+        let tokens = tokens.current();
+        let mut roles = tokens.iter().filter_map(|it| access.find_token(&it.secret));
+        if let Some((other, _)) = roles.find(|(other, _)| *other != role) {
+            return Err(CommandError::Usage(format!(
+                "{} and {} have the same token: give each role its own",
+                other.token_flag(),
+                role.token_flag()
+            )));
+        }
+    }
+    if !access.local_only && !access.has_credentials() {
         return Err(CommandError::Usage(format!(
             "other machines can reach {listen}: set a token that requests must send, with \
-             --token-file (`openssl rand -hex 32 > token` creates one)"
+             --token-file (`openssl rand -hex 32 > token` creates one), or use --client-cert-auth"
         )));
     }
-    let (token, tls) = (token_file.map(read_token).transpose()?, tls.load()?);
-    if !local && !tls.is_enabled() {
+    if !access.local_only && !access.tls.is_enabled() {
         warn(format!(
             "connections to {listen} are in plain text, with the token: --cert-file encrypts them"
         ));
     }
-    Ok(Access {
-        token,
-        tls,
-        local_only: local,
-        ..Access::default()
-    })
+    Ok(access)
 }
 
 /// Parses an address with a port. `localhost` means 127.0.0.1.
@@ -186,21 +220,10 @@ fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {
     CommandError::Failed(format!("can't listen on {requested}: {error}{hint}"))
 }
 
-/// Reads a token from a file, without surrounding white space.
-pub(crate) fn read_token(file: &Path) -> Result<String, CommandError> {
-    let name = file.display();
-    let text = read_text(file, MAX_SETTINGS_BYTES);
-    let text = text.map_err(|error| {
-        CommandError::Usage(format!("can't read the token file {name}: {error}"))
-    })?;
-    let token = text.trim();
-    if token.len() < MIN_TOKEN_LENGTH || !token.chars().all(|c| c.is_ascii_graphic()) {
-        return Err(CommandError::Usage(format!(
-            "{name} does not contain a token: expected at least {MIN_TOKEN_LENGTH} letters, digits or \
-             punctuation characters without spaces"
-        )));
-    }
-    Ok(token.to_owned())
+/// Reads a token file.
+pub(crate) fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
+    BearerTokens::load(file)
+        .map_err(|error| CommandError::Usage(format!("can't read the token file {error}")))
 }
 
 /// Exchange protocol versions and host name of this process. `driver`, `node` and `replay` have these flags.

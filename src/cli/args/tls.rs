@@ -6,6 +6,7 @@ use std::sync::Once;
 use clap::Args;
 
 use crate::cli::output::{CommandError, warn};
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::http_client::{ServerUrl, ServerUrlError};
 use crate::runtime::tls::{Tls, TlsError, TlsFiles};
 
@@ -64,7 +65,8 @@ impl TlsFileArgs {
 pub(crate) struct TlsArgs {
     #[command(flatten)]
     pub files: TlsFileArgs,
-    /// Require a certificate from each client, signed by a CA of --trusted-ca-file
+    /// Require a certificate from each client, signed by a CA of --trusted-ca-file. Its subject gives the role:
+    /// O=leasehold:reader, O=leasehold:node or O=leasehold:admin
     #[arg(long, hide_short_help = true, help_heading = HEADING)]
     client_cert_auth: bool,
 }
@@ -96,7 +98,7 @@ impl From<TlsError> for CommandError {
 /// network in plain text.
 pub(crate) fn server_url(
     text: &str,
-    token: Option<&str>,
+    token: Option<&BearerTokens>,
     tls: &Tls,
 ) -> Result<ServerUrl, CommandError> {
     static WARNING: Once = Once::new();

@@ -33,6 +33,7 @@ use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
 use crate::records::ReadError;
 use crate::records::cluster::read_catalog;
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
@@ -363,7 +364,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// HTTP client for one running instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    token: Option<String>,
+    token: Option<BearerTokens>,
     tls: Tls,
     server: ServerUrl,
     http: BlockingHttpClient,
@@ -392,8 +393,8 @@ impl Client {
         tls: &Tls,
     ) -> Result<Self, CommandError> {
         let token = token_file.map(read_token).transpose()?;
-        let server = server_url(url, token.as_deref(), tls)?;
-        let http = BlockingHttpClient::new(token.as_deref(), tls, RESPONSE_TIMEOUT);
+        let server = server_url(url, token.as_ref(), tls)?;
+        let http = BlockingHttpClient::new(token.as_ref(), tls, RESPONSE_TIMEOUT);
         Ok(Self {
             token,
             tls: tls.clone(),
@@ -414,7 +415,7 @@ impl Client {
 
     /// A client with the same token and certificates, for the nodes of the instance.
     pub(crate) fn async_client(&self) -> HttpClient {
-        HttpClient::new(self.token.as_deref(), &self.tls, RESPONSE_TIMEOUT)
+        HttpClient::new(self.token.as_ref(), &self.tls, RESPONSE_TIMEOUT)
     }
 
     /// Connects to the instance of an instance file. Fails if it does not answer; a response that

@@ -30,8 +30,8 @@ const MAX_IDLE_INTERVALS: u64 = 4;
 /// List, drain, resume, add or remove the nodes of a running cluster
 ///
 /// "share" is a node's number of leases over the average of the nodes that are up and not draining.
-/// The commands that change a node wait until the leases have moved, and need an instance that
-/// runs with --allow-faults. Ctrl-C ends the wait, not the change.
+/// The commands that change a node wait until the leases have moved, and need the role admin if the
+/// instance has tokens or client certificates. Ctrl-C ends the wait, not the change.
 #[derive(Debug, Args)]
 #[command(
     mut_args = |arg| arg.global(true),

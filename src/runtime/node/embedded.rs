@@ -15,6 +15,7 @@ use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::LeaseId;
 use crate::node::NodeConfig;
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::clock::{monotonic, uptime, wall_clock};
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use crate::runtime::node::events::{LeaseEventSender, LeaseEvents};
@@ -39,8 +40,8 @@ pub struct NodeOptions {
     pub name: String,
     /// The URL of each `leasehold driver` of the cluster, such as `http://10.0.0.1:7117`.
     pub drivers: Vec<String>,
-    /// The token that the drivers require, if they require one.
-    pub token: Option<String>,
+    /// A token with the role `node`, if the drivers require one.
+    pub token: Option<BearerTokens>,
     /// The certificates for `https` URLs.
     pub tls: Tls,
     pub(crate) host: String,
@@ -148,7 +149,7 @@ impl EmbeddedNode {
             host: options.host,
             versions: options.versions,
         };
-        let client = |timeout| HttpClient::new(options.token.as_deref(), &options.tls, timeout);
+        let client = |timeout| HttpClient::new(options.token.as_ref(), &options.tls, timeout);
         let (sender, events) = LeaseEventSender::new();
         let (name, address) = (options.name.as_str().into(), options.listen_address);
         let (node, handle) = NodeRuntime::new(

@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use crate::exchange::stats::{Peer, PeerState};
 use crate::model::ids::NodeName;
+use crate::runtime::bearer::BearerTokens;
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use crate::runtime::tls::Tls;
 use crate::runtime::view::View;
@@ -84,7 +85,7 @@ pub struct NodeDirectory {
 impl NodeDirectory {
     /// The nodes that are connected according to `view`, with the token that their servers may require. If this
     /// process has TLS, their servers must have it too.
-    pub fn new(view: Arc<View>, token: Option<&str>, tls: &Tls) -> Self {
+    pub fn new(view: Arc<View>, token: Option<&BearerTokens>, tls: &Tls) -> Self {
         let http = HttpClient::new(token, tls, RESPONSE_TIMEOUT);
         let tls = tls.clone();
         Self { view, http, tls }

@@ -28,10 +28,25 @@ pub enum TlsError {
     File(PathBuf, String),
 }
 
-/// The DNS names and the common name in a client's verified certificate. With client authentication each request
-/// carries them as an extension. The list may be empty.
+/// A client's verified certificate. With client authentication each request carries it as an extension.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ClientCertificate {
+    /// The DNS names and the common name. The list may be empty.
+    pub names: Vec<String>,
+    /// The organizations (`O`) of its subject.
+    pub organizations: Vec<String>,
+}
+
+/// When the certificates of a file are valid, seconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClientNames(pub Vec<String>);
+pub struct CertificateValidity {
+    /// The file.
+    pub file: PathBuf,
+    /// The begin.
+    pub from: u64,
+    /// The expiry.
+    pub until: u64,
+}
 
 /// A connection, with or without TLS. With TLS, written bytes may stay in a buffer until it is flushed.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

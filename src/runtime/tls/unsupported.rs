@@ -4,7 +4,9 @@ use std::io;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 
-use crate::runtime::tls::types::{ClientNames, Stream, TlsError, TlsFiles};
+use crate::runtime::tls::types::{
+    CertificateValidity, ClientCertificate, Stream, TlsError, TlsFiles,
+};
 
 /// Opens the connections of an HTTP client.
 pub type Connector = HttpConnector;
@@ -32,6 +34,19 @@ impl Tls {
         false
     }
 
+    /// Always false.
+    pub const fn verifies_clients(&self) -> bool {
+        false
+    }
+
+    pub(crate) const fn reloads(&self) -> u64 {
+        0
+    }
+
+    pub(crate) const fn validities(&self) -> Vec<CertificateValidity> {
+        Vec::new()
+    }
+
     /// Returns `tcp`.
     pub const fn connector(&self, tcp: HttpConnector) -> Connector {
         tcp
@@ -44,7 +59,7 @@ impl Tls {
     pub async fn accept(
         &self,
         stream: impl Stream,
-    ) -> io::Result<(Box<dyn Stream>, Option<ClientNames>)> {
+    ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
         Ok((Box::new(stream), None))
     }
 }

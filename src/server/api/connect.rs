@@ -11,10 +11,9 @@ use tracing::debug;
 
 use crate::runtime::commands::{Command, DriverCommand};
 use crate::runtime::sockets::{PROTOCOL, Socket};
-use crate::runtime::tls::ClientNames;
+use crate::runtime::tls::ClientCertificate;
 use crate::server::app::App;
-use crate::server::connections::PeerAddress;
-use crate::server::extract::{ApiError, NoParameters, Query};
+use crate::server::extract::{ApiError, NoParameters, PeerAddress, Query};
 
 const UPGRADE_HEADERS: [(HeaderName, &str); 2] = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
 
@@ -39,7 +38,7 @@ pub async fn connect(
     let names = request
         .extensions_mut()
         .remove()
-        .map(|ClientNames(names)| names);
+        .map(|ClientCertificate { names, .. }| names);
     let permit = app.node_permits.try_acquire_owned();
     let permit = permit.map_err(|_| ApiError::unavailable("too many nodes are connected"))?;
     tokio::spawn(async move {

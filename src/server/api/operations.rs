@@ -56,6 +56,14 @@ pub async fn run_operation(
     body.insert("at".to_owned(), "0s".into());
     let operation: Operation = serde_json::from_value(Value::Object(body))
         .map_err(|error| ApiError::bad_request(format!("invalid operation: {error}")))?;
+    // A driver refuses all faults, and gives its own reason.
+    if operation.action.is_fault() && !app.access.allow_faults && !app.access.allow_nodes {
+        let detail = format!(
+            "`{}` is a fault: start `leasehold run` with --allow-faults to inject it",
+            operation.action
+        );
+        return Err(ApiError::new(StatusCode::FORBIDDEN, detail));
+    }
     accept(&app, AdminRequest::Operation(Box::new(operation))).await
 }
 

@@ -20,6 +20,7 @@ use crate::server::api::{ExchangeStatus, Health, Lagged, Nodes, RenewalList, Tim
 use crate::server::app::App;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, Json, NoParameters, Query};
+use crate::server::probes::Probe;
 
 /// Default number of renewals.
 const DEFAULT_RENEWALS: usize = 100;
@@ -37,6 +38,19 @@ pub async fn health(State(app): State<App>) -> Health {
         groups: Some(status.groups),
         ..Health::new(status.error)
     }
+}
+
+/// `GET /livez`
+pub async fn live(State(app): State<App>, probe: Probe) -> Response {
+    probe.respond(&[("event_loop", app.view.stall())])
+}
+
+/// `GET /readyz`. It does not depend on nodes, which may reach a driver only when it is ready.
+pub async fn ready(State(app): State<App>, probe: Probe) -> Response {
+    probe.respond(&[
+        ("event_loop", app.view.stall()),
+        ("store", app.view.status().store_error),
+    ])
 }
 
 impl IntoResponse for Health {

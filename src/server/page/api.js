@@ -32,9 +32,19 @@ export async function request(path, options = {}) {
       const problem = await response.json().catch(() => null);
       throw new RequestError(problem?.detail ?? `${response.status} ${response.statusText}`);
     }
+    const role = response.headers.get('leasehold-role');
+    document.documentElement.dataset.access = role === 'admin' ? 'full' : 'read-only';
     return response;
   }
 }
+
+/** Forgets the token, so that the page asks for another one. */
+export function forgetToken() {
+  sessionStorage.removeItem(STORAGE_KEY);
+  location.reload();
+}
+
+export const hasToken = () => sessionStorage.getItem(STORAGE_KEY) !== null;
 
 /** @param {string} path @returns {Promise<any>} */
 export const getJson = async (path) => (await request(path)).json();

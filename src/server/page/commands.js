@@ -2,22 +2,40 @@
 // Requests that change the cluster, and the message with their result.
 
 import { sendJson } from './api.js';
+import { isDriver } from './cluster.js';
 import { element, setText } from './dom.js';
 
 let timer = 0;
 
 /**
- * Sends a change to the server and shows the result.
+ * Sends a change to the server and shows the result. Asks first if the cluster is real, or if something is deleted.
+ * @param {string} action what the change does, such as `Drain node1`
  * @param {string} method @param {string} path @param {object} [body]
  * @param {(response: any) => string} [describe]
+ * @returns {Promise<boolean>} whether the server has accepted the change
  */
-export async function sendCommand(method, path, body, describe = (response) => response.accepted) {
+export async function sendCommand(action, method, path, body, describe = (response) => response.accepted) {
+  if ((isDriver() || method === 'DELETE') && !(await confirmChange(action))) return false;
   try {
     showResult(`Done: ${describe(await sendJson(method, path, body))}`, false);
+    return true;
   } catch (error) {
     const reason = error instanceof TypeError ? 'the server does not respond' : error;
     showResult(`Failed: ${reason instanceof Error ? reason.message : reason}`, true);
+    return false;
   }
+}
+
+/** @param {string} action @returns {Promise<boolean>} */
+function confirmChange(action) {
+  const dialog = /** @type {HTMLDialogElement} */ (element('confirm'));
+  setText(element('confirm-title'), `${action}?`);
+  setText(element('confirm-host'), location.host);
+  element('confirm-no').onclick = () => dialog.close();
+  element('confirm-yes').onclick = () => dialog.close('yes');
+  dialog.returnValue = '';
+  dialog.showModal();
+  return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue === 'yes')));
 }
 
 /** @param {string} text @param {boolean} failed */

@@ -32,7 +32,7 @@ export function startNodes() {
   element('add-node').onsubmit = (event) => {
     event.preventDefault();
     const name = /** @type {HTMLInputElement} */ (element('node-name')).value.trim();
-    if (name) sendCommand('PUT', `v1/nodes/${encodeURIComponent(name)}`);
+    if (name) sendCommand(`Add the node ${name}`, 'PUT', `v1/nodes/${encodeURIComponent(name)}`);
   };
 }
 
@@ -44,7 +44,6 @@ function updateNodes() {
   const up = nodes.filter((node) => node.state === 'up').length;
   const roles = isDriver() ? '' : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
   setText(element('nodes-now'), `${up} of ${nodes.length} up${roles}`);
-  element('rows').classList.toggle('read-only', !status.faults_allowed);
   // Tiles show only the number if the names differ in nothing else.
   const isNumbered = new Set(nodes.map(({ name }) => name.replace(/\d+$/, '#'))).size === 1;
   const longest = Math.max(0, ...nodes.map(({ name }) => name.length));
@@ -100,10 +99,13 @@ function createRow() {
     actions.append(button);
   };
   const path = () => `v1/nodes/${encodeURIComponent(nodeOf(item))}`;
-  const operate = (/** @type {object} */ operation) => sendCommand('POST', 'v1/operations', operation);
-  addButton('drain', 'Drain', '', () => sendCommand('POST', `${path()}/${item.dataset.membership === 'member' ? 'drain' : 'resume'}`));
+  const operate = (/** @type {object} */ operation) => sendCommand('Inject a fault', 'POST', 'v1/operations', operation);
+  addButton('drain', 'Drain', '', () => {
+    const verb = item.dataset.membership === 'member' ? 'Drain' : 'Resume';
+    sendCommand(`${verb} ${nodeOf(item)}`, 'POST', `${path()}/${verb.toLowerCase()}`);
+  });
   addButton('remove', 'Remove', 'Move the replicas and leases to other nodes, and remove the node', () => {
-    if (confirm(`Remove ${nodeOf(item)} from the cluster?`)) sendCommand('DELETE', path());
+    sendCommand(`Remove ${nodeOf(item)} from the cluster`, 'DELETE', path());
   });
   addButton('kill simulated', 'Kill', '', () => operate({ do: item.dataset.state === 'down' ? 'start-node' : 'crash-node', node: nodeOf(item) }));
   for (const [text, title, field, operation] of FAULTS) {

@@ -40,7 +40,7 @@ export function startSelection() {
   element('release').onclick = releaseLease;
   element('drop').onclick = () => {
     const { kind, id } = locate(map.selected);
-    if (kind === 'table') sendCommand('DELETE', `v1/tables/${id}`);
+    if (kind === 'table') sendCommand(`Drop table ${id} with all its leases`, 'DELETE', `v1/tables/${id}`);
   };
   onChange(['tables'], () => {
     select(Math.min(map.selected, partitions.holders.length - 1));
@@ -131,7 +131,7 @@ async function showLease() {
 function releaseLease() {
   const { kind, id, number } = locate(map.selected);
   const { value } = /** @type {HTMLSelectElement} */ (element('candidate'));
-  sendCommand('POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
+  sendCommand(`Move the lease of ${kind}/${id}/${number} to ${value || 'any node'}`, 'POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
 }
 
 function updateCandidates() {

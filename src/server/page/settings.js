@@ -1,6 +1,7 @@
 // @ts-check
 // Settings of the store, and the creation of tables.
 
+import { forgetToken, hasToken } from './api.js';
 import { cluster } from './cluster.js';
 import { sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
@@ -10,13 +11,19 @@ import { onChange } from './redraw.js';
 const field = (/** @type {string} */ id) => /** @type {HTMLInputElement | HTMLSelectElement} */ (element(id));
 
 export function startSettings() {
-  field('format').onchange = () => sendCommand('PATCH', 'v1/store', { format: field('format').value });
-  field('layout').onchange = () => sendCommand('PATCH', 'v1/store', { layout: field('layout').value });
-  element('snapshot').onclick = () => sendCommand('POST', 'v1/snapshot');
+  for (const id of /** @type {const} */ (['format', 'layout'])) {
+    field(id).onchange = async () => {
+      const { value } = field(id);
+      const isDone = await sendCommand(`Store all further batches in the ${id} ${value}`, 'PATCH', 'v1/store', { [id]: value });
+      if (!isDone && cluster.status) field(id).value = cluster.status[id];
+    };
+  }
+  element('other-token').onclick = forgetToken;
+  element('snapshot').onclick = () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot');
   element('create').onsubmit = (event) => {
     event.preventDefault();
     const body = { count: Number(field('create-count').value) };
-    sendCommand('POST', 'v1/tables', body, ({ first, last }) =>
+    sendCommand(`Create ${plural(body.count, 'table')}`, 'POST', 'v1/tables', body, ({ first, last }) =>
       first === last ? `table ${first} created` : `tables ${first} to ${last} created`,
     );
   };
@@ -27,7 +34,8 @@ function update() {
   const { status } = cluster;
   if (!status) return;
   const { format, layout } = status;
-  document.documentElement.dataset.access = status.faults_allowed ? 'full' : 'read-only';
+  document.documentElement.dataset.faults = String(status.faults_allowed);
+  element('other-token').hidden = !hasToken();
   document.documentElement.dataset.command = status.command;
   for (const [id, value] of Object.entries({ format, layout })) {
     // Does not change a list that is in use.

@@ -148,4 +148,7 @@ async fn health_fails_when_the_event_loop_stands_still() {
     let health: Value = serde_json::from_slice(&body).unwrap();
     assert_eq!((status, &health["served"]), (503, &Value::Null), "{health}");
     assert!(health["error"].as_str().unwrap().contains("stood still"));
+    for path in ["/livez", "/readyz"] {
+        assert_eq!(send(&node, "GET", path, "").await.0, 503);
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use leasehold::BearerTokens;
 use leasehold::internals::exchange::compression::Locality;
 use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
 use leasehold::internals::exchange::stats::{Peer, PeerState, TrafficCounts};
@@ -61,7 +62,11 @@ impl Driver {
         let store = Arc::new(MemoryStore::new());
         let view = Arc::new(View::new(store, Status::default()));
         let (queue, commands) = commands::queue();
-        let directory = NodeDirectory::new(Arc::clone(&view), token, &Tls::default());
+        let directory = NodeDirectory::new(
+            Arc::clone(&view),
+            token.map(BearerTokens::fixed).as_ref(),
+            &Tls::default(),
+        );
         let poller = StatisticsPoller::new(directory, queue, config);
         Self {
             view,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use leasehold::BearerTokens;
 use leasehold::internals::exchange::config::BatchingConfig;
 use leasehold::internals::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use leasehold::internals::model::ids::{GroupId, Incarnation, NodeId};
@@ -42,7 +43,7 @@ impl TestNode {
         };
         let handle = NodeHandle::new(Node::new(uptime(), incarnation.clone(), config, 0));
         let access = Access {
-            token: token.map(str::to_owned),
+            token: token.map(BearerTokens::fixed),
             local_only: true,
             ..Access::default()
         };

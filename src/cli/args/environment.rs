@@ -1,0 +1,133 @@
+//! `LEASEHOLD_*`: addresses, names and credentials from the environment.
+//!
+//! clap treats a variable like a given flag. But one environment serves many commands, so a variable is ignored where it
+//! would conflict with the command line.
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+const PREFIX: &str = "LEASEHOLD_";
+
+/// Flags that select a cluster. A command without a server takes the first one that has a value.
+const SOURCES: &[&str] = &["url", "store", "data"];
+
+/// Flags that a command without a server needs only with `--url`.
+const CREDENTIALS: &[&str] = &["token-file", "cert-file", "key-file", "trusted-ca-file"];
+
+/// Flags that have a variable only in [`SERVERS`].
+const SERVER_FLAGS: &[&str] = &[
+    "listen",
+    "driver",
+    "name",
+    "host",
+    "advertise",
+    "service-health",
+    "cluster-id",
+    "reader-token-file",
+    "admin-token-file",
+    "client-cert-auth",
+    "log",
+    "log-format",
+];
+
+const SERVERS: &[&str] = &["run", "driver", "node"];
+
+/// Commands that also work without a cluster. A variable must not change what they compute.
+const WITHOUT_SOURCE: &[&str] = &[
+    "check",
+    "plan",
+    "compare",
+    "decode",
+    "inspect",
+    "store-bench",
+];
+
+/// Gives the flags of a command their variables. The help has their names, and never their values.
+pub(crate) fn add_variables(command: Command) -> Command {
+    let name = command.get_name();
+    let (is_server, has_source) = (SERVERS.contains(&name), !WITHOUT_SOURCE.contains(&name));
+    command.mut_args(|flag| {
+        let name = long(&flag);
+        let has_variable = CREDENTIALS.contains(&name)
+            || (has_source && SOURCES.contains(&name))
+            || (is_server && SERVER_FLAGS.contains(&name));
+        if !has_variable {
+            return flag;
+        }
+        let variable = format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"));
+        // A shortened `-h` has no room for them.
+        let flag = match flag
+            .get_long_help()
+            .map(|help| format!("{help} [env: {variable}]"))
+        {
+            Some(help) => flag.long_help(help).hide_env(true),
+            None => flag.hide_env_values(true),
+        };
+        flag.env(variable)
+    })
+}
+
+/// Removes the variables that are empty, or do not fit the arguments of this process.
+pub(crate) fn remove_unused(program: Command) -> Command {
+    if !std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with(PREFIX)) {
+        return program;
+    }
+    let keep = |command: Command, used: &[&str]| {
+        command.mut_args(|flag| match used.contains(&long(&flag)) {
+            true => flag,
+            false => flag.env(None),
+        })
+    };
+    let without = program
+        .clone()
+        .mut_subcommands(|command| keep(command, &[]));
+    let matches = without
+        .ignore_errors(true)
+        .try_get_matches()
+        .unwrap_or_default();
+    program.mut_subcommands(|command| match matches.subcommand() {
+        Some((name, matches)) if name == command.get_name() => {
+            let mut built = command.clone();
+            built.build();
+            keep(command, &used_variables(&built, matches))
+        }
+        _ => command,
+    })
+}
+
+/// The flags that take their value from the environment. `matches` has the command line alone.
+fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str> {
+    let (given, others): (Vec<_>, Vec<_>) = command.get_arguments().partition(|flag| {
+        matches.ids().any(|id| {
+            id == flag.get_id()
+                && matches.value_source(id.as_str()) == Some(ValueSource::CommandLine)
+        })
+    });
+    let excludes = |a: &Arg, b: &Arg| command.get_arg_conflicts_with(a).contains(&b);
+    let usable = others.into_iter().filter(|flag| {
+        flag.get_env()
+            .and_then(std::env::var_os)
+            .is_some_and(|value| !value.is_empty())
+            && !given
+                .iter()
+                .any(|it| excludes(it, flag) || excludes(flag, it))
+    });
+    let mut used: Vec<_> = usable.map(long).collect();
+    if !SERVERS.contains(&command.get_name()) {
+        // With sled, the data directory selects the cluster.
+        let is_etcd = std::env::var(format!("{PREFIX}STORE"))
+            .is_ok_and(|it| !matches!(&*it, "sled" | "memory"));
+        used.retain(|name| *name != "store" || is_etcd);
+        let given = given
+            .into_iter()
+            .map(long)
+            .find(|name| SOURCES.contains(name));
+        let source = given.or(SOURCES.iter().copied().find(|name| used.contains(name)));
+        used.retain(|name| source == Some(if SOURCES.contains(name) { name } else { "url" }));
+    }
+    used
+}
+
+fn long(flag: &Arg) -> &str {
+    flag.get_long().unwrap_or_default()
+}
