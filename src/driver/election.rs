@@ -163,6 +163,13 @@ impl Election {
         step: &mut Step<'_>,
     ) {
         let Some(finished) = step.store.on_reply(id, &reply, step.outputs) else {
+            // Ignite's driver writes only at ticks.
+            if matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_))
+                && !step.rules.sends_previous_batch
+            {
+                step.store
+                    .retry(id, step.now, step.timings.tick_ms, step.outputs);
+            }
             if let (Some((refused, time)), StoreReply::Committed(epoch)) = (self.refused, reply)
                 && refused == id
                 && self.acquire(epoch, time, step.now)

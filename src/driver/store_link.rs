@@ -3,6 +3,8 @@
 //! A request stays pending until the store replies, however long that takes: a reply after a
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
+//!
+//! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +40,8 @@ struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
     is_repeated: bool,
+    /// A failure before this time is repeated only at the next tick.
+    retry_at: u64,
 }
 
 impl PendingRequest {
@@ -67,6 +71,7 @@ impl StoreLink {
                 request,
                 timer,
                 is_repeated: false,
+                retry_at: 0,
             },
         );
     }
@@ -123,6 +128,19 @@ impl StoreLink {
             success_sent_at,
             request: self.finish(id)?,
         })
+    }
+
+    /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
+    pub fn retry(&mut self, id: RequestId, now: u64, tick_ms: u64, out: &mut Vec<Output>) {
+        let Some(pending) = self.pending.get_mut(&id).filter(|it| !it.is_periodic()) else {
+            return;
+        };
+        if now >= pending.retry_at {
+            (pending.retry_at, pending.is_repeated) = (now + tick_ms, true);
+            out.push(Output::Store(id, pending.request.clone()));
+        } else {
+            pending.timer.due_at = now;
+        }
     }
 
     /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.

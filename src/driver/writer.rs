@@ -27,7 +27,7 @@ pub(crate) struct BatchWriter {
     naive_bytes: u64,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
-    /// Number of successive failed writes.
+    /// Number of successive failed writes. Those within half a lease interval of the first count as one.
     failures: u32,
     /// No batch is written before this time.
     retry_at: u64,
@@ -127,10 +127,14 @@ impl BatchWriter {
         }
     }
 
-    /// Delays the next write by half a tick, doubled with each failure, at most an eighth of the lease interval.
+    /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles with each failure, up
+    /// to an eighth of the lease interval.
     pub fn on_failed(&mut self, plan: &RenewalPlan, now: u64, timings: &Timings) {
         self.snapshot_requested |= plan.cause.snapshot;
-        self.failures += 1;
+        let is_urgent = self
+            .unstored_since()
+            .is_some_and(|since| now < since + timings.due_within_ms());
+        self.failures = if is_urgent { 1 } else { self.failures + 1 };
         let pause = (timings.tick_ms / 2) << (self.failures - 1).min(4);
         self.retry_at = now + pause.min(timings.lease_interval_ms / 8);
     }

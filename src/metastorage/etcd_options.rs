@@ -21,6 +21,8 @@ pub struct EtcdOptions {
     pub key: Option<PathBuf>,
     /// The user, if etcd requires authentication.
     pub user: Option<User>,
+    /// The file of the user's password. It is read again for each login.
+    pub password_file: Option<PathBuf>,
     /// Time-out of a request, including all attempts.
     pub timeout: Duration,
     /// Members whose database file is larger, in bytes, are defragmented once less than half of the
@@ -38,6 +40,7 @@ impl EtcdOptions {
             cert: None,
             key: None,
             user: None,
+            password_file: None,
             timeout: Duration::from_secs(20),
             defragment_above: 128 << 20,
         }

@@ -77,6 +77,7 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
 #[test]
 fn reply_after_the_timeout_counts() {
     let (mut harness, id, request) = with_held_write(1);
+    harness.held_requests = Some(Vec::new());
     harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
     assert!(harness.offers.is_empty());
     harness.execute(id, request);
@@ -88,7 +89,6 @@ fn driver_recognizes_its_write_after_a_lost_acknowledgement() {
     let (mut harness, id, request) = with_held_write(1);
     harness.store.execute(request);
     harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
-    harness.advance(500);
     assert_eq!(harness.offers.len(), 1, "the stored lease is offered");
     assert!(!harness.events.contains(&DriverEvent::WriteConflict));
     let (holder, offer) = harness.offers[0].clone();
@@ -99,10 +99,22 @@ fn driver_recognizes_its_write_after_a_lost_acknowledgement() {
 }
 
 #[test]
-fn lost_write_is_repeated() {
+fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
     let (mut harness, id, _) = with_held_write(1);
-    harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
+    harness.held_requests = Some(Vec::new());
+    let take_copies = |harness: &mut Harness| {
+        let held = harness.held_requests.replace(Vec::new()).unwrap();
+        held.iter().filter(|(it, _)| *it == id).count()
+    };
+    // The back-off has grown to 2 s.
+    harness.advance(1500);
+    take_copies(&mut harness);
+    for copies in [1, 0, 0] {
+        harness.input(Input::Reply(id, StoreReply::Unknown("lost".into())));
+        assert_eq!(take_copies(&mut harness), copies);
+    }
     assert!(harness.offers.is_empty(), "no lease is stored");
+    harness.held_requests = None;
     harness.advance(500);
     assert_eq!(harness.leases().len(), 1);
 }

@@ -211,6 +211,12 @@ impl EtcdArgs {
             })?;
         }
         options.user = self.user()?;
+        // A password in --user overrides the file.
+        let is_in_use = |file: &PathBuf| {
+            file.is_file()
+                && first_line(file).ok().as_ref() == options.user.as_ref().map(|it| &it.password)
+        };
+        options.password_file = self.password_file.clone().filter(is_in_use);
         Ok(options)
     }
 

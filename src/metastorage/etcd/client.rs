@@ -11,7 +11,7 @@ use etcd_client::{
 };
 use tokio::time::timeout;
 
-use crate::metastorage::etcd::error::RequestError;
+use crate::metastorage::etcd::error::{LOST_WRITE, RequestError};
 use crate::metastorage::etcd::members::{Members, RetryPolicy};
 use crate::metastorage::etcd::namespace::{Namespace, to_signed, to_unsigned};
 use crate::metastorage::etcd::transaction::{MAX_TXN_OPS, build_txn, parse_reply};
@@ -42,6 +42,10 @@ pub struct EtcdClient {
     pub next_size_check: tokio::sync::Mutex<Option<Deadline>>,
     /// etcd's limit for requests in bytes, once it is known.
     request_limit: OnceLock<u64>,
+    /// Number of probes for lost writes that were sent.
+    sent_probes: AtomicU64,
+    /// The number of the last one with a reply. Locked while probes are sent, so that all pending writes share them.
+    answered_probe: tokio::sync::Mutex<u64>,
 }
 
 impl EtcdClient {
@@ -56,14 +60,16 @@ impl EtcdClient {
             defragment_above: options.defragment_above,
             next_size_check: tokio::sync::Mutex::default(),
             request_limit: OnceLock::new(),
+            sent_probes: AtomicU64::new(0),
+            answered_probe: tokio::sync::Mutex::default(),
         })
     }
 
     /// Checks that etcd replies, and finds out its limit for requests.
     pub async fn connect(&self) -> Result<(), StoreError> {
         self.revision().await?;
-        let member = self.members.get(self.members.current());
-        let probe = probe_request_limit(&member.endpoint);
+        let endpoint = self.members.get(self.members.current()).endpoint();
+        let probe = probe_request_limit(&endpoint);
         // Enough for a new connection and a reply. Some proxies never reply.
         if let Ok(Some(limit)) = timeout(self.members.hedge_delay() * 4, probe).await {
             let _ = self.request_limit.set(limit);
@@ -187,24 +193,30 @@ impl EtcdClient {
     /// another write, which changes nothing: if only that one gets a reply, the first one is lost.
     /// `upload_time` is the time that the first write needs to reach etcd.
     async fn detect_lost_write(&self, upload_time: Duration) -> Error {
-        loop {
-            sleep(self.members.hedge_delay() + upload_time).await;
-            let reply = self.members.call(RetryPolicy::Repeatable, |client| {
+        sleep(self.members.hedge_delay() + upload_time).await;
+        let sent_before = self.sent_probes.load(Ordering::Relaxed);
+        let mut answered = self.answered_probe.lock().await;
+        while *answered <= sent_before {
+            let reply = self.members.call(RetryPolicy::Probe, |client| {
+                let number = self.sent_probes.fetch_add(1, Ordering::Relaxed) + 1;
                 let key = self.namespace.with_prefix(b"");
                 // Never true, but a transaction that contains a write always goes through the raft
                 // log.
                 let never = Compare::version(key.clone(), CompareOp::Less, 0);
-                let txn = Txn::new().when([never]);
-                let txn = txn.and_then([TxnOp::delete(key, None)]);
-                async move { kv_client(&client).txn(txn).await }
+                let txn = Txn::new()
+                    .when([never])
+                    .and_then([TxnOp::delete(key, None)]);
+                async move { kv_client(&client).txn(txn).await.map(|_| number) }
             });
-            if reply.await.is_ok() {
-                // The replies can arrive in another order.
-                sleep(self.members.hedge_delay()).await;
-                let reason = "a write got no reply, but a later one did";
-                return Error::Internal(reason.to_owned());
+            match reply.await {
+                Ok(number) => *answered = number,
+                Err(_) => sleep(self.members.hedge_delay()).await,
             }
         }
+        drop(answered);
+        // The replies can arrive in another order.
+        sleep(self.members.hedge_delay() / 4).await;
+        Error::Internal(LOST_WRITE.to_owned())
     }
 
     /// Whether a transaction that etcd rejected may have been applied: one of its values was

@@ -7,6 +7,9 @@ use tonic::{Code, ConnectError, Status};
 
 use crate::metastorage::store::StoreError;
 
+/// The reason of an unknown outcome for which the member is not at fault.
+pub const LOST_WRITE: &str = "a write got no reply, but a later one did";
+
 /// Why a request to etcd failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RequestError {
@@ -81,6 +84,17 @@ impl RequestError {
             _ => Self::UnknownOutcome(with_root_cause(text, status)),
         }
     }
+}
+
+/// Whether etcd has refused a request because its token is missing or outdated. It has then changed nothing.
+pub fn needs_login(error: &Error) -> bool {
+    let reasons = [
+        "invalid auth token",
+        "user name is empty",
+        "revision of auth store is old",
+        "revision in header is old",
+    ];
+    matches!(error, Error::GRpcStatus(status) if reasons.iter().any(|it| status.message().contains(it)))
 }
 
 /// The reason, if the request failed before there was a connection.

@@ -117,8 +117,15 @@ impl EtcdClient {
         let describe = |error| self.read_error(error).to_string();
         let member = self.members.get(index);
         let status = async {
-            let mut client = member.client().await?;
-            let status = client.status().await?;
+            let client = member.client().await?;
+            // Unlike the status, a read makes sure that this member accepts the token.
+            let read = |client| async move {
+                kv_client(&client)
+                    .get(self.namespace.with_prefix(b""), None)
+                    .await
+            };
+            member.call(&client, read).await?;
+            let status = client.maintenance_client().status().await?;
             Ok::<_, RequestError>((client, status))
         };
         let status = timeout(self.members.timeout(), status).await;

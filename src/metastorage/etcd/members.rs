@@ -1,33 +1,29 @@
 //! [`Members`]: sends requests to a member of etcd that replies.
 
-use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_client::{Channel, Client, ConnectOptions, Error};
+use etcd_client::{Client, Error};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::Mutex;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tracing::debug;
 
-use crate::metastorage::etcd::error::{RequestError, with_root_cause};
+use crate::metastorage::etcd::error::{LOST_WRITE, RequestError};
+use crate::metastorage::etcd::login::Login;
+use crate::metastorage::etcd::member::{Member, read_files};
 use crate::metastorage::etcd::transport::sleep;
-use crate::metastorage::etcd_options::{EtcdOptions, User};
+use crate::metastorage::etcd_options::EtcdOptions;
 use crate::metastorage::notify::Deadline;
 use crate::metastorage::store::StoreError;
 use crate::model::timings::{SHORT_LEASE_MS, scaled};
-use crate::retry::Backoff;
 
-/// Time-out for a new connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval of pings on a silent connection. etcd closes connections that ping more often than
-/// every 5 s.
-const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// First and maximum delay before members that can't process requests are tried again.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The delay between attempts is the age of the request divided by this. An exponential back-off would add up to the
+/// length of an election to it, which is more than the leases have left.
+const AGE_PER_DELAY: u32 = 16;
 /// Minimum of [`Members::hedge_delay`].
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
 
@@ -36,6 +32,8 @@ const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
 pub enum RetryPolicy {
     /// A read, or a write that changes nothing when it is repeated.
     Repeatable,
+    /// A repeatable request that must find out soon when etcd works again. It is hedged at short intervals.
+    Probe,
     /// Any other write.
     NonRepeatable,
 }
@@ -59,20 +57,13 @@ impl Members {
     /// # Errors
     /// If a TLS file is invalid or there are no members.
     pub fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
-        let tls = options.is_tls().then(|| tls_config(options)).transpose()?;
-        let mut members = Vec::new();
-        for name in &options.address.members {
-            let endpoint = endpoint(name, options.timeout, tls.as_ref()).map_err(|error| {
-                let reason = with_root_cause(&error.to_string(), &error);
-                StoreError::Unavailable(format!("{name}: {reason}"))
-            })?;
-            members.push(Member {
-                name: name.clone(),
-                endpoint,
-                user: options.user.clone(),
-                client: Mutex::default(),
-            });
-        }
+        let (files, login) = (read_files(options)?, Login::new(options));
+        let members = options
+            .address
+            .members
+            .iter()
+            .map(|name| Member::new(name, options, files.clone(), &login));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
         if members.is_empty() {
             let reason = "the address of etcd has no members";
             return Err(StoreError::Unavailable(reason.to_owned()));
@@ -149,12 +140,12 @@ impl Members {
         let send = &send;
         self.attempt(policy, |member, is_repeated| async move {
             if !is_repeated {
-                return Ok(send(member.client().await?).await?);
+                return member.call(&member.client().await?, send).await;
             }
             // The shared connection is slow or dead. A new one replaces it only if it replies first:
             // otherwise all further requests would wait for handshakes.
             let client = member.connect().await?;
-            let reply = send(client.clone()).await.map_err(RequestError::from);
+            let reply = member.call(&client, send).await;
             if !matches!(
                 reply,
                 Err(RequestError::Unreachable(_) | RequestError::UnknownOutcome(_))
@@ -167,8 +158,8 @@ impl Members {
     }
 
     /// Calls `start` with one member after the other until a request succeeds or the time-out has
-    /// passed. The second argument is true if an earlier request to the same member is still
-    /// pending.
+    /// passed. The second argument is true if a new connection is due, because an earlier request
+    /// to the same member is still pending.
     ///
     /// Repeatable requests are hedged: without a reply after [`hedge_delay`](Self::hedge_delay),
     /// the request also goes to the next member, and the first reply counts. Other requests are
@@ -182,13 +173,13 @@ impl Members {
         T: Send,
         F: Future<Output = Result<T, RequestError>> + Send,
     {
-        let is_repeatable = policy == RetryPolicy::Repeatable;
+        let is_repeatable = policy != RetryPolicy::NonRepeatable;
         let count = self.count();
         let first = self.current();
         let mut timeout = pin!(sleep(self.timeout));
         let mut next_start = pin!(sleep(Duration::ZERO));
         let mut hedge_delay = self.hedge_delay();
-        let mut retries = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+        let age = Deadline::new(self.timeout);
         let mut pending = FuturesUnordered::new();
         let (mut started, mut failed, mut unreachable_in_a_row) = (0, 0, 0);
         let mut last_error = None;
@@ -206,6 +197,8 @@ impl Members {
                     debug!("request to etcd member {} failed: {error:?}", self.get(index).name);
                     match &error {
                         RequestError::Unreachable(_) => unreachable_in_a_row += 1,
+                        // The current member is the one that has replied to the later write.
+                        RequestError::UnknownOutcome(reason) if reason.ends_with(LOST_WRITE) => return Err(error),
                         RequestError::UnknownOutcome(_) if !is_repeatable => {
                             self.switch_from(index);
                             return Err(error);
@@ -223,22 +216,27 @@ impl Members {
                     last_error = Some(error);
                     // Wait only after all members have failed.
                     let delay = match failed % count {
-                        0 => retries.next_delay(),
+                        0 => (age.elapsed() / AGE_PER_DELAY).clamp(self.scaled(FIRST_RETRY_DELAY), MAX_RETRY_DELAY),
                         _ => Duration::ZERO,
                     };
                     next_start.set(sleep(delay));
                 }
                 () = &mut next_start, if is_repeatable || pending.is_empty() => {
                     let index = (first + started) % count;
-                    let request = start(self.get(index), started >= count && !pending.is_empty());
+                    let round = started / count;
+                    let is_repeated = round > 0 && (policy != RetryPolicy::Probe || round.is_power_of_two());
+                    let request = start(self.get(index), is_repeated && !pending.is_empty());
                     started += 1;
                     pending.push(async move {
                         let clock = Deadline::new(self.timeout);
                         let result = request.await;
                         (index, clock.elapsed(), result)
                     });
-                    next_start.set(sleep(hedge_delay));
-                    hedge_delay *= 2;
+                    next_start.set(sleep(match policy {
+                        RetryPolicy::Probe => (age.elapsed() / AGE_PER_DELAY).max(self.hedge_delay() / 4),
+                        _ => hedge_delay,
+                    }));
+                    hedge_delay = (hedge_delay * 2).min(self.timeout);
                 }
                 () = &mut timeout => break,
             }
@@ -254,90 +252,5 @@ impl Members {
             member.name,
             humantime::format_duration(self.timeout)
         )))
-    }
-}
-
-/// One member and the connection to it.
-pub struct Member {
-    /// Host and port.
-    pub name: String,
-    pub endpoint: Endpoint,
-    user: Option<User>,
-    /// Created when first used, because authentication needs a request.
-    client: Mutex<Option<Client>>,
-}
-
-impl Member {
-    /// The client that all requests share.
-    pub async fn client(&self) -> Result<Client, RequestError> {
-        let mut client = self.client.lock().await;
-        match &*client {
-            Some(client) => Ok(client.clone()),
-            None => Ok(client.insert(self.connect().await?).clone()),
-        }
-    }
-
-    /// Replaces the shared client. After `None` the next request opens a new connection. Pending requests keep
-    /// the old one.
-    fn set_client(&self, client: Option<Client>) {
-        // The lock is held for long only during authentication, which replaces the client too, or hangs.
-        if let Ok(mut shared) = self.client.try_lock() {
-            *shared = client;
-        }
-    }
-
-    /// A client with its own connection.
-    pub async fn connect(&self) -> Result<Client, RequestError> {
-        let channel = || Channel::Tonic(self.endpoint.connect_lazy());
-        let anonymous = ConnectOptions::new().with_require_leader(true);
-        if let Some(User { name, password }) = &self.user {
-            let options = (anonymous.clone())
-                .with_user(name, password)
-                .with_auto_token_refresh(true);
-            match Client::from_channel(channel(), Some(options)).await {
-                // Then the user is ignored, as etcdctl does.
-                Err(error) if error.to_string().contains("authentication is not enabled") => {}
-                result => return Ok(result?),
-            }
-        }
-        Ok(Client::from_channel(channel(), Some(anonymous)).await?)
-    }
-}
-
-fn endpoint(
-    name: &str,
-    timeout: Duration,
-    tls: Option<&ClientTlsConfig>,
-) -> Result<Endpoint, tonic::transport::Error> {
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    let endpoint = Endpoint::from_shared(format!("{scheme}://{name}"))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        // Long, because on a slow link the reply to a ping waits behind those to requests.
-        .keep_alive_timeout(timeout)
-        .keep_alive_while_idle(false);
-    match tls {
-        Some(tls) => endpoint.tls_config(tls.clone()),
-        None => Ok(endpoint),
-    }
-}
-
-fn tls_config(options: &EtcdOptions) -> Result<ClientTlsConfig, StoreError> {
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| {
-            StoreError::Unavailable(format!("can't read {}: {error}", path.display()))
-        })
-    };
-    let tls = match &options.cacert {
-        Some(path) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(path)?)),
-        None => ClientTlsConfig::new().with_native_roots(),
-    };
-    match (&options.cert, &options.key) {
-        (Some(cert), Some(key)) => Ok(tls.identity(Identity::from_pem(read(cert)?, read(key)?))),
-        (None, None) => Ok(tls),
-        _ => Err(StoreError::Unavailable(
-            "--cert and --key must be used together".to_owned(),
-        )),
     }
 }

@@ -3,7 +3,9 @@
 
 mod client;
 mod error;
+mod login;
 mod maintenance;
+mod member;
 mod members;
 mod namespace;
 mod read;

@@ -54,6 +54,26 @@ fn leases_expire_only_if_the_store_is_full_for_longer_than_a_lease() {
 }
 
 #[test]
+fn store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease() {
+    for fault in [
+        "do = 'crash-store'\ndown = '1900ms'",
+        "do = 'fill-store'\nfor = '1900ms'",
+    ] {
+        // Each phase of a renewal. A time-out or a standby would hide a late repetition.
+        for at in (30_000..32_500).step_by(250) {
+            for drivers in ["drivers = 1", "drivers = 2"] {
+                let cluster = CLUSTER.replace("drivers = 2", drivers);
+                let scenario = format!(
+                    "store-timeout = '20s'\n{cluster}[[operation]]\nat = '{at}ms'\n{fault}\n"
+                );
+                let (elected, _) = run_scenario(&scenario).elections_after(30.0);
+                assert!(elected.is_empty(), "{scenario}");
+            }
+        }
+    }
+}
+
+#[test]
 fn driver_adopts_the_batch_of_another_writer() {
     let run = run_with_operations(&["at = '5s'\nevery = '2500ms'\ndo = 'concurrent-write'"]);
     assert!(run.result.measures.conflicts > 3);

@@ -8,6 +8,7 @@ use leasehold::internals::metastorage::store::{Metastorage, StoreError};
 
 use super::put;
 use crate::support::etcd::{Etcd, certificate};
+use crate::support::{TIMEOUT, wait_until};
 
 fn user(name: &str, password: &str) -> Option<User> {
     let (name, password) = (name.to_owned(), password.to_owned());
@@ -109,4 +110,86 @@ fn tls_requires_ca_and_client_certificate() {
         (options.cacert, options.cert, options.key) = (cacert, cert, key);
         println!("{}", connection_error(&options));
     }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn requests_and_watches_share_one_login_with_the_present_password() {
+    let etcd = Etcd::start(&[]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let store = etcd.open_with(&EtcdOptions {
+        user: user("root", "old"),
+        password_file: Some(file.path().to_owned()),
+        ..etcd.options("ours")
+    });
+    let logins = || {
+        let response = ureq::get(format!("http://{}/metrics", etcd.endpoint(0))).call();
+        let metrics = response.unwrap().body_mut().read_to_string().unwrap();
+        let line = metrics
+            .lines()
+            .find(|it| it.contains("started_total{grpc_method=\"Authenticate\""));
+        line.unwrap()
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .parse::<u32>()
+            .unwrap()
+    };
+    // Each of these makes the token invalid.
+    for (password, before) in [
+        ("old", &[][..]),
+        ("new", &["--user root:old auth disable", "user delete root"]),
+    ] {
+        let add = format!("user add root:{password}");
+        for command in before
+            .iter()
+            .chain(&[&add, "user grant-role root root", "auth enable"])
+        {
+            etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
+        }
+        std::fs::write(&file, password).unwrap();
+        let before = logins();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| {
+                    let revision = put(&store, "a", b"").unwrap().revision;
+                    assert!(
+                        store
+                            .watch(b"", revision)
+                            .unwrap()
+                            .next(TIMEOUT)
+                            .unwrap()
+                            .is_some()
+                    );
+                });
+            }
+        });
+        assert_eq!(logins(), before + 1);
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn new_connections_use_the_present_tls_files() {
+    let mut etcd = Etcd::with_tls();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let trust = |name| std::fs::copy(certificate(name), &file).unwrap();
+    trust("ca.pem");
+    let store = etcd.open_with(&EtcdOptions {
+        cacert: Some(file.path().to_owned()),
+        cert: Some(certificate("member.pem")),
+        key: Some(certificate("member.key")),
+        ..etcd.options("tls")
+    });
+    trust("member.pem");
+    etcd.kill_member(0);
+    assert!(store.revision().is_err());
+    etcd.start_member(0);
+    wait_until("etcd is not trusted", || {
+        store
+            .revision()
+            .is_err_and(|it| it.to_string().contains("certificate"))
+    });
+    trust("ca.pem");
+    wait_until("etcd is trusted again", || store.revision().is_ok());
 }

@@ -22,6 +22,8 @@ pub(crate) struct StoreProcess {
     /// Number of crashes so far.
     incarnation: u64,
     is_down: bool,
+    /// When the last crash ends.
+    up_at: Micros,
     /// Time at which all accepted requests have been served.
     busy_until: Micros,
     durable_revision: Revision,
@@ -97,6 +99,15 @@ impl StoreProcess {
     /// A request arrives. The caller of the cluster executes it unless a fault prevents that.
     pub fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
         if self.is_down {
+            // As after an election in etcd: the client finds that a write is lost when a later one gets a reply.
+            if matches!(call.request, StoreRequest::Write(_)) {
+                let lost = Event::Replied {
+                    incarnation: self.incarnation,
+                    call: call.call_id(),
+                    reply: connection_lost(),
+                };
+                ctx.schedule(self.up_at, lost);
+            }
             return;
         }
         let is_batch = matches!(call.request, StoreRequest::Write(_));
@@ -255,7 +266,7 @@ impl StoreProcess {
     pub fn crash(&mut self, ctx: &mut Context, downtime: Micros) {
         if !self.is_down {
             self.incarnation += 1;
-            self.is_down = true;
+            (self.is_down, self.up_at) = (true, ctx.now + downtime);
             (self.busy_until, self.record_durable_at) = (0, 0);
             self.mailbox = Mailbox::default();
             let crashed = ClusterOutput::StoreCrashed(self.durable_revision);
