@@ -15,7 +15,7 @@ export function startSettings() {
     field(id).onchange = async () => {
       const { value } = field(id);
       const isDone = await sendCommand(`Store all further batches in the ${id} ${value}`, 'PATCH', 'v1/store', { [id]: value });
-      if (!isDone && cluster.status) field(id).value = cluster.status[id];
+      if (cluster.status) field(id).value = isDone ? value : cluster.status[id];
     };
   }
   element('other-token').onclick = forgetToken;
