@@ -3,6 +3,8 @@
 //! A login costs etcd a bcrypt hash, which can take longer than the delay after which a request is hedged. With a login
 //! for each connection, hedged requests would overload an etcd that has just started.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,11 +20,21 @@ use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
 use crate::metastorage::etcd::error::{RequestError, needs_login};
+use crate::metastorage::etcd::transport::sleep;
 use crate::metastorage::etcd_options::{EtcdOptions, User};
 use crate::metastorage::notify::Deadline;
 
 /// Time for which a refused password is not tried again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time without any reply after which the token may be the cause.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// Requests that are sent without the token, so that they work if it is invalid.
+const WITHOUT_TOKEN: [&str; 2] = [
+    "/etcdserverpb.Auth/Authenticate",
+    "/etcdserverpb.Cluster/MemberList",
+];
 
 /// The user and its token. All members accept the token that one of them has issued.
 pub struct Login {
@@ -32,6 +44,8 @@ pub struct Login {
     token: RwLock<Option<HeaderValue>>,
     /// Number of successful logins.
     count: AtomicU64,
+    /// Number of requests with a token that have succeeded.
+    successes: AtomicU64,
     /// The last refusal, and until when it counts. Locked during a login.
     refusal: Arc<Mutex<Option<(RequestError, Deadline)>>>,
 }
@@ -44,6 +58,7 @@ impl Login {
             timeout: options.timeout / 2,
             token: RwLock::default(),
             count: AtomicU64::new(0),
+            successes: AtomicU64::new(0),
             refusal: Arc::default(),
         })
     }
@@ -54,9 +69,8 @@ impl Login {
         let channel = endpoint
             .connect_lazy()
             .map_request(move |mut request: Request<Body>| {
-                // etcd refuses a login that has an invalid token.
                 if let Some(token) = &*login.token.read().unwrap_or_else(PoisonError::into_inner)
-                    && !request.uri().path().ends_with("/Authenticate")
+                    && !WITHOUT_TOKEN.contains(&request.uri().path())
                 {
                     request.headers_mut().insert("token", token.clone());
                 }
@@ -85,15 +99,39 @@ impl Login {
             let count = self.count.load(Ordering::Acquire);
             match count {
                 // Without a token, etcd would take the user from the client's certificate.
-                0 => drop(client.maintenance_client().status().await),
-                _ => match send(client.clone()).await {
-                    Err(error) if needs_login(&error) => {}
-                    result => return Ok(result?),
-                },
+                0 => drop(client.cluster_client().member_list().await),
+                _ => {
+                    let result = tokio::select! {
+                        result = send(client.clone()) => result,
+                        never = self.renew_after_silence(client, user, count) => match never {},
+                    };
+                    if !result.as_ref().is_err_and(needs_login) {
+                        self.successes
+                            .fetch_add(result.is_ok().into(), Ordering::Relaxed);
+                        return Ok(result?);
+                    }
+                }
             }
             self.renew(client.clone(), user.clone(), count).await?;
         }
         Ok(send(client.clone()).await?)
+    }
+
+    /// Gets a new token for later requests if only those without one get replies. A token has an index of etcd's log, and
+    /// requests wait until a member has reached that. After a restore from a snapshot they would wait for good.
+    async fn renew_after_silence(
+        self: &Arc<Self>,
+        client: &Client,
+        user: &User,
+        count: u64,
+    ) -> Infallible {
+        let before = self.successes.load(Ordering::Relaxed);
+        sleep(MAX_SILENCE).await;
+        let _ = client.cluster_client().member_list().await;
+        if self.successes.load(Ordering::Relaxed) == before {
+            let _ = self.renew(client.clone(), user.clone(), count).await;
+        }
+        pending().await
     }
 
     /// Logs in, unless there have been more than `count` logins meanwhile.

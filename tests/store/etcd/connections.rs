@@ -193,3 +193,32 @@ fn new_connections_use_the_present_tls_files() {
     trust("ca.pem");
     wait_until("etcd is trusted again", || store.revision().is_ok());
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn token_of_a_longer_log_is_replaced() {
+    let enable_users = |etcd: &Etcd, writes| {
+        let store = etcd.open("other");
+        for _ in 0..writes {
+            put(&store, "a", b"").unwrap();
+        }
+        for command in [
+            "user add root:word",
+            "user grant-role root root",
+            "auth enable",
+        ] {
+            etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
+        }
+    };
+    let mut etcd = Etcd::start(&[]);
+    enable_users(&etcd, 50);
+    let store = etcd.open_with(&EtcdOptions {
+        user: user("root", "word"),
+        ..etcd.options("ours")
+    });
+    etcd.kill_member(0);
+    std::fs::remove_dir_all(etcd.data(0)).unwrap();
+    etcd.start_member(0);
+    enable_users(&etcd, 0);
+    store.revision().unwrap();
+}
