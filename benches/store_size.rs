@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use leasehold::internals::metastorage::sled::{SledOptions, SledStore, disk_size};
 use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
 use leasehold::internals::model::workload::SplitMix64;
-use leasehold::internals::records::has_checksum;
+use leasehold::internals::records::is_batch_key;
 use leasehold::internals::sim::Simulation;
 use leasehold::internals::sim::scenario::Scenario;
 
@@ -82,7 +82,7 @@ fn print_renewal(name: &str, settings: &str, minutes: u32) {
             for change in event.changes {
                 let value = change.entry.map_or(0, |entry| entry.value.len());
                 logical += change.key.len() + value;
-                if has_checksum(&change.key) {
+                if is_batch_key(&change.key) {
                     (renewals, record) = (renewals + 1, record + value);
                 }
             }

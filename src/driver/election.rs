@@ -239,9 +239,12 @@ impl Election {
     }
 
     fn on_read(&mut self, stored: StoreContents, roster: &mut Roster, step: &mut Step<'_>) {
+        if let Some(damage) = &stored.damage {
+            step.emit(DriverEvent::Damaged(damage.clone()));
+        }
         match self.state {
             State::Reading(own, tenure, _) if own.epoch == stored.epoch => {
-                if let Some(missing) = stored.missing_key {
+                if let Some(missing) = stored.loss {
                     step.emit(DriverEvent::StateLost(missing));
                     return step.send(StoreRequest::DeleteRemains(own.epoch));
                 }

@@ -48,7 +48,7 @@ pub enum Input {
         /// The stored waits, if the watch has seen them.
         waits: Option<Waits>,
     },
-    /// The store's watch has delivered the deletion of keys of the leases.
+    /// The store's watch has delivered the deletion or the damage of keys of the leases.
     KeysDeleted,
     /// The nodes that are draining have changed. They keep only the leases that no other node can take.
     Draining(BTreeSet<NodeName>),
@@ -77,7 +77,7 @@ impl Input {
         };
         [observed]
             .into_iter()
-            .chain(event.has_deletions.then_some(Self::KeysDeleted))
+            .chain((event.has_deletions || event.damage.is_some()).then_some(Self::KeysDeleted))
     }
 }
 
@@ -142,6 +142,8 @@ pub enum DriverEvent {
     Resumed(NodeName),
     /// The store has lost writes that it had acknowledged. Contains the evidence.
     StateLost(String),
+    /// The stored epoch, heartbeat or waits are damaged. The active driver writes them again.
+    Damaged(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.
     RecordRestored,
     /// The store has lost commands, and has accepted others since. The lost ones are no longer in effect.

@@ -15,7 +15,7 @@ use crate::model::lease::LeaseId;
 use crate::model::row::Row;
 use crate::model::workload::SplitMix64;
 use crate::plan::trial::Trial;
-use crate::records::{HEARTBEAT_KEY, SizeRow};
+use crate::records::{HEARTBEAT_BYTES, SizeRow};
 use crate::sim::measure::RunMetrics;
 
 /// Milliseconds of a day.
@@ -118,10 +118,9 @@ impl StorageForecast {
         };
         let overhead = SizeRow::bookkeeping_of_renewal(leases) as f64;
         // A single driver stores heartbeats only with its batches.
-        let heartbeats = f64::from(trial.scenario.cluster.drivers > 1)
-            * (HEARTBEAT_KEY.len() + size_of::<u64>()) as f64
-            * DAY_MS
-            / trial.scenario.timings.heartbeat_ms as f64;
+        let heartbeats =
+            f64::from(trial.scenario.cluster.drivers > 1) * HEARTBEAT_BYTES as f64 * DAY_MS
+                / trial.scenario.timings.heartbeat_ms as f64;
         let (overhead, heartbeats) = match rules.stores_size_rows {
             true => (overhead, heartbeats),
             false => (0.0, 0.0),

@@ -10,6 +10,7 @@ use crate::metastorage::store::{Bytes, Entry, Range, Revision};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::NodeId;
 use crate::model::timings::{MAX_LEASE_INTERVAL_MS, Waits};
+use crate::records::checksum::{CHECKSUM_BYTES, checked, with_checksum};
 
 /// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -39,8 +40,11 @@ pub(super) const DELTA_KEY_BYTES: usize = DELTA_PREFIX.len() + 8;
 /// Length of a [`size_key`].
 pub(super) const SIZE_KEY_BYTES: usize = SIZE_PREFIX.len() + 16;
 
-/// Whether the value of a key contains a checksum: snapshots and deltas do.
-pub fn has_checksum(key: &[u8]) -> bool {
+/// Size of a heartbeat with its key.
+pub const HEARTBEAT_BYTES: usize = HEARTBEAT_KEY.len() + size_of::<u64>() + CHECKSUM_BYTES;
+
+/// Whether a key is that of the snapshot or of a delta.
+pub fn is_batch_key(key: &[u8]) -> bool {
     key == BATCH_KEY || key.starts_with(DELTA_PREFIX)
 }
 
@@ -102,7 +106,7 @@ pub fn size_range(since: Option<HybridTimestamp>) -> Range {
 
 /// Returns the value of a heartbeat or epoch.
 pub fn encode_time(time: HybridTimestamp) -> Bytes {
-    time.packed().to_be_bytes().into()
+    with_checksum(&time.packed().to_be_bytes()).into()
 }
 
 /// Decodes the value of a heartbeat or epoch.
@@ -110,15 +114,34 @@ pub fn encode_time(time: HybridTimestamp) -> Bytes {
 /// # Errors
 /// If the value is not a timestamp.
 pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
-    let invalid = |reason| {
-        let key = String::from_utf8_lossy(&entry.key);
-        let reason = format!("{reason} (the key `{key}` can be deleted without a loss)");
-        RecordError::invalid("heartbeat or epoch", entry.mod_revision, reason)
-    };
-    let bytes = <[u8; 8]>::try_from(&*entry.value)
-        .map_err(|_| invalid(format!("{} bytes instead of 8", entry.value.len())))?;
-    HybridTimestamp::from_packed(u64::from_be_bytes(bytes))
-        .map_err(|error| invalid(error.to_string()))
+    let packed = u64::from_be_bytes(checked_array("time", entry)?);
+    HybridTimestamp::from_packed(packed)
+        .map_err(|error| RecordError::invalid("time", entry.mod_revision, error))
+}
+
+/// Decodes the value of [`REACH_KEY`].
+pub(super) fn decode_reach(entry: &Entry) -> Result<u32, RecordError> {
+    checked_array("number of reached nodes", entry).map(u32::from_be_bytes)
+}
+
+fn checked_array<const N: usize>(
+    what: &'static str,
+    entry: &Entry,
+) -> Result<[u8; N], RecordError> {
+    let content = checked(what, entry)?.try_into();
+    content
+        .map_err(|_| RecordError::invalid(what, entry.mod_revision, format!("expected {N} bytes")))
+}
+
+/// The damage of a value below [`LEASE_PREFIX`], other than a snapshot or a delta.
+pub(super) fn find_damage(entry: &Entry) -> Option<RecordError> {
+    match &*entry.key {
+        EPOCH_KEY | HEARTBEAT_KEY => decode_time(entry).err(),
+        REACH_KEY => decode_reach(entry).err(),
+        DONE_KEY => decode_done(entry).err(),
+        WAITS_KEY => decode_waits(entry).err(),
+        _ => None,
+    }
 }
 
 /// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
@@ -127,7 +150,7 @@ pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
         let (high, low) = node.halves();
         [high, low, until.packed()]
     });
-    words.flat_map(u64::to_be_bytes).collect::<Vec<_>>().into()
+    with_checksum(&words.flat_map(u64::to_be_bytes).collect::<Vec<_>>()).into()
 }
 
 /// Decodes the value of [`DONE_KEY`].
@@ -136,11 +159,12 @@ pub fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
 /// If the value is no such list.
 pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
     let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
-    let size = entry.value.len();
+    let content = checked("Done", entry)?;
+    let size = content.len();
     if !size.is_multiple_of(24) {
         return Err(invalid(format!("{size} bytes are no multiple of 24")));
     }
-    let (words, _) = entry.value.as_chunks::<8>();
+    let (words, _) = content.as_chunks::<8>();
     let (nodes, _) = words.as_chunks::<3>();
     if !nodes.is_sorted() {
         return Err(invalid("the nodes are not in ascending order".to_owned()));
@@ -160,7 +184,7 @@ pub fn encode_waits(waits: Waits) -> Bytes {
         waits.max_skew_ms,
         waits.takeover_ms,
     ];
-    words.map(u64::to_be_bytes).as_flattened().into()
+    with_checksum(words.map(u64::to_be_bytes).as_flattened()).into()
 }
 
 /// Decodes the value of [`WAITS_KEY`].
@@ -168,7 +192,7 @@ pub fn encode_waits(waits: Waits) -> Bytes {
 /// # Errors
 /// If the value is not three times of at most the longest lease interval.
 pub fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
-    if let (&[a, b, c], []) = entry.value.as_chunks::<8>()
+    if let (&[a, b, c], []) = checked("waits", entry)?.as_chunks::<8>()
         && let [lease_interval_ms, max_skew_ms, takeover_ms] = [a, b, c].map(u64::from_be_bytes)
         && lease_interval_ms.max(max_skew_ms).max(takeover_ms) <= MAX_LEASE_INTERVAL_MS
     {
@@ -178,8 +202,7 @@ pub fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
             takeover_ms,
         });
     }
-    let reason =
-        "not three valid times (delete the key `lease/waits` when all leases have expired)";
+    let reason = "not three valid times";
     Err(RecordError::invalid("waits", entry.mod_revision, reason))
 }
 
@@ -201,6 +224,16 @@ pub enum RecordError {
         /// Its revision.
         revision: Revision,
         /// What is wrong, and where in the value.
+        reason: String,
+    },
+    /// A value is not damaged, but this release can't read it. It must not be replaced.
+    #[error("{what} of revision {revision}: {reason}")]
+    Unsupported {
+        /// Kind of the value.
+        what: &'static str,
+        /// Its revision.
+        revision: Revision,
+        /// What this release does not know.
         reason: String,
     },
     /// The cluster record can't be decoded.
@@ -228,9 +261,29 @@ pub enum RecordError {
 }
 
 impl RecordError {
-    /// Whether keys are missing, as after a deletion. The values that exist may all be valid.
-    pub const fn is_missing_key(&self) -> bool {
-        matches!(self, Self::MissingDelta { .. } | Self::MissingSnapshot)
+    /// Whether values are missing or damaged. A driver replaces them.
+    pub const fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::MissingDelta { .. } | Self::MissingSnapshot | Self::Invalid { .. }
+        )
+    }
+
+    /// Turns the error of a lost value into `None`.
+    pub(crate) fn skip_lost<T>(decoded: Result<T, Self>) -> Option<Result<T, Self>> {
+        Some(decoded).filter(|it| !it.as_ref().is_err_and(Self::is_loss))
+    }
+
+    pub(crate) fn unsupported(
+        what: &'static str,
+        revision: Revision,
+        reason: impl ToString,
+    ) -> Self {
+        Self::Unsupported {
+            what,
+            revision,
+            reason: reason.to_string(),
+        }
     }
 
     pub(crate) fn invalid(what: &'static str, revision: Revision, reason: impl ToString) -> Self {
@@ -264,7 +317,7 @@ mod tests {
         };
         let mut value = encode_done(&done).to_vec();
         assert_eq!(decode(value.clone()), Ok(done));
-        value.rotate_left(24);
-        assert!(decode(value).is_err());
+        value[..48].rotate_left(24);
+        assert!(decode(with_checksum(&value[..48])).is_err());
     }
 }

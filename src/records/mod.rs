@@ -20,6 +20,8 @@
 //! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
 //! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
+//! Each value has a [`checksum`]. A driver treats a damaged value like a missing one.
+//!
 //! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
@@ -28,6 +30,7 @@
 //! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
+pub mod checksum;
 pub mod cluster;
 mod commit;
 mod history;
@@ -43,13 +46,15 @@ pub mod watch;
 mod write;
 
 pub use crate::records::keys::{
-    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, LEASE_PREFIX, RecordError,
-    decode_done, decode_time, delta_key, encode_time, has_checksum, size_key,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, LEASE_PREFIX,
+    RecordError, decode_done, decode_time, delta_key, encode_time, is_batch_key, size_key,
 };
 #[cfg(feature = "internals")]
 pub use crate::records::keys::{SIZE_BUCKET_PREFIX, SIZE_PREFIX, size_range};
 #[cfg(feature = "internals")]
 pub use crate::records::read::decode_batch;
-pub use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read, read_last_record};
+pub use crate::records::read::{
+    MAX_READ_ATTEMPTS, ReadError, StoredState, read, read_last_record, read_time,
+};
 pub use crate::records::sizes::SizeRow;
 pub use crate::records::write::{encode, execute_request};

@@ -3,6 +3,7 @@
 //! A value is the length of a JSON document, the [`OutageRecord`] as that document, the length of the partitions' bitmaps,
 //! and these bitmaps as an LZ4 block. A bitmap has one bit for each of up to 256 consecutive packed group ids. Before it
 //! are the difference of its first id from that of the previous bitmap, and its length. All numbers are varints.
+//! A checksum follows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::model::group_map::GroupSet;
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
+use crate::records::checksum::{checked, with_checksum};
 use crate::records::keys::RecordError;
 use crate::records::read::ReadError;
 
@@ -67,13 +69,14 @@ fn encode(record: &OutageRecord) -> Bytes {
     value.extend(json);
     put(&mut value, bitmaps.len() as i64);
     value.extend(lz4_flex::block::compress(&bitmaps));
-    value.into()
+    with_checksum(&value).into()
 }
 
 /// Decodes a value. Without `with_groups`, the record has no groups, which is much faster.
 fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError> {
+    let content = checked("outage", entry)?;
     let decode = || {
-        let mut reader = Reader::new(&entry.value);
+        let mut reader = Reader::new(content);
         let length = reader.count("document length", 0..=i64::MAX, 1)?;
         let offset = reader.offset();
         let mut record: OutageRecord = serde_json::from_slice(reader.take(length, "document")?)
@@ -111,8 +114,7 @@ fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
 }
 
 fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
-    let numbers: Vec<_> = entry
-        .value
+    let numbers: Vec<_> = checked("last outage", entry)?
         .as_chunks()
         .0
         .iter()
@@ -147,7 +149,7 @@ fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> 
     let numbers = [progress.number, progress.end_ms, progress.time_ms];
     let mut operations = vec![Op::Put(
         LAST_KEY.into(),
-        numbers.map(u64::to_be_bytes).concat().into(),
+        with_checksum(&numbers.map(u64::to_be_bytes).concat()).into(),
     )];
     for record in records {
         let [open, ended] = [OPEN_PREFIX, ENDED_PREFIX].map(|it| key(it, record.outage.number));
@@ -237,15 +239,38 @@ pub(super) fn read_operations() -> [Op; 2] {
 }
 
 /// Decodes what a driver needs of the outages. It skips damaged values: these must not keep it from renewing leases.
-pub(super) fn decode_stored(entries: &[Option<Entry>]) -> StoredOutages {
+pub(super) fn decode_stored(
+    store: &dyn Metastorage,
+    entries: &[Option<Entry>],
+) -> Result<StoredOutages, StoreError> {
     let mut stored = StoredOutages::default();
     for entry in entries.iter().flatten() {
         match *entry.key == *LAST_KEY {
-            true => stored.progress = decode_progress(entry).unwrap_or_default(),
+            true => {
+                stored.progress = decode_progress(entry).or_else(|_| rebuild_progress(store))?
+            }
             false => stored.open.extend(decode(entry, true)),
         }
     }
-    stored
+    Ok(stored)
+}
+
+/// The progress according to the last ended outages. An outage with a number that is in use would not be stored.
+fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreError> {
+    let mut range = Range::prefix(ENDED_PREFIX);
+    (range.reverse, range.limit) = (true, Some(PAGE_SIZE));
+    let last = store
+        .range(&range)?
+        .iter()
+        .find_map(|it| decode(it, false).ok());
+    let (number, end_ms) = last.map_or((0, 0), |it| {
+        (it.outage.number, it.outage.to_ms.unwrap_or(0))
+    });
+    Ok(OutageProgress {
+        number,
+        end_ms,
+        time_ms: end_ms,
+    })
 }
 
 /// Reads the open outages, and the highest number. May block.
@@ -257,7 +282,7 @@ pub fn read_stored(store: &dyn Metastorage) -> Result<StoredOutages, StoreError>
         success: read_operations().into(),
         ..Transaction::default()
     })?;
-    Ok(decode_stored(&outcome.reads))
+    decode_stored(store, &outcome.reads)
 }
 
 /// Selects outages. The default selects all.
@@ -294,7 +319,7 @@ impl OutageFilter {
 pub struct OutageList {
     /// The outages, ascending by their begin.
     pub outages: Vec<Outage>,
-    /// Number of older outages that were deleted. At most 10,000 outages or 16 MiB are kept.
+    /// Number of older outages that were deleted or are damaged. At most 10,000 outages or 16 MiB are kept.
     pub deleted: u64,
     /// Why the store can't be read. The list then has only the open outages that the instance knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -304,7 +329,7 @@ pub struct OutageList {
 /// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones. May block.
 ///
 /// # Errors
-/// If the store can't be read or a value is not valid.
+/// If the store can't be read. Damaged outages are left out.
 pub fn list(
     store: &dyn Metastorage,
     filter: &OutageFilter,
@@ -318,11 +343,11 @@ pub fn list(
     };
     let with_groups = filter.group.is_some();
     for entry in store.range(&Range::prefix(OPEN_PREFIX))? {
-        add(&decode(&entry, with_groups)?);
+        decode(&entry, with_groups).iter().for_each(&mut add);
     }
     unstored.iter().for_each(|record| add(record));
     scan_ended::<ReadError>(store, |entry| {
-        add(&decode(entry, with_groups)?);
+        decode(entry, with_groups).iter().for_each(&mut add);
         Ok(())
     })?;
     let last = found.keys().next_back().copied().unwrap_or(0);
@@ -339,7 +364,7 @@ pub fn list(
 /// Reads one outage. `unstored` is as for [`list`]. May block.
 ///
 /// # Errors
-/// As [`list`].
+/// If the store can't be read, or the outage is damaged.
 pub fn get(
     store: &dyn Metastorage,
     number: u64,
@@ -411,7 +436,7 @@ mod tests {
             for (index, byte) in damage {
                 *index.get_mut(&mut value) = byte;
             }
-            let _ = check(&entry(value.into()));
+            let _ = check(&entry(with_checksum(&value[..value.len() - 4]).into()));
         }
     }
 

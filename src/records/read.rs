@@ -2,15 +2,19 @@
 
 use thiserror::Error;
 
-use crate::codec::delta::DeltaLog;
-use crate::codec::record::decode_record;
+use crate::codec::delta::{DeltaError, DeltaFrame, DeltaLog};
+use crate::codec::record::{RecordFormatError, decode_record};
 use crate::codec::{Decoded, Format};
 use crate::metastorage::store::{Entry, Metastorage, Op, Range, Revision, StoreError, Transaction};
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
+use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::Lease;
-use crate::records::keys::{BATCH_KEY, DELTA_PREFIX, RecordError, delta_key};
+use crate::records::keys::{
+    BATCH_KEY, DELTA_PREFIX, HEARTBEAT_KEY, RecordError, SIZE_PREFIX, decode_time, delta_key,
+    timestamp_in_key,
+};
 
 /// How often unreadable leases are read before they count as damaged in the store. The first
 /// results may have been damaged in transit.
@@ -90,7 +94,14 @@ impl StoredState {
         }
         let (delta_log, changes) = (before.as_ref().unwrap_or(&self.delta_log))
             .apply(&delta.value)
-            .map_err(|error| RecordError::invalid("delta", revision, error))?;
+            .map_err(|error| match error {
+                DeltaError::UnknownVersion(_)
+                    if !has_damaged_version(delta, |it| DeltaFrame::read(it).is_ok()) =>
+                {
+                    RecordError::unsupported("delta", revision, error)
+                }
+                _ => RecordError::invalid("delta", revision, error),
+            })?;
         // The changes would be those since an earlier state than this one.
         if before.is_some() && !delta_log.ends_with_renewal() {
             return Err(missing_delta);
@@ -107,9 +118,49 @@ impl StoredState {
 /// # Errors
 /// If the value is not valid.
 pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
-    let record = decode_record(&snapshot.value)
-        .map_err(|error| RecordError::invalid("batch", snapshot.mod_revision, error))?;
-    (record.decode()).map_err(|error| RecordError::invalid("batch", snapshot.mod_revision, error))
+    let revision = snapshot.mod_revision;
+    let record = decode_record(&snapshot.value).map_err(|error| match error {
+        RecordFormatError::UnknownVersion(_) | RecordFormatError::UnknownFormat(_)
+            if !has_damaged_version(snapshot, |it| decode_record(it).is_ok()) =>
+        {
+            RecordError::unsupported("batch", revision, error)
+        }
+        _ => RecordError::invalid("batch", revision, error),
+    })?;
+    (record.decode()).map_err(|error| RecordError::unsupported("batch", revision, error))
+}
+
+/// Whether the unknown version in byte 4 of a snapshot or a delta is damage: the checksum is that of a known version.
+fn has_damaged_version(entry: &Entry, is_valid: fn(&[u8]) -> bool) -> bool {
+    let mut value = entry.value.to_vec();
+    (0..=u8::MAX).any(|version| {
+        if let Some(byte) = value.get_mut(4) {
+            *byte = version;
+        }
+        is_valid(&value)
+    })
+}
+
+/// Reads the time of the last heartbeat, now or at a revision. If that is lost, returns the time of the last batch. May block.
+///
+/// # Errors
+/// If the store can't be read.
+pub fn read_time(
+    store: &dyn Metastorage,
+    at: Option<Revision>,
+) -> Result<Option<HybridTimestamp>, StoreError> {
+    if let Some(Ok(time)) = store.get(HEARTBEAT_KEY, at)?.as_ref().map(decode_time) {
+        return Ok(Some(time));
+    }
+    let last_row = store
+        .range(&Range {
+            at,
+            limit: Some(1),
+            reverse: true,
+            ..Range::prefix(SIZE_PREFIX)
+        })?
+        .pop();
+    Ok(last_row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
 }
 
 /// Reads the leases, now or at a revision. Returns `None` if no batch is stored. May block.

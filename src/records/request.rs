@@ -47,7 +47,7 @@ pub enum StoreRequest {
     Write(Box<BatchWrite>),
     /// A write that changes nothing. A standby measures with it how fast the store answers.
     Probe,
-    /// Delete the snapshot and the deltas, if some of them are missing. The epoch must be unchanged.
+    /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must be unchanged.
     DeleteRemains(Epoch),
     /// Store an outage that has begun, changed or ended.
     WriteOutage {
@@ -79,7 +79,7 @@ pub enum StoreRequest {
 pub struct Epoch {
     /// Revision of the write; 0 if the key does not exist.
     pub revision: Revision,
-    /// Time of the takeover, which is the value of the key.
+    /// Time of the takeover, which is the value of the key. `None` if that is damaged.
     pub time: Option<HybridTimestamp>,
 }
 
@@ -217,7 +217,7 @@ pub enum StoreReply {
     Unknown(String),
     /// Nothing was changed, for a reason that may pass: the store is full or can't be reached.
     Unavailable(String),
-    /// Nothing was changed, because the stored leases are damaged.
+    /// Nothing was changed, because the stored leases are of another release, or the store can't deliver them intact.
     Unreadable(String),
     /// Nothing was changed, because the format can't represent the batch or the batch is too large.
     Unencodable(String),
@@ -228,8 +228,10 @@ pub enum StoreReply {
 pub struct StoreContents {
     /// The epoch.
     pub epoch: Epoch,
-    /// Which key of the leases is missing, if one is. The other fields are then those of a store without leases.
-    pub missing_key: Option<String>,
+    /// Which key of the leases is missing or damaged, if one is. The other fields are then those of a store without leases.
+    pub loss: Option<String>,
+    /// Which other value is damaged, if one is. It counts as missing.
+    pub damage: Option<String>,
     /// The waits of the last active driver.
     pub waits: Option<Waits>,
     /// The outages. Only the reply to [`StoreRequest::Read`] has them.

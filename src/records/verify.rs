@@ -14,8 +14,9 @@ use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError,
 use crate::model::batch::LeaseBatch;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
-    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, RecordError, SIZE_BUCKET_PREFIX,
-    SIZE_PREFIX, WAITS_KEY, decode_done, decode_time, decode_waits, has_checksum,
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
+    SIZE_BUCKET_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, decode_time, decode_waits,
+    find_damage, is_batch_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
@@ -126,6 +127,7 @@ impl Verifier<'_> {
         for key in [
             EPOCH_KEY,
             HEARTBEAT_KEY,
+            REACH_KEY,
             DONE_KEY,
             WAITS_KEY,
             BATCH_KEY,
@@ -150,7 +152,7 @@ impl Verifier<'_> {
                 }
                 Err(StoreError::Damaged(what)) => {
                     self.add_damage(damaged, Some(key), what);
-                    if has_checksum(key) {
+                    if is_batch_key(key) {
                         self.state = None;
                     }
                 }
@@ -220,7 +222,7 @@ impl Verifier<'_> {
                 continue;
             }
             let checked = self.check_value(entry);
-            if has_checksum(&entry.key) {
+            if is_batch_key(&entry.key) {
                 batch = Some((entry, checked));
             }
         }
@@ -239,27 +241,18 @@ impl Verifier<'_> {
     fn check_value(&mut self, entry: &Entry) -> Option<CheckedBatch> {
         let key = &*entry.key;
         let revision = Some(entry.mod_revision);
-        if !has_checksum(key) {
+        if !is_batch_key(key) {
             if key.starts_with(OUTAGE_PREFIX)
                 && let Err(error) = outages::check(entry)
             {
                 self.add_finding(revision, Some(key), error.to_string());
             }
-            if key == WAITS_KEY
-                && let Err(error) = decode_waits(entry)
-            {
+            if let Some(error) = find_damage(entry) {
                 self.add_finding(revision, Some(key), error.to_string());
             }
             if key == DONE_KEY {
-                match decode_done(entry) {
-                    Ok(done_until) => self.history_checker.record_done(done_until),
-                    Err(error) => self.add_finding(revision, Some(key), error.to_string()),
-                }
-            }
-            if (key == HEARTBEAT_KEY || key == EPOCH_KEY)
-                && let Err(error) = decode_time(entry)
-            {
-                self.add_finding(revision, Some(key), error.to_string());
+                self.history_checker
+                    .record_done(decode_done(entry).unwrap_or_default());
             }
             return None;
         }

@@ -12,7 +12,7 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::timings::Waits;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, WAITS_KEY,
-    decode_time, decode_waits,
+    decode_reach, decode_time, decode_waits, find_damage,
 };
 use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 
@@ -31,6 +31,8 @@ pub struct LeaseEvent {
     pub waits: Option<Waits>,
     /// Whether keys were deleted, other than the deltas that a snapshot replaces.
     pub has_deletions: bool,
+    /// The damage of a stored value.
+    pub damage: Option<RecordError>,
     /// A new batch.
     pub update: Option<Arc<LeaseUpdate>>,
     /// Whether the batch was stored as a snapshot.
@@ -61,7 +63,7 @@ impl WatchDecoder {
     /// Decodes the next event. If it can't be applied, reads the leases again. May block.
     ///
     /// # Errors
-    /// If the leases have to be read again and can't be, or a heartbeat is not valid.
+    /// If the leases have to be read again and can't be.
     pub fn decode(
         &mut self,
         store: &dyn Metastorage,
@@ -73,17 +75,20 @@ impl WatchDecoder {
         };
         let (epoch, snapshot) = (changed(EPOCH_KEY), changed(BATCH_KEY));
         let heartbeat = changed(HEARTBEAT_KEY).or(epoch);
-        if let Some(waits) = changed(WAITS_KEY) {
-            self.waits = Some(decode_waits(waits)?);
+        if let Some(Ok(waits)) = changed(WAITS_KEY).map(decode_waits) {
+            self.waits = Some(waits);
         }
         let mut decoded = LeaseEvent {
             revision: event.revision,
             waits: self.waits,
             is_new_epoch: epoch.is_some(),
-            heartbeat: heartbeat.map(decode_time).transpose()?,
+            heartbeat: heartbeat.and_then(|it| decode_time(it).ok()),
+            damage: event
+                .changes
+                .iter()
+                .find_map(|it| find_damage(it.entry.as_ref()?)),
             is_snapshot: snapshot.is_some(),
-            reached_nodes: changed(REACH_KEY)
-                .and_then(|entry| Some(u32::from_be_bytes((*entry.value).try_into().ok()?))),
+            reached_nodes: changed(REACH_KEY).and_then(|entry| decode_reach(entry).ok()),
             has_deletions: snapshot.is_none()
                 && event.changes.iter().any(|change| change.entry.is_none()),
             ..LeaseEvent::default()
@@ -120,11 +125,11 @@ impl WatchDecoder {
     pub fn catch_up(&mut self, store: &dyn Metastorage) -> Result<LeaseEvent, ReadError> {
         let heartbeat = store.get(HEARTBEAT_KEY, None)?;
         let waits = store.get(WAITS_KEY, None)?;
-        self.waits = waits.as_ref().map(decode_waits).transpose()?;
+        self.waits = waits.and_then(|it| decode_waits(&it).ok());
         let mut decoded = LeaseEvent {
             revision: self.state.revision,
             waits: self.waits,
-            heartbeat: heartbeat.as_ref().map(decode_time).transpose()?,
+            heartbeat: heartbeat.and_then(|it| decode_time(&it).ok()),
             ..LeaseEvent::default()
         };
         self.read_again(store, &mut decoded)?;
@@ -132,7 +137,7 @@ impl WatchDecoder {
         Ok(decoded)
     }
 
-    /// Puts the stored leases into an event. If keys are missing, the event has no leases: a driver replaces them.
+    /// Puts the stored leases into an event. If keys are missing or damaged, the event has no leases: a driver replaces them.
     fn read_again(
         &mut self,
         store: &dyn Metastorage,
@@ -143,8 +148,11 @@ impl WatchDecoder {
                 let (state, changes) = self.compare(state);
                 self.advance(event, state, changes);
             }
-            Err(ReadError::Record(error)) if !error.is_missing_key() => return Err(error.into()),
+            Err(ReadError::Record(error)) if !error.is_loss() => return Err(error.into()),
             Err(ReadError::Store(error)) => return Err(error.into()),
+            Err(ReadError::Record(error @ RecordError::Invalid { .. })) => {
+                (event.damage, self.state.revision) = (Some(error), 0)
+            }
             // After a restore, the next batch can have a lower revision than the last one.
             _ => self.state.revision = 0,
         }

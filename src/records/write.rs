@@ -9,15 +9,16 @@ use crate::metastorage::store::{
 };
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::records::checksum::with_checksum;
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
     SIZE_PREFIX, WAITS_KEY, decode_time, decode_waits, delta_key, encode_done, encode_time,
-    encode_waits, size_key, timestamp_in_key,
+    encode_waits, find_damage, size_key, timestamp_in_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
-use crate::records::read::{ReadError, StoredState, read_entries};
+use crate::records::read::{ReadError, StoredState, read, read_entries};
 use crate::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
@@ -44,7 +45,7 @@ pub fn execute_request(
             };
             (store.invoke(transaction)).map(|mut outcome| {
                 let record = outcome.reads.pop().flatten();
-                let mut reply = contents_reply(&outcome.reads, StoreReply::Read);
+                let mut reply = contents_reply(store, &outcome.reads, StoreReply::Read);
                 if let StoreReply::Read(contents) = &mut reply {
                     contents.record = record.map(|it| it.value);
                 }
@@ -69,9 +70,9 @@ pub fn execute_request(
             reached_nodes,
         } => {
             let mut puts = vec![Op::Put(HEARTBEAT_KEY.into(), encode_time(time))];
-            puts.extend(
-                reached_nodes.map(|nodes| Op::Put(REACH_KEY.into(), nodes.to_be_bytes().into())),
-            );
+            puts.extend(reached_nodes.map(|nodes| {
+                Op::Put(REACH_KEY.into(), with_checksum(&nodes.to_be_bytes()).into())
+            }));
             commit(store, epoch_conditions(epoch), puts)
         }
         StoreRequest::ReadRecord => store
@@ -118,26 +119,40 @@ fn read_contents() -> Vec<Op> {
 
 /// Returns `reply` with the contents, or why the driver can't use them.
 fn contents_reply(
+    store: &dyn Metastorage,
     entries: &[Option<Entry>],
     reply: fn(Box<StoreContents>) -> StoreReply,
 ) -> StoreReply {
-    match decode_contents(entries) {
+    match decode_contents(store, entries) {
         Ok(contents) => reply(contents.into()),
+        Err(ReadError::Store(error)) => StoreReply::Unavailable(error.to_string()),
         Err(error) => StoreReply::Unreadable(error.to_string()),
     }
 }
 
-fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordError> {
+fn decode_contents(
+    store: &dyn Metastorage,
+    entries: &[Option<Entry>],
+) -> Result<StoreContents, ReadError> {
     let is_outage = |entry: &Option<Entry>| {
         (entry.as_ref()).is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
     };
     let (outages, entries): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_outage);
     let [epoch, heartbeat, waits, leases @ ..] = &entries[..] else {
-        return Err(RecordError::MissingReads(entries.len()));
+        return Err(RecordError::MissingReads(entries.len()).into());
     };
     let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
-    let (state, missing_key) = match StoredState::from_entries(leases) {
-        Err(error) if error.is_missing_key() && !bug_enabled(Bug::DeletedKeysHalt) => {
+    let (state, loss) = match StoredState::from_entries(leases) {
+        // Damage in transit is not the same in a second read.
+        Err(error @ RecordError::Invalid { .. })
+            if StoredState::from_entries(&read_entries(store, None)?)
+                .err()
+                .as_ref()
+                != Some(&error) =>
+        {
+            return Err(error.into());
+        }
+        Err(error) if error.is_loss() && !bug_enabled(Bug::DeletedKeysHalt) => {
             (None, Some(error.to_string()))
         }
         state => (state?, None),
@@ -145,18 +160,23 @@ fn decode_contents(entries: &[Option<Entry>]) -> Result<StoreContents, RecordErr
     Ok(StoreContents {
         epoch: Epoch {
             revision: revision(epoch),
-            time: epoch.as_ref().map(decode_time).transpose()?,
+            time: epoch.as_ref().and_then(|it| decode_time(it).ok()),
         },
-        missing_key,
-        outages: outages::decode_stored(&outages),
+        loss,
+        damage: entries
+            .iter()
+            .flatten()
+            .find_map(find_damage)
+            .map(|it| it.to_string()),
+        outages: outages::decode_stored(store, &outages)?,
         record: None,
         revision: state.as_ref().map_or(0, |state| state.revision),
         batch_time: None,
-        waits: waits.as_ref().map(decode_waits).transpose()?,
+        waits: waits.as_ref().and_then(|it| decode_waits(it).ok()),
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
         heartbeat: revision(heartbeat),
-        time: heartbeat.as_ref().map(decode_time).transpose()?,
+        time: heartbeat.as_ref().and_then(|it| decode_time(it).ok()),
     })
 }
 
@@ -173,15 +193,15 @@ fn commit(
     })?;
     Ok(match outcome.succeeded {
         true => StoreReply::Committed(outcome.revision),
-        false => contents_reply(&outcome.reads, StoreReply::Conflict),
+        false => contents_reply(store, &outcome.reads, StoreReply::Conflict),
     })
 }
 
-/// Deletes the snapshot and the deltas if some of them are missing. A repeated request deletes no new leases.
+/// Deletes the snapshot and the deltas if some of them are missing or damaged. A repeated request deletes no new leases.
 fn delete_remains(store: &dyn Metastorage, epoch: Epoch) -> Result<StoreReply, StoreError> {
     let entries = read_entries(store, None)?;
-    let is_incomplete =
-        StoredState::from_entries(&entries).is_err_and(|error| error.is_missing_key());
+    let is_incomplete = StoredState::from_entries(&entries).is_err_and(|error| error.is_loss())
+        && read_entries(store, None)? == entries;
     let snapshot = entries.first().and_then(Option::as_ref);
     let mut conditions = epoch_conditions(epoch);
     conditions.push(Condition::ModRevision(
@@ -212,7 +232,7 @@ fn write_batch(
         }),
         Ok(mut outcome) => {
             let own_row = outcome.reads.pop().flatten();
-            let mut reply = contents_reply(&outcome.reads, StoreReply::Conflict);
+            let mut reply = contents_reply(store, &outcome.reads, StoreReply::Conflict);
             if let StoreReply::Conflict(stored) = &mut reply
                 && stored.epoch == write.epoch
             {

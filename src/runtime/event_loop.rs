@@ -271,6 +271,7 @@ impl EventLoop {
                 | ClusterOutput::ConcurrentWrite(_)
                 | ClusterOutput::RestoreStore(_)
                 | ClusterOutput::DeleteKeys(_)
+                | ClusterOutput::DamageKey(..)
                 | ClusterOutput::Compact(_) => {}
             }
         }

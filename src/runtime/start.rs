@@ -380,13 +380,12 @@ struct StoredData {
 impl StoredData {
     fn read(store: &dyn Metastorage) -> Result<Self, DaemonError> {
         let revision = store.revision()?;
-        // A driver replaces leases whose keys are missing.
+        // A driver replaces leases whose keys are missing or damaged.
         let state = match records::read(store, None) {
-            Err(ReadError::Record(error)) if error.is_missing_key() => None,
+            Err(ReadError::Record(error)) if error.is_loss() => None,
             state => state?,
         };
-        let heartbeat = store.get(HEARTBEAT_KEY, None)?;
-        let time = heartbeat.as_ref().map(decode_time).transpose()?;
+        let time = records::read_time(store, None)?;
         Ok(Self {
             revision,
             state,

@@ -48,7 +48,7 @@ impl OpenStore {
             self.store,
             faults,
             seed,
-            records::has_checksum,
+            records::is_batch_key,
             std::thread::sleep,
         );
         Self {

@@ -305,7 +305,9 @@ impl ViewUpdater {
         event: &LeaseEvent,
         decode_time: Duration,
     ) {
-        if let Some(reason) = &event.reread_reason {
+        if let Some(damage) = &event.damage {
+            warn!("a stored value is damaged, and counts as lost: {damage}");
+        } else if let Some(reason) = &event.reread_reason {
             warn!("{reason}: the leases were read again from the store");
         }
         if let Some(update) = &event.update {
@@ -752,6 +754,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         DriverEvent::RecordRestored => warn!(
             driver,
             "the stored cluster record was incomplete: it is stored again"
+        ),
+        DriverEvent::Damaged(damage) => warn!(
+            driver,
+            "a stored value is damaged, and counts as lost: {damage}"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
         DriverEvent::WaitingForNodes {

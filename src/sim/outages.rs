@@ -91,6 +91,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         FillStore => &[StoreAway],
         RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
+        DamageKey => &[StoreLostWrites, NoDriver],
         CrashDriver | RestartDriver | PauseDriver => &[NoDriver],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],

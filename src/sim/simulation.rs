@@ -21,7 +21,7 @@ use crate::records::cluster::swap_record;
 use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
 use crate::records::watch::WatchDecoder;
 use crate::records::{
-    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, has_checksum,
+    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key,
 };
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
@@ -168,7 +168,21 @@ impl Simulation {
                     observer.on_writes_lost(&self.cluster, &*self.store);
                 }
             }
-            ClusterOutput::DeleteKeys(prefix) => self.delete_keys(&prefix, observers)?,
+            ClusterOutput::DeleteKeys(prefix) => {
+                let entries = self.store.range(&Range::prefix(prefix.as_bytes()))?;
+                self.lose_values(
+                    entries.into_iter().map(|it| Op::Delete(it.key)).collect(),
+                    observers,
+                )?;
+            }
+            ClusterOutput::DamageKey(prefix, random) => {
+                let mut entries = self.store.range(&Range::prefix(prefix.as_bytes()))?;
+                if let Some(index) = ((random >> 32) as usize).checked_rem(entries.len()) {
+                    let mut entry = entries.swap_remove(index);
+                    corrupt_value(&mut entry, random);
+                    self.lose_values(vec![Op::Put(entry.key, entry.value)], observers)?;
+                }
+            }
             ClusterOutput::Load(snapshot) => {
                 for observer in observers.iter_mut() {
                     observer.on_key_snapshot(&self.cluster, &snapshot);
@@ -223,7 +237,7 @@ impl Simulation {
             corrupt_read_percent: 100,
             ..StoreFaults::default()
         };
-        let faulty = FaultyStore::new(self.store.clone(), faults, seed, has_checksum, |_| {});
+        let faulty = FaultyStore::new(self.store.clone(), faults, seed, is_batch_key, |_| {});
         records::execute_request(&faulty, StoreRequest::Read, None)
     }
 
@@ -283,24 +297,20 @@ impl Simulation {
         Ok(kept)
     }
 
-    /// The stored leases; `None` also if some of their keys are missing.
+    /// The stored leases; `None` also if some of their keys are missing or damaged.
     fn read_leases(&self) -> Result<Option<StoredState>, ReadError> {
         match records::read(&*self.store, None) {
-            Err(ReadError::Record(error)) if error.is_missing_key() => Ok(None),
+            Err(ReadError::Record(error)) if error.is_loss() => Ok(None),
             state => state,
         }
     }
 
-    fn delete_keys(
+    /// Deletes or damages values, as a writer that is not a driver.
+    fn lose_values(
         &mut self,
-        prefix: &str,
+        success: Vec<Op>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        let keys = self
-            .store
-            .range(&Range::prefix(prefix.as_bytes()))?
-            .into_iter();
-        let success: Vec<_> = keys.map(|entry| Op::Delete(entry.key)).collect();
         if success.is_empty() {
             return Ok(());
         }
@@ -410,7 +420,7 @@ fn deny_one_lease(batch: &LeaseBatch, random: u64) -> (LeaseBatch, Vec<GroupId>)
 
 fn corrupt_event(event: &mut WatchEvent, seed: u64) {
     for change in &mut event.changes {
-        if let (true, Some(entry)) = (has_checksum(&change.key), &mut change.entry) {
+        if let (true, Some(entry)) = (is_batch_key(&change.key), &mut change.entry) {
             corrupt_value(entry, seed);
         }
     }

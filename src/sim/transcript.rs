@@ -617,6 +617,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::Rebalancing(leases) => {
             format!("{leases} leases begin to move, for balance or a drain")
         }
+        DriverEvent::Damaged(damage) => format!("damaged: {damage}"),
         DriverEvent::Halted(reason) => format!("halted: {reason}"),
         DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {
             format!(

@@ -8,6 +8,7 @@
 
 mod balance;
 mod campaign;
+mod damage;
 mod examples;
 mod faults {
     //! One test or more for each kind of fault.

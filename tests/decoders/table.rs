@@ -19,6 +19,7 @@ use leasehold::internals::model::ids::GroupId;
 use leasehold::internals::model::lease::Request;
 use leasehold::internals::model::row::Row;
 use leasehold::internals::model::workload::Workload;
+use leasehold::internals::records::checksum::with_checksum;
 use leasehold::internals::records::request::{Cause, RecordKind};
 use leasehold::internals::records::sizes::{SizeSummary, SizeSums};
 use leasehold::internals::records::{SizeRow, size_key};
@@ -51,7 +52,7 @@ pub fn decoders() -> Vec<Decoder> {
     vec![
         Decoder {
             name: "size row",
-            samples: size_rows().iter().map(SizeRow::encode).collect(),
+            samples: size_rows().iter().map(size_row_content).collect(),
             reencode: reencode_size_row,
             correct_checksum: None,
             min_accepted: 100,
@@ -406,14 +407,19 @@ fn size_rows() -> [SizeRow; 3] {
 fn reencode_size_row(bytes: &[u8]) -> Option<Vec<u8>> {
     let entry = Entry {
         key: size_key(HybridTimestamp::MIN),
-        value: bytes.into(),
+        value: with_checksum(bytes).into(),
         create_revision: 1,
         mod_revision: 1,
         version: 1,
     };
     let row = SizeRow::from_entry(&entry).ok()?;
     SizeSummary::of(&[row.clone(), row.clone()]);
-    Some(row.encode())
+    Some(size_row_content(&row))
+}
+
+/// The value without its checksum.
+fn size_row_content(row: &SizeRow) -> Vec<u8> {
+    row.encode().split_last_chunk::<4>().unwrap().0.to_vec()
 }
 
 fn reencode_size_bucket(bytes: &[u8]) -> Option<Vec<u8>> {

@@ -115,14 +115,26 @@ fn damaged_commit_log_is_refused_and_left_unchanged() {
     copy_files(&running, &killed, true);
     let log_file = killed.join("leasehold.log");
     let intact = fs::read(&log_file).unwrap();
-    let mut damaged = intact.clone();
-    damaged[intact.len() / 2] ^= 1;
-    fs::write(&log_file, &damaged).unwrap();
-    let refused = SledStore::open_existing(&killed);
-    assert!(matches!(refused, Err(StoreError::Damaged(_))));
-    assert_eq!(fs::read(&log_file).unwrap(), damaged);
+    // After a crash of the machine, the revision file may show no loss.
+    fs::write(killed.join("leasehold.revision"), []).unwrap();
+    let is_refused = || {
+        matches!(
+            SledStore::open_existing(&killed),
+            Err(StoreError::Damaged(_))
+        )
+    };
+    for position in [0, 3, 30, intact.len() / 2] {
+        let mut damaged = intact.clone();
+        damaged[position] ^= 1;
+        fs::write(&log_file, &damaged).unwrap();
+        assert!(is_refused(), "{position}");
+        assert_eq!(fs::read(&log_file).unwrap(), damaged);
+    }
+    fs::remove_file(&log_file).unwrap();
+    assert!(is_refused() && !log_file.exists());
 
-    fs::write(&log_file, intact).unwrap();
+    let with_torn_tail = [&intact[..], &intact[..37]].concat();
+    fs::write(&log_file, with_torn_tail).unwrap();
     let repaired = SledStore::open_existing(&killed).unwrap();
     assert_eq!(repaired.revision(), Ok(20));
 }

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use crate::metastorage::mvcc::Position;
-use crate::metastorage::sled::durability::sync_directory;
+use crate::metastorage::sled::durability::{REVISION_FILE, sync_directory};
 use crate::metastorage::sled::error::file_error;
 use crate::metastorage::sled::overlay::Overlay;
 use crate::metastorage::sled::rows;
@@ -29,9 +29,24 @@ impl CommitLog {
     /// Opens or creates the file. Returns the rows of the commits after `position`, and advances it.
     ///
     /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the revision file shows that.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one. No crash has these effects.
     pub fn open(directory: &Path, position: &mut Position) -> Result<(Self, Overlay), StoreError> {
         let path = directory.join(LOG_FILE);
         let is_new = !path.exists();
+        let revision_file = directory.join(REVISION_FILE);
+        let damaged = |what: &str| {
+            StoreError::Damaged(format!(
+                "{} {what}: restore a backup. To continue without the lost revisions, delete both it and {}",
+                path.display(),
+                revision_file.display()
+            ))
+        };
+        // The log is created before the revision file.
+        if is_new && revision_file.exists() {
+            return Err(damaged("is missing"));
+        }
         let mut open = || {
             let mut options = OpenOptions::new();
             let mut file = options.read(true).append(true).create(true).open(&path)?;
@@ -50,13 +65,22 @@ impl CommitLog {
                 rest = next;
             }
             let bytes = (content.len() - rest.len()) as u64;
-            Ok((Self { file, bytes }, overlay))
+            let mut later = (0..rest.len()).filter_map(|offset| read_commit(rest.get(offset..)?));
+            let has_gap = later.any(|(after, ..)| after.revision > position.revision);
+            Ok((Self { file, bytes }, overlay, has_gap))
         };
-        let opened = open().map_err(|error| file_error("open", &path, &error))?;
+        let (log, overlay, has_gap) = open().map_err(|error| file_error("open", &path, &error))?;
+        if has_gap {
+            return Err(damaged(&format!(
+                "has lost revision {} at byte {}, but has later ones",
+                position.revision + 1,
+                log.bytes
+            )));
+        }
         if is_new {
             sync_directory(directory)?;
         }
-        Ok(opened)
+        Ok((log, overlay))
     }
 
     /// Cuts off what follows the last valid commit. Call it before the first [`append`](Self::append), but only if no

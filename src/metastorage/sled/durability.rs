@@ -101,7 +101,7 @@ impl RedoFile {
 }
 
 /// Name of the revision file. Its content is the record of a number in a row of this name.
-const REVISION_FILE: &str = "leasehold.revision";
+pub const REVISION_FILE: &str = "leasehold.revision";
 const REVISION_BYTES: u64 = 12;
 
 /// The last acknowledged revision, in a file. sled takes damage in its log for the end of the log

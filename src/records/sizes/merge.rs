@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
+use crate::records::checksum::{checked, with_checksum};
 use crate::records::keys::{
     RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, size_bucket_key, time_in_key, time_range,
 };
@@ -28,7 +29,8 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     let invalid = |reason: &dyn ToString| {
         RecordError::invalid("merged size rows", entry.mod_revision, reason.to_string())
     };
-    let sums = SizeSums::decode(&entry.value).map_err(|error| invalid(&error))?;
+    let sums =
+        SizeSums::decode(checked("merged size rows", entry)?).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;
     match is_inside(sums.first.time) && is_inside(sums.last.time) {
@@ -75,7 +77,9 @@ pub(crate) fn merge_transaction(
         let mut sums = stored.unwrap_or_default();
         sums.append(&rows);
         (transaction.conditions).push(Condition::ModRevision(key.clone(), revision));
-        transaction.success.push(Op::Put(key, sums.encode().into()));
+        transaction
+            .success
+            .push(Op::Put(key, with_checksum(&sums.encode()).into()));
     }
     Ok(Some(transaction))
 }

@@ -1,7 +1,7 @@
 //! Reading single size rows. Times are milliseconds since the Unix epoch.
 
 use crate::metastorage::store::{Entry, Metastorage, Range, StoreError};
-use crate::records::keys::{SIZE_PREFIX, time_range};
+use crate::records::keys::{RecordError, SIZE_PREFIX, time_in_key, time_range};
 use crate::records::read::ReadError;
 use crate::records::sizes::row::SizeRow;
 
@@ -15,7 +15,7 @@ const RECENT_MS: u64 = 10 * 60 * 1000;
 /// the newest ones. May block.
 ///
 /// # Errors
-/// If the store can't be read or a row is not valid.
+/// If the store can't be read or a row is of another build. Damaged rows are left out.
 pub fn read(
     store: &dyn Metastorage,
     since: u64,
@@ -26,7 +26,11 @@ pub fn read(
     range.reverse = true;
     range.limit = last;
     let entries = store.range(&range)?;
-    let rows = entries.iter().rev().map(SizeRow::from_entry);
+    let rows = entries
+        .iter()
+        .rev()
+        .map(SizeRow::from_entry)
+        .filter_map(RecordError::skip_lost);
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
@@ -56,9 +60,15 @@ pub fn read_page(
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.limit = Some(limit + 1);
     let entries = store.range(&range)?;
-    let rows = entries.iter().map(SizeRow::from_entry);
+    let rows = entries
+        .iter()
+        .map(SizeRow::from_entry)
+        .filter_map(RecordError::skip_lost);
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
-    let Some(next) = rows.get(limit).map(|row| row.time) else {
+    let Some(next) = entries
+        .get(limit)
+        .and_then(|it| time_in_key(SIZE_PREFIX, &it.key))
+    else {
         return Ok((rows, None));
     };
     // Rows of one millisecond are never split between two pages.

@@ -129,7 +129,9 @@ impl SizeReport {
         };
         let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
         for_each_entry(store, stored_buckets, |entry| {
-            let sums = decode_bucket(entry)?;
+            let Ok(sums) = decode_bucket(entry) else {
+                return Ok(());
+            };
             let is_in_range =
                 sums.last.time >= since && until.is_none_or(|until| sums.first.time < until);
             match is_in_range {
@@ -142,9 +144,14 @@ impl SizeReport {
             last_time: buckets.total.last.time,
             batches: buckets.total.batches,
         });
-        for_each_entry(store, range(SIZE_PREFIX, since), |entry| {
-            buckets.add(&(&SizeRow::from_entry(entry)?).into(), 1)
-        })?;
+        for_each_entry(
+            store,
+            range(SIZE_PREFIX, since),
+            |entry| match RecordError::skip_lost(SizeRow::from_entry(entry)) {
+                Some(row) => buckets.add(&(&row?).into(), 1),
+                None => Ok(()),
+            },
+        )?;
         Ok(Self {
             by_ms: buckets.by_ms,
             summary: SizeSummary::from(&buckets.total),

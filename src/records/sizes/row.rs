@@ -8,9 +8,10 @@ use crate::codec::{DecodeError, Format, naive_size};
 use crate::metastorage::store::{Entry, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::records::checksum::{checked, with_checksum};
 use crate::records::keys::{
-    BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_KEY, RecordError, SIZE_KEY_BYTES, SIZE_PREFIX,
-    time_in_key,
+    BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, HEARTBEAT_KEY, RecordError, SIZE_KEY_BYTES,
+    SIZE_PREFIX, time_in_key,
 };
 use crate::records::request::{BatchWrite, Cause, RecordKind};
 
@@ -18,7 +19,10 @@ use crate::records::request::{BatchWrite, Cause, RecordKind};
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
 /// First byte of a stored row.
-const TAG: u8 = 1;
+const TAG: u8 = 2;
+
+/// The same in builds whose rows had no checksum.
+const EARLIER_TAG: u8 = 1;
 
 /// Stands for a delta in place of the code of a format.
 const DELTA_CODE: u8 = 0;
@@ -129,8 +133,8 @@ impl SizeRow {
             true => DELTA_KEY_BYTES,
             false => BATCH_KEY.len(),
         };
-        let keys = record_key + SIZE_KEY_BYTES + HEARTBEAT_KEY.len();
-        self.bookkeeping_bytes = (keys + value.len() + size_of::<u64>()) as u64;
+        self.bookkeeping_bytes =
+            (record_key + SIZE_KEY_BYTES + value.len() + HEARTBEAT_BYTES) as u64;
     }
 
     /// Returns the value to store. The time is in the key.
@@ -149,7 +153,7 @@ impl SizeRow {
         ] {
             reader::put(&mut value, number as i64);
         }
-        value
+        with_checksum(&value)
     }
 
     /// Decodes a stored row.
@@ -160,7 +164,16 @@ impl SizeRow {
         let invalid = |reason: String| RecordError::invalid("size row", entry.mod_revision, reason);
         let time = time_in_key(SIZE_PREFIX, &entry.key);
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
-        let mut row = Self::decode(&entry.value).map_err(|error| invalid(error.to_string()))?;
+        if entry.value.first() == Some(&EARLIER_TAG) {
+            let reason = "an earlier build wrote it: use that build, or import the dump again";
+            return Err(RecordError::unsupported(
+                "size row",
+                entry.mod_revision,
+                reason,
+            ));
+        }
+        let mut row = Self::decode(checked("size row", entry)?)
+            .map_err(|error| invalid(error.to_string()))?;
         if row.changed_for_tables > row.changed {
             let reason = "it has more changes for tables than changes";
             return Err(invalid(reason.to_owned()));

@@ -175,8 +175,7 @@ pub async fn get_lease(
 
 /// Time of the last write or heartbeat until a revision, by the clock of the active driver. Milliseconds.
 pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<u64, ReadError> {
-    let heartbeat = store.get(HEARTBEAT_KEY, at)?;
-    let time = heartbeat.as_ref().map(decode_time).transpose()?;
+    let time = records::read_time(store, at)?;
     Ok(time.map_or(0, |time| time.physical()))
 }
 

@@ -245,7 +245,7 @@ impl AvailabilityCheck {
         let (now, scenario, budgets) = (cluster.now(), cluster.first_scenario(), self.budgets);
         self.has_begun_faults |= operation.action.is_fault();
         match operation.action {
-            Action::RestoreStore | Action::DeleteKeys => {
+            Action::RestoreStore | Action::DeleteKeys | Action::DamageKey => {
                 self.allow(now, None, budgets.recovery, true)
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),

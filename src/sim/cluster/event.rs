@@ -498,6 +498,8 @@ pub enum ClusterOutput {
     RestoreStore(Revision),
     /// Delete the keys with this prefix.
     DeleteKeys(String),
+    /// Damage the value of a key with this prefix. The number selects the key and the damage.
+    DamageKey(String, u64),
     /// Key statistics of a simulated node for the last window.
     Load(Arc<KeySnapshot>),
     /// An event for observers. Needs no action.

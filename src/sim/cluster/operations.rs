@@ -153,6 +153,15 @@ impl Cluster {
                         .push(ClusterOutput::DeleteKeys(operation.prefix().to_owned()));
                 }
             }
+            Action::DamageKey => {
+                if self.store.accepts_writes(self.ctx.now) {
+                    let damage = ClusterOutput::DamageKey(
+                        operation.prefix().to_owned(),
+                        self.ctx.rng.random(),
+                    );
+                    self.ctx.outputs.push(damage);
+                }
+            }
             Action::SlowStore => self.store.faults.slow = (micros(operation.delay()), end),
             Action::StallStore => self.pause(Process::Store, duration),
             Action::FillStore => self.store.faults.full_until = end,

@@ -39,7 +39,9 @@ impl Scenario {
             covers(node, ProcessSelector::Nodes) && covers(driver, ProcessSelector::Drivers)
         };
         let needed = match action {
-            Action::RestoreStore | Action::DeleteKeys if !rules.waits_for_lost_leases => {
+            Action::RestoreStore | Action::DeleteKeys | Action::DamageKey
+                if !rules.waits_for_lost_leases =>
+            {
                 "--model leasehold: what Ignite does if its metastorage loses writes is not simulated"
             }
             _ if action.node_command().is_some() && !rules.hands_over_leases => OWN_MODEL,

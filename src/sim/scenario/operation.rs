@@ -192,7 +192,7 @@ impl Operation {
         self.age.unwrap_or(Duration::from_secs(60))
     }
 
-    /// Prefix of the keys to delete. By default that of all keys of the leases.
+    /// Prefix of the keys to delete or damage. By default that of all keys of the leases.
     pub fn prefix(&self) -> &str {
         self.prefix.as_deref().unwrap_or("lease/")
     }
@@ -247,8 +247,12 @@ impl Operation {
             let max = humantime::format_duration(MAX_DELAY);
             return invalid(format!("`delay` is at most {max}"));
         }
-        if !self.prefix().starts_with("lease/") && self.prefix() != "cluster/" {
-            return invalid("`prefix` must be cluster/, or begin with lease/".to_owned());
+        if !self.prefix().starts_with("lease/")
+            && !["cluster/", "outage/", "sizes/"].contains(&self.prefix())
+        {
+            return invalid(
+                "`prefix` must be cluster/, outage/ or sizes/, or begin with lease/".to_owned(),
+            );
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
         // The clocks and delays of a scenario may not fit shorter timings.
@@ -607,6 +611,8 @@ actions! {
     WrongClock "wrong-clock" ["target", "step", "for"],
     /// The timings of the running cluster change to a percentage of those at its start.
     ScaleTimings "scale-timings" ["percent"],
+    /// The value of one key with a prefix gets a flipped bit, or is truncated.
+    DamageKey "damage-key" ["prefix"],
 }
 
 impl Action {
@@ -620,6 +626,7 @@ impl Action {
                 | Self::CorruptReads
                 | Self::RestoreStore
                 | Self::DeleteKeys
+                | Self::DamageKey
         )
     }
 

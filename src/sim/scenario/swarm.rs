@@ -35,6 +35,21 @@ const DELETED_PREFIXES: [&str; 7] = [
     "lease/beat",
 ];
 
+/// What `damage-key` damages.
+const DAMAGED_PREFIXES: &[&str] = &[
+    "lease/",
+    "lease/batch",
+    "lease/delta/",
+    "lease/epoch",
+    "lease/beat",
+    "lease/waits",
+    "outage/",
+    "sizes/",
+];
+
+/// The kinds that [`Generator::draw_around`] adds to a schedule, each with the seed of its own generator.
+const ADDED_KINDS: &[(Action, u64)] = &[(Action::DamageKey, 0x4461_6D61_6765_0000)];
+
 /// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
 const TIMINGS: [(u64, u64); 5] = [
     (1_000, 50),
@@ -160,6 +175,7 @@ impl Scenario {
         for action in Action::ALL
             .iter()
             .filter(|it| ![Action::WrongClock, Action::ScaleTimings].contains(it))
+            .filter(|it| ADDED_KINDS.iter().all(|(added, _)| added != *it))
         {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
@@ -246,6 +262,11 @@ impl Scenario {
         let changes = Generator::new(seed ^ 0x5363_616C_6500_0000)
             .draw_timing_changes(&scenario, &swarm, &drawn);
         drawn.extend(changes.into_iter().filter(is_valid));
+        for (action, own_seed) in ADDED_KINDS {
+            let added =
+                Generator::new(seed ^ own_seed).draw_around(&scenario, &swarm, *action, &drawn);
+            drawn.extend(added.into_iter().filter(is_valid));
+        }
         scenario.operations.extend(drawn);
         scenario.operations.sort_by_key(|operation| operation.at);
         scenario
@@ -334,6 +355,41 @@ impl Generator {
             ..Operation::new(at, ScaleTimings)
         };
         times.into_iter().zip(percents).map(change).collect()
+    }
+
+    /// Operations of one kind, each shortly before or after one of the `others`.
+    fn draw_around(
+        &mut self,
+        scenario: &Scenario,
+        swarm: &Swarm,
+        action: Action,
+        others: &[Operation],
+    ) -> Vec<Operation> {
+        use Action::*;
+        let all = || scenario.operations.iter().chain(others);
+        let has = |actions: &[Action]| all().any(|it| actions.contains(&it.action));
+        // As for other losses: the store may be the only source of the time, or of longer timings.
+        let is_beyond_assumptions = action == DamageKey
+            && (all().any(|it| it.action == WrongClock && it.target.is_none())
+                || (has(&[ScaleTimings])
+                    && has(&[CrashDriver, RestartDriver, Upgrade, CorruptReads])));
+        let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
+        if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
+            return Vec::new();
+        }
+        let (names, interval_ms) = (scenario.process_names(), scenario.timings.lease_interval_ms);
+        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        (0..self.rng.random_range(1..=swarm.max_per_kind))
+            .map(|_| {
+                let operation = self.draw_operation(scenario, &names, swarm, action);
+                let at = self.one_of(&times).unwrap_or(operation.at)
+                    + self.millis(interval_ms / 50..=2 * interval_ms);
+                let at = at
+                    .saturating_sub(self.millis(1..=interval_ms))
+                    .clamp(swarm.from, swarm.until);
+                Operation { at, ..operation }
+            })
+            .collect()
     }
 
     fn draw_settings(&mut self, scenario: &mut Scenario) {
@@ -467,6 +523,9 @@ impl Generator {
                 }
                 "for" => operation.duration = Some(self.millis(100..=20_000)),
                 "age" => operation.age = Some(self.millis(500..=120_000)),
+                "prefix" if action == Action::DamageKey => {
+                    operation.prefix = self.one_of(DAMAGED_PREFIXES).map(str::to_owned)
+                }
                 "prefix" => operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned),
                 "down" => {
                     let max = match action {

@@ -5,7 +5,8 @@ use leasehold::internals::sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations};
 
-const LOSSES: [&str; 5] = [
+const LOSSES: [&str; 6] = [
+    "do = 'damage-key'\nprefix = 'lease/batch'",
     "do = 'restore-store'\nage = '5s'\ndown = '1s'",
     "do = 'restore-store'\nage = '25s'\ndown = '1s'",
     "do = 'delete-keys'",
@@ -117,4 +118,27 @@ fn stale_leases_are_replaced_and_recorded_as_an_outage() {
         recorded_ms.abs_diff(unserved_ms) < 600,
         "{unserved_ms} ms: {outages:?}"
     );
+}
+
+#[test]
+fn damage_ends_no_driver_and_only_that_of_the_leases_costs_any() {
+    for prefix in ["epoch", "beat", "waits", "batch", "delta/"] {
+        let damage = format!("at = '30100ms'\ndo = 'damage-key'\nprefix = 'lease/{prefix}'");
+        let operations = [
+            &damage,
+            "at = '30050ms'\ndo = 'restart-driver'\ndown = '100ms'",
+            "at = '30050ms'\ndo = 'crash-driver'\ntarget = 'driver2'\ndown = '100ms'",
+        ];
+        for count in 1..=3 {
+            let run = run_with_operations(&operations[..count]);
+            assert_eq!(
+                run.count(|it| matches!(it, ClusterEvent::Driver(_, DriverEvent::Halted(_)))),
+                0
+            );
+            run.assert_served_within(15.0);
+            if count == 1 && ["epoch", "beat", "waits"].contains(&prefix) {
+                run.assert_no_elections_after(30.0);
+            }
+        }
+    }
 }

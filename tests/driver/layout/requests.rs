@@ -282,12 +282,14 @@ fn replaced_driver_can_write_neither_batches_nor_heartbeats() {
 }
 
 #[test]
-fn unreadable_leases_are_not_overwritten() {
+fn leases_of_another_release_are_not_overwritten() {
     for kind in KINDS {
         for key in [BATCH_KEY.into(), delta_key(2)] {
             let (store, epoch) = store_with_deltas();
             let known = state(&store);
             let mut damaged = store.get(&key, None).unwrap().unwrap().value.to_vec();
+            // Another version, with other contents.
+            damaged[4] = 9;
             *damaged.last_mut().unwrap() ^= 1;
             write(&store, vec![Op::Put(key, damaged.into())]);
             let replies = [
@@ -361,7 +363,7 @@ fn remains_are_deleted_only_if_keys_are_missing() {
         let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
             panic!("the store must be readable")
         };
-        assert_eq!(stored.missing_key.is_some(), deleted.is_some());
+        assert_eq!(stored.loss.is_some(), deleted.is_some());
         assert!(is_conflict(&execute(
             &store,
             StoreRequest::DeleteRemains(epoch_of(epoch + 1))

@@ -134,7 +134,7 @@ fn decoder_continues_from_the_state_that_was_read() {
 }
 
 #[test]
-fn corrupted_store_is_an_error_and_missing_keys_give_no_leases() {
+fn damaged_or_missing_keys_give_no_leases() {
     let (store, _) = run_until_deltas();
     let state = records::read(&store, None).unwrap().unwrap();
     assert!(state.delta_log.delta_index() > 1);
@@ -145,7 +145,7 @@ fn corrupted_store_is_an_error_and_missing_keys_give_no_leases() {
     let corrupted = vec![Op::Put(key.clone(), value.into())];
     let missing_delta = vec![Op::Delete(key)];
     let missing_snapshot = vec![Op::Delete(BATCH_KEY.into())];
-    for (fault, is_error) in [
+    for (fault, is_damage) in [
         (corrupted, true),
         (missing_delta, false),
         (missing_snapshot, false),
@@ -164,9 +164,8 @@ fn corrupted_store_is_an_error_and_missing_keys_give_no_leases() {
                 entry: store.get(&delta_key(2), None).unwrap(),
             }],
         };
-        match decoder.decode(&store, &next) {
-            Ok(event) => assert!(!is_error && event.update.is_none()),
-            Err(_) => assert!(is_error),
-        }
+        let event = decoder.decode(&store, &next).unwrap();
+        assert!(event.update.is_none());
+        assert_eq!(event.damage.is_some(), is_damage);
     }
 }
