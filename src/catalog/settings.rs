@@ -246,6 +246,8 @@ settings! {
         cooldown_ms: u64 = 60_000 => key("balance-cooldown", Millis, Cluster);
         /// No lease moves while the average load is below this cost: differences may be random.
         min_load: u64 = 1_000 => key("balance-min-load", Number, Cluster);
+        /// No lease moves for balance while store calls take longer than this: its partition would wait as long. Milliseconds.
+        max_latency_ms: u64 = 200 => key("balance-max-latency", Millis, Cluster).range(1, 600_000);
     }
 }
 

@@ -174,6 +174,9 @@ impl Term {
         self.offers.tick(time, delay, step);
         self.leases.ledger.forget_done();
         let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
+        if let Some(sent_at) = self.writer.unstored_since() {
+            self.moves.record_store_call(sent_at, step);
+        }
         (self.moves).tick(time, is_slow, &self.leases, roster, step);
         if !self.renew(time, roster, step) && !self.writer.is_stuck(now, &timings) {
             // Readers conclude from a heartbeat that all batches before its time are stored.
@@ -314,6 +317,7 @@ impl Term {
 
     /// Records the success of a request that had the epoch as its condition.
     pub fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
+        self.moves.record_store_call(sent_at, step);
         let (was_waiting, term) = (self.is_waiting(), self.leases.ledger.lost().term);
         self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
         if was_waiting && self.leases.ledger.lost().term != term {

@@ -94,3 +94,14 @@ fn balancing_under_random_faults_violates_no_invariant() {
     }
     assert!(moved > 200, "{moved}");
 }
+
+#[test]
+fn no_lease_moves_while_the_store_is_slow() {
+    let (result, _) = run_hot_spot(|scenario| {
+        scenario.cluster.tables = 100;
+        scenario
+            .operations
+            .insert(0, "slow-store delay 400ms for 1h at 5s".parse().unwrap());
+    });
+    assert_eq!(result.measures.moved_leases, 0);
+}

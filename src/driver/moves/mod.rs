@@ -23,9 +23,18 @@ pub(crate) struct Moves {
     pub stops: GroupMap<StopProlongation>,
     pub by_load: Balancer,
     pub by_share: ShareBalancer,
+    /// No lease moves for balance before this time on the monotonic clock, because the store was slow.
+    balances_from: u64,
 }
 
 impl Moves {
+    /// Records a call that has lasted until now. A handover interrupts its group for the time of one or two calls.
+    pub fn record_store_call(&mut self, sent_at: u64, step: &Step<'_>) {
+        if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency_ms {
+            self.balances_from = step.now + step.timings.lease_interval_ms;
+        }
+    }
+
     /// Prepares the successors of the leases that end, and of those that begin to move. No wave begins while handovers
     /// `would_be_slow`.
     pub fn tick(
@@ -40,7 +49,10 @@ impl Moves {
         for node in self.handovers.remove_obsolete(now, leases, roster) {
             roster.health.record_interruption(node, now);
         }
-        let mut moves = (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster);
+        let mut moves = match now >= self.balances_from {
+            true => (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster),
+            false => Vec::new(),
+        };
         if rules.hands_over_leases {
             (self.handovers).choose_successors(leases, roster, step.has_even_shares, rules);
             if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
@@ -77,6 +89,7 @@ impl Moves {
     ) -> Vec<Move> {
         let trusted = roster.topology.nodes().filter(|node| {
             step.has_even_shares
+                && step.now >= self.balances_from
                 && !roster.draining.contains(&node.name)
                 && roster.health.is_trusted(node, step.now, &step.timings)
         });

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::catalog::members::MemberState;
 use crate::catalog::settings::BalancePolicy;
+use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
+use crate::model::ids::{NodeId, ObjectId};
 use crate::model::lease::Lease;
 use crate::records::request::BatchWrite;
 use crate::sim::check::availability::{AvailabilityCheck, replicas_of};
@@ -32,6 +34,8 @@ pub(crate) struct QuietCheck {
     /// The last crash of each node that all drivers have seen.
     crashes: BTreeMap<usize, Micros>,
     moves_checked_at: Micros,
+    /// The last leases whose tables were checked for even shares.
+    even_tables: LeaseBatch,
     /// How often each node has stopped. Each stop doubles the time until it gets its share again.
     stops: BTreeMap<usize, u32>,
     /// Whether a fault has occurred that drivers may have taken for any number of stops.
@@ -167,7 +171,8 @@ impl QuietCheck {
             .map(|(node, count)| (node.id, count))
             .collect();
         let share = |id| shares.get(&id).copied().unwrap_or(0);
-        let up = cluster.nodes().iter().filter_map(|it| it.id()).map(share);
+        let ids: Vec<_> = cluster.nodes().iter().filter_map(|it| it.id()).collect();
+        let up = ids.iter().copied().map(share);
         let are_even = up.clone().max() <= up.min().map(|it| it + 1);
         let is_settled =
             now.saturating_sub(since) > availability.timings.lease_interval_ms * MICROS_PER_MILLI;
@@ -206,7 +211,12 @@ impl QuietCheck {
             let why = match () {
                 () if now < since => continue,
                 () if scenario.balance.by == BalancePolicy::Off => "although balancing is off",
-                () if are_even && is_settled => "although the shares are even",
+                () if are_even
+                    && is_settled
+                    && is_table_even(&update.batch, new.group.into(), &ids) =>
+                {
+                    "although the shares are even"
+                }
                 () if *moves > cluster.nodes().len() => "more often than there are nodes",
                 () => continue,
             };
@@ -297,6 +307,7 @@ impl QuietCheck {
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()
+            && budgets.request < scenario.balance.max_latency_ms * MICROS_PER_MILLI
             && budgets.handover < budgets.grant;
         let Some(stored) = cluster
             .watched_batch()
@@ -314,12 +325,26 @@ impl QuietCheck {
                 .map(|(_, count)| count)
                 .sum::<usize>()
         };
-        let shares = cluster
+        let ids: Vec<_> = cluster
             .nodes()
             .iter()
             .filter(|it| can_take(&it.index))
             .filter_map(|it| it.id())
-            .map(share);
+            .collect();
+        let batch = &stored.update.batch;
+        if !std::mem::replace(&mut self.even_tables, batch.clone()).shares_rows_with(batch)
+            && let Some(row) = batch.rows().iter().find(|it| {
+                it.group().partition() == 0 && !is_table_even(batch, it.group().into(), &ids)
+            })
+        {
+            return check_failed(
+                Invariant::EvenShares,
+                None,
+                format!("there has been no fault since {}", format_true_time(since)),
+                format!("the shares of {} are not even", ObjectId::from(row.group())),
+            );
+        }
+        let shares = ids.iter().copied().map(share);
         match shares.clone().min().zip(shares.max()) {
             Some((min, max)) if max - min > (max / 50).max(1) => check_failed(
                 Invariant::EvenShares,
@@ -338,4 +363,18 @@ fn not_quiet(since: Micros, lease: Option<&Lease>, what: String) -> CheckResult 
         format_true_time(since)
     );
     check_failed(Invariant::Quiet, lease.map(|it| it.group), first, what)
+}
+
+/// Whether the shares of these nodes in a table differ by at most two leases, or by a quarter.
+fn is_table_even(batch: &LeaseBatch, table: ObjectId, nodes: &[NodeId]) -> bool {
+    let mut shares: BTreeMap<_, _> = nodes.iter().map(|id| (*id, 0_usize)).collect();
+    for row in batch
+        .rows()
+        .iter_from_group(table.first_group())
+        .take_while(|it| ObjectId::from(it.group()) == table)
+    {
+        shares.entry(batch.holder_id(row)).and_modify(|it| *it += 1);
+    }
+    (shares.values().min().zip(shares.values().max()))
+        .is_none_or(|(min, max)| max - min <= (min / 4).max(2))
 }

@@ -113,6 +113,7 @@ drawn_settings! {
     "exchange-flush": exchange.flush_ms;
     "exchange-queue": exchange.queue_bytes;
     "balance": balance.by;
+    "balance-max-latency": balance.max_latency_ms;
 }
 
 impl Swarm {
@@ -158,6 +159,10 @@ impl Scenario {
                 == 0
             {
                 scenario.balance.by = BalancePolicy::Off;
+            }
+            // Most seeds move leases on a slow store too.
+            if !Generator::new(seed ^ 0x4C61_7465_6E63_7900).is_one_in(4) {
+                scenario.balance.max_latency_ms = 600_000;
             }
             shorten_drawn_times(&mut scenario);
             swarm.restore_fixed(self, &mut scenario);

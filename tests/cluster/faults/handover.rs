@@ -103,7 +103,7 @@ fn shares_are_even_at_the_start_after_a_crash_and_after_the_return() {
     assert_eq!(run.result.measures.moved_leases, 100);
     for table in run.leases().chunks(25) {
         let returned = table.iter().filter(|it| &*it.holder_name == "node2");
-        assert!((5..=12).contains(&returned.count()));
+        assert!((8..=9).contains(&returned.count()));
     }
 }
 
@@ -171,5 +171,57 @@ fn with_leases_of_500_ms_a_crash_costs_less_than_a_second() {
         );
         assert!((250..1_000).contains(&longest_gap_ms(&run)));
         assert_eq!(run.result.measures.expiries, 0);
+    }
+}
+
+#[test]
+fn shares_are_even_within_each_table() {
+    let drain = "at = '20s', do = 'drain-node', node = 'node2'";
+    let resume = "at = '40s', do = 'resume-node', node = 'node2'";
+    for (nodes, at_end, operations) in [
+        (3, 3, &[drain, resume][..]),
+        (
+            3,
+            3,
+            &[drain, resume, "at = '40s', do = 'create-tables', count = 3"],
+        ),
+        (5, 4, &["at = '20s', do = 'crash-node', node = 'node5'"]),
+        (3, 4, &["at = '20s', do = 'add-node', node = 'node4'"]),
+        (3, 3, &["at = '20s', do = 'rolling-restart'"]),
+        (5, 5, &["at = '20s', do = 'rolling-restart', down = '1s'"]),
+    ] {
+        let run = simulate(nodes, "", operations);
+        let leases = run.leases();
+        let spread = |leases: &[Lease]| {
+            let shares = (1..=at_end).map(|node| {
+                leases
+                    .iter()
+                    .filter(|it| *it.holder_name == format!("node{node}"))
+                    .count()
+            });
+            shares.clone().max().unwrap() - shares.min().unwrap()
+        };
+        let tables: Vec<_> = leases.chunks(25).map(spread).collect();
+        assert!(
+            spread(&leases) <= 2 && tables.iter().all(|it| *it <= 2),
+            "{operations:?}: {tables:?}"
+        );
+        run.assert_no_elections_after(120.0);
+    }
+}
+
+#[test]
+fn while_the_store_is_slow_only_a_drain_moves_leases() {
+    for delay in ["300ms", "1400ms"] {
+        let operations = [
+            "at = '10s', do = 'stop-node', node = 'node2', down = '15s'",
+            &format!("at = '20s', do = 'slow-store', delay = '{delay}', for = '100s'"),
+            "at = '80s', do = 'drain-node', node = 'node3'",
+            "at = '100s', do = 'resume-node', node = 'node3'",
+        ];
+        let run = simulate(3, "", &operations);
+        assert_eq!(shares(&run, 79.0), [150, 0, 150]);
+        assert_eq!(shares(&run, 119.0), [150, 150, 0]);
+        assert_eq!(shares(&run, 140.0), [100, 100, 100]);
     }
 }
