@@ -259,6 +259,7 @@ async fn leasehold_node(number: &str, driver: &str) {
         // A renewal can be on its way when the node begins to leave, so the deadline is read again and again.
         let event = tokio::time::timeout(Duration::from_millis(200), events.next()).await;
         match event {
+            Ok(Some(LeaseEvent::Preparing(_))) => {}
             Ok(Some(LeaseEvent::Acquired(leases))) => {
                 count += leases.iter().filter(|it| !ending.remove(*it)).count()
             }

@@ -161,7 +161,7 @@ pub use crate::model::rows::Rows;
 #[cfg(feature = "node")]
 pub use crate::runtime::node::{
     NodeError,
-    embedded::{EmbeddedNode, NodeOptions, RequestGuard},
+    embedded::{EmbeddedNode, NodeOptions, RequestGuard, Route},
     events::{LeaseEvent, LeaseEvents},
 };
 #[cfg(feature = "node")]

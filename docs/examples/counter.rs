@@ -85,7 +85,7 @@ impl Service {
             let answer = match self.increment(group).await? {
                 Some(value) => format!("ok {value}\n"),
                 None => match self.node.find_holder(group).await? {
-                    Some(holder) => format!("ask {holder}\n"),
+                    Some(holder) => format!("ask {}\n", holder.node),
                     None => "no holder\n".to_owned(),
                 },
             };

@@ -224,8 +224,8 @@ settings! {
         join_ms: u64 = 100 => key("join", Millis, StoredWorld).range(0, 600_000);
         /// Time until a group that lost its leader has a new one.
         election_ms: u64 = 500 => key("election", Millis, StoredWorld).range(0, 600_000);
-        /// Maximum time that a replica needs to catch up before it accepts a lease.
-        catch_up_ms: u64 = 20 => key("catch-up", Millis, Cluster).range(0, 600_000);
+        /// Maximum time that a simulated replica needs to catch up before it accepts a lease.
+        catch_up_ms: u64 = 20 => key("catch-up", Millis, StoredWorld).range(0, 600_000);
     }
 }
 

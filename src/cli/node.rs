@@ -12,14 +12,15 @@ use crate::exchange::packet::SUPPORTED_VERSIONS;
 use crate::runtime::node::NodeError;
 use crate::runtime::node::embedded::{EmbeddedNode, NodeOptions};
 use crate::runtime::node::handle::NodeSummary;
+use crate::runtime::node::health_check::HealthCheck;
 use crate::server::node::{NodeService, serve};
 
 /// Run one node of a cluster of real processes
 ///
 /// The node connects to all drivers (see `leasehold driver`), accepts the leases that the active
 /// one offers, and serves its groups until the leases expire. After a lost connection it
-/// reconnects. Over HTTP it lists its leases, has metrics, and accepts client requests (see
-/// docs/HTTP.md).
+/// reconnects. Over HTTP a service in any language gets its fencing tokens and events (see
+/// docs/HTTP.md, and /openapi.json of the node).
 ///
 /// After SIGTERM or Ctrl-C the node serves until its leases expire, and hands them over. A second signal ends it
 /// immediately.
@@ -40,6 +41,13 @@ pub(crate) struct Node {
     /// first
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     name: String,
+    /// Address at which clients reach the service next to this node, in any form. `/v1/route` returns it
+    #[arg(long, value_name = "ADDRESS")]
+    advertise: Option<String>,
+    /// URL of that service's health check, which gets a GET request every second. Until it has answered with 2xx, and after two
+    /// failures in a row, the node holds only the leases that no other replica can take
+    #[arg(long, value_name = "URL")]
+    service_health: Option<HealthCheck>,
     /// Address to serve HTTP on. Port 0 selects a free port. The drivers must be able to reach it:
     /// they fetch the node's load statistics there
     #[arg(long, value_name = "ADDRESS", default_value_t = (Ipv4Addr::LOCALHOST, 0).into(),
@@ -63,6 +71,17 @@ impl Node {
         for text in &self.driver {
             drivers.push(server_url(text, access.token.as_ref(), &access.tls)?.to_string());
         }
+        if self
+            .service_health
+            .as_ref()
+            .is_some_and(HealthCheck::is_https)
+            && !access.tls.is_enabled()
+        {
+            return Err(CommandError::Usage(
+                "--service-health with https:// needs a node with TLS: see --trusted-ca-file"
+                    .to_owned(),
+            ));
+        }
         let (runtime, mut signals) = live::start_runtime(1)?;
         let (listener, address) = runtime.block_on(args::listen(self.listen))?;
         let versions = self.protocol.versions(SUPPORTED_VERSIONS);
@@ -74,6 +93,9 @@ impl Node {
             host: self.protocol.host(),
             versions,
             listen_address: Some(address),
+            advertise: self.advertise,
+            confirms_readiness: false,
+            has_health_checks: self.service_health.is_some(),
         })?;
         print_message(&format!(
             "{}; listening on {}",
@@ -81,8 +103,12 @@ impl Node {
             args::local_url(address, &access.tls)
         ));
         let handle = node.handle();
+        if let Some(check) = self.service_health {
+            runtime.spawn(check.run(handle.clone(), access.tls.clone()));
+        }
         let service = NodeService {
             node: handle.clone(),
+            embedded: Some(node.clone()),
             access,
             versions,
             requests: Default::default(),

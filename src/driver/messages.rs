@@ -62,6 +62,8 @@ pub enum Input {
     Load(LoadReport),
     /// A node's clock, and the last offer that reached it.
     NodeReport(NodeReport),
+    /// The service of a node is down (true), or healthy again.
+    ServiceDown(NodeId, bool),
     /// Change the preferred storage format, and write a snapshot at the next tick.
     SetStorageFormat(StorageFormat),
 }
@@ -140,6 +142,8 @@ pub enum DriverEvent {
     Stalled(NodeName),
     /// A stalled node gets its renewals in time again.
     Resumed(NodeName),
+    /// The service of a node is down (true), or healthy again.
+    ServiceDown(NodeName, bool),
     /// The store has lost writes that it had acknowledged. Contains the evidence.
     StateLost(String),
     /// The stored epoch, heartbeat or waits are damaged. The active driver writes them again.

@@ -658,6 +658,13 @@ impl Driver {
             .membership
             .record_heartbeat(clocks.monotonic, node, status);
         self.report_membership(clocks, out);
+        if status.is_service_down != self.placement.is_service_down(node.id) {
+            self.step_placement(
+                clocks,
+                Input::ServiceDown(node.id, status.is_service_down),
+                out,
+            );
+        }
         // With a wrong clock, the driver would blame the nodes for the difference.
         let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
         match status.to_report(node.id) {

@@ -140,6 +140,11 @@ impl PlacementDriver {
         }
     }
 
+    /// Whether a node is up, and has reported that its service is down.
+    pub fn is_service_down(&self, node: NodeId) -> bool {
+        self.roster.health.is_service_down(node)
+    }
+
     /// The driver's role.
     pub fn role(&self) -> Role {
         self.election.role()
@@ -276,6 +281,9 @@ impl Dispatcher<'_> {
                 roster.draining = nodes;
             }
             (Input::Answers(answers), _) => answers.iter().for_each(|it| self.on_answer(it)),
+            (Input::ServiceDown(node, is_down), _) => {
+                self.change_roster(|it, step| it.set_service_down(node, is_down, step))
+            }
             (Input::NodeReport(report), _) => self.on_node_report(&report),
             (Input::SetStorageFormat(format), term) => {
                 *step.format = format;

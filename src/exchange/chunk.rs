@@ -87,6 +87,7 @@ const fn default_cost() -> u64 {
 
 /// A node's reply to a chunk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
 pub struct ChunkReply {
     /// Number of rows that the node has counted.
     pub served: usize,

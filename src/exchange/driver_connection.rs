@@ -131,6 +131,7 @@ impl DriverConnection {
             id: hello.node.id,
             host: hello.host.clone(),
             address: hello.address.clone(),
+            service_address: hello.service_address.clone(),
             locality: self.inner.locality,
             version: self.inner.version,
             supported_versions: hello.versions,

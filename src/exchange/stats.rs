@@ -17,6 +17,8 @@ pub struct Peer {
     pub host: String,
     /// `HOST:PORT` of the node's HTTP server, if the node has reported it.
     pub address: Option<String>,
+    /// Where clients reach its service.
+    pub service_address: Option<String>,
     /// Whether the node runs on the driver's machine.
     pub locality: Locality,
     /// Negotiated protocol version.

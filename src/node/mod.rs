@@ -16,6 +16,7 @@ pub mod load_meter;
 pub mod pause;
 pub mod replica;
 pub mod right;
+pub mod service;
 mod stale;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ use crate::node::clock::{ClusterClock, Sample, WallClockSteps};
 use crate::node::load_meter::LoadMeter;
 use crate::node::pause::PauseDetector;
 use crate::node::replica::{DelayedInputs, Input, Output, Replica};
+use crate::node::service::{Readiness, Service, ServiceConfig};
 use crate::node::stale::StaleLeases;
 use crate::sketch::statistics::KeySnapshot;
 
@@ -60,19 +62,23 @@ pub struct NodeConfig {
     pub versions: VersionRange,
     /// Batching and compression of its packets.
     pub batching: BatchingConfig,
+    /// The program that serves requests under its leases.
+    pub service: ServiceConfig,
     /// Key statistics sample one of this many cost units.
     pub sample_every: u64,
     /// Number of drivers. Methods name a driver by its index.
     pub drivers: usize,
 }
 
-/// What a node has done. None of these needs an action.
+/// What a node has done. Only [`Preparing`](Self::Preparing) needs an action.
 #[derive(Debug)]
 pub enum NodeOutput {
     /// It has received newer leases. The changes leave out stale ones.
     Applied(Arc<LeaseUpdate>, LeaseChanges),
     /// It has received an offer.
     Offered(LeaseGranted),
+    /// It gets the leases of these groups after [`Node::on_ready`].
+    Preparing(Vec<GroupId>),
     /// It has answered an offer.
     Answered(LeaseGrantedResponse),
     /// It is ready for the leases after some others.
@@ -96,6 +102,7 @@ pub struct Node {
     /// `None` until a driver has sent leases and its time.
     held: Option<HeldLeases>,
     load_meter: LoadMeter,
+    service: Service,
     /// The load window that is being measured; `None` until cluster time is known.
     window: Option<u64>,
     /// The highest number of nodes that a driver has sent.
@@ -144,9 +151,10 @@ struct HeldLeases {
 }
 
 impl Node {
-    /// A node that has just started. `seed` draws the times that its replicas need to catch up.
+    /// A node that has just started. `seed` draws the times of [`Readiness::Simulated`].
     pub fn new(now: u64, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
         Self {
+            service: Service::new(&config.service),
             load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
             links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
             incarnation,
@@ -202,6 +210,7 @@ impl Node {
             host: self.config.host.clone(),
             versions: self.config.versions,
             address,
+            service_address: self.config.service.address.clone(),
         };
         let mut connection = NodeConnection::new(now, hello, &self.config.batching);
         if self.is_leaving {
@@ -295,6 +304,7 @@ impl Node {
                         .replica(now)
                         .map(|(it, time)| it.report(time).leases)
                         .unwrap_or_default(),
+                    is_service_down: self.service.is_down(),
                     ..NodeStatus::default()
                 });
             open_link(&mut self.links, driver)?
@@ -359,6 +369,7 @@ impl Node {
             served: self.served_count(now),
             ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
             pause: self.pauses.recent(now / MICROS_PER_MILLI),
+            is_service_down: self.service.is_down(),
             ..NodeStatus::default()
         };
         if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
@@ -554,6 +565,12 @@ impl Node {
             }
             held.replica.step(time, input, &mut outputs);
         }
+        let readiness = self.config.service.readiness;
+        if readiness == Readiness::Confirmed {
+            let groups = self.service.hold_back(&mut outputs);
+            self.outputs
+                .extend((!groups.is_empty()).then_some(NodeOutput::Preparing(groups)));
+        }
         let mut delayed = DelayedInputs::default();
         for output in outputs {
             let driver = match output {
@@ -585,7 +602,10 @@ impl Node {
                 other => delayed.add(other),
             }
         }
-        let max_catch_up = held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI);
+        let max_catch_up = match readiness {
+            Readiness::Simulated => held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI),
+            Readiness::Immediate | Readiness::Confirmed => 0,
+        };
         for (delay, inputs) in delayed.into_lists(|| self.random.random_range(0..=max_catch_up)) {
             held.timer_count += 1;
             (held.timers).insert((now.saturating_add(delay), held.timer_count), inputs);
@@ -611,6 +631,11 @@ impl Node {
             .for_each(|connection| connection.check_timeouts(now));
         while let Some(inputs) = self.held.as_mut().and_then(|held| held.next_due(now)) {
             self.step_replica(now, inputs);
+        }
+        while let Some(group) = self.service.take_ended_request(now)
+            && let Some(held) = &mut self.held
+        {
+            held.replica.right.end_request(group);
         }
         self.finish_expired(now);
         self.close_window(now);
@@ -642,7 +667,8 @@ impl Node {
         });
         (reconnects
             .chain(timer.map(|((at, _), _)| *at))
-            .chain(expiration))
+            .chain(expiration)
+            .chain(self.service.next_request_end()))
         .min()
     }
 
@@ -688,6 +714,35 @@ impl Node {
             .clock
             .local_time(expiration.saturating_sub(held.clock.unmeasured()));
         Some((lease, deadline.unwrap_or(now)))
+    }
+
+    /// Begins a request that ends by itself at the returned time, for a service in another process. The node's estimate of cluster
+    /// time can jump forwards, so without this request the node could be done before that time.
+    pub fn begin_timed_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+        let (lease, deadline) = self.begin_request(now, group)?;
+        if self.service.extend_request(group, deadline) {
+            self.end_request(now, group);
+        }
+        Some((lease, deadline))
+    }
+
+    /// Takes the result of a health check of the service. While the service is down, the node keeps only the leases that no other
+    /// replica can take.
+    pub fn on_service_check(&mut self, now: u64, is_healthy: bool) {
+        if self.service.record_check(is_healthy) {
+            self.connections().for_each(|it| it.request_heartbeat(now));
+        }
+    }
+
+    /// Whether the last health checks of the service have failed.
+    pub fn is_service_down(&self) -> bool {
+        self.service.is_down()
+    }
+
+    /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are ignored.
+    pub fn on_ready(&mut self, now: u64, groups: &[GroupId]) {
+        let inputs = self.service.release(groups);
+        self.step_replica(now, inputs);
     }
 
     /// Ends a request.

@@ -173,6 +173,16 @@ impl OutageDetector {
         self.evidence.node_mut(node).wrong_clock_at = Some(now);
     }
 
+    /// Records that the service of a node is down, or healthy again.
+    pub fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
+        let period = &mut self.evidence.node_mut(node).service_down;
+        *period = if is_down {
+            Some((now, u64::MAX))
+        } else {
+            period.map(|(from, _)| (from, now))
+        };
+    }
+
     /// Records that a node is stalled.
     pub fn record_stalled(&mut self, node: NodeId, now: u64) {
         self.evidence.node_mut(node).stalled_at = Some(now);

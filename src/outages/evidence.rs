@@ -65,6 +65,8 @@ pub(super) struct NodeEvidence {
     pub applied: Option<(u64, u64)>,
     /// Whether it has announced its end.
     is_leaving: bool,
+    /// Begin and end of the last time in which its service was down.
+    pub service_down: Option<(u64, u64)>,
     /// Whether it is in the topology.
     is_up: bool,
     left_at: Option<u64>,
@@ -360,6 +362,19 @@ impl Evidence {
             let text = format!("{name} announced its end");
             add_step(time, StepKind::NodeLeft, text, None);
             OutageCause::NodeStopped
+        } else if let Some((from, _)) = node
+            .service_down
+            .filter(|(_, to)| *to >= renewed_at && left_at.is_none())
+        {
+            diagnosis.from = from.max(renewed_at).min(lapse.at);
+            diagnosis.at_least = true;
+            add_step(
+                diagnosis.from,
+                StepKind::NodeStalled,
+                format!("the service of {name} was down"),
+                None,
+            );
+            OutageCause::ServiceDown
         } else if lapse.is_moved && left_at.is_none() && (node.is_up || self.is_dump) {
             OutageCause::LeaseMoved
         } else if left_at.is_some() || !node.is_up {

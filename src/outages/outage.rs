@@ -82,6 +82,8 @@ causes! {
     NodePaused "node-paused",
     /// A leaseholder was up, but renewals did not reach it in time, or its reports did not reach the driver.
     NodeStalled "node-stalled",
+    /// The service next to a leaseholder failed its health checks. Its leases moved when they had expired.
+    ServiceDown "service-down",
     /// The clock of a leaseholder differed from that of the driver by more than the maximum skew.
     WrongClock "wrong-clock",
     /// The store answered the renewal too late.

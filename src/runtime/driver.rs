@@ -323,6 +323,9 @@ impl StateMachine for DriverRuntime {
         let node_status = |name: &NodeName| {
             let member = members.get(name);
             let state = match member {
+                Some(member) if member.status.is_some_and(|it| it.is_service_down) => {
+                    "service-down"
+                }
                 Some(member) if member.is_up || member.status.is_some() => "up",
                 // It may be running, and serve until its leases expire.
                 _ if member.map_or(status.unknown, held_by) > 0 => "unknown",

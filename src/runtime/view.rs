@@ -508,8 +508,9 @@ pub struct NodeStatus {
     /// Id of the present incarnation. Null if the node is down.
     pub id: Option<NodeId>,
     /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no new leases.
+    /// `service-down`: up, but its `--service-health` fails, so that its leases go to other replicas.
     /// `unknown`: it does not report to this driver, but may still serve.
-    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "unknown", "down"]))]
+    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "service-down", "unknown", "down"]))]
     pub state: String,
     /// Its part in the cluster. A removed node is not listed.
     #[serde(default)]

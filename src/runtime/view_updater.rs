@@ -745,6 +745,12 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         DriverEvent::Stalled(node) => {
             warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
         }
+        DriverEvent::ServiceDown(node, true) => {
+            warn!(driver, %node, "the service of a node is down: its leases go to other replicas, if these can")
+        }
+        DriverEvent::ServiceDown(node, false) => {
+            info!(driver, %node, "the service of a node is healthy")
+        }
         DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
         DriverEvent::CommandsLost => warn!(
             driver,

@@ -83,6 +83,11 @@ pub fn node_metrics(
             "Partitions that this node serves",
             ConstGauge::new(node.serving),
         );
+        registry.register(
+            "node_service_down",
+            "1 if the checks of --service-health fail, else 0",
+            ConstGauge::new(u64::from(node.is_service_down)),
+        );
         let connected = node
             .drivers
             .iter()

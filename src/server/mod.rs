@@ -17,6 +17,7 @@ mod openapi;
 mod probes;
 pub mod roles;
 mod routes;
+mod sidecar;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::body::Bytes;
@@ -12,12 +12,15 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::{get, post};
+use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
+use crate::runtime::node::embedded::EmbeddedNode;
 use crate::runtime::node::handle::NodeHandle;
 use crate::runtime::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
 use crate::runtime::view::stall_error;
@@ -29,8 +32,10 @@ use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory::{self, MemoryBudget};
 use crate::server::metrics::{self, ClientRequestMetrics};
+use crate::server::openapi::{self, RouteMethod};
 use crate::server::probes::Probe;
-use crate::server::routes::with_layers;
+use crate::server::routes::{method_not_allowed, with_layers};
+use crate::server::sidecar;
 
 /// Client requests that are served at once. The node handles no packet meanwhile.
 const MAX_REQUESTS_PER_CALL: usize = 512;
@@ -43,6 +48,8 @@ const MAX_LEASES: usize = 10_000;
 pub struct NodeService {
     /// The node.
     pub node: NodeHandle,
+    /// The same node, if it has drivers to ask for holders.
+    pub embedded: Option<EmbeddedNode>,
     /// Authentication and permissions.
     pub access: Access,
     /// Protocol versions of the node. With only version 0, chunks and key statistics are JSON.
@@ -55,31 +62,91 @@ pub struct NodeService {
 pub async fn serve(listener: TcpListener, service: NodeService) {
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
-    let account_body = from_fn_with_state((memory.clone(), MAX_CHUNK_BYTES), memory::account_body);
-    let requests = post(requests)
-        .layer(DefaultBodyLimit::max(MAX_CHUNK_BYTES))
-        .layer(account_body);
-    let routes = Router::new()
-        .route("/healthz", get(health))
-        .route("/livez", get(live))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics))
-        .route(LEASES, get(leases))
-        .route(KEY_STATISTICS, get(windows))
-        .route(&format!("{KEY_STATISTICS}/{{window}}"), get(window))
-        .route(REQUESTS, requests)
+    let routes = route_methods(&memory)
+        .into_iter()
+        .fold(Router::new(), |router, route| {
+            router.route(route.path, route.handler)
+        })
         .fallback(not_found)
+        .method_not_allowed_fallback(method_not_allowed)
         .with_state(service);
     let tls = access.tls.clone();
     let router = with_layers(routes, access, memory, RequestMetrics::default());
     serve_connections(listener, tls, router, pending()).await;
 }
 
+/// All routes, with their descriptions for `/openapi.json`.
+fn route_methods(memory: &MemoryBudget) -> Vec<RouteMethod<NodeService>> {
+    let account_body = from_fn_with_state((memory.clone(), MAX_CHUNK_BYTES), memory::account_body);
+    let requests = post(requests)
+        .layer(DefaultBodyLimit::max(MAX_CHUNK_BYTES))
+        .layer(account_body);
+    let mut methods = sidecar::route_methods();
+    methods.extend([
+        RouteMethod::get("/healthz", health)
+            .summary("health", "Health check")
+            .json::<Health>(200, "Healthy")
+            .json::<Health>(503, "Degraded"),
+        RouteMethod::get("/livez", live)
+            .summary("live", "Whether the process works, or needs a restart")
+            .query::<Probe>()
+            .json::<Health>(200, "Alive")
+            .json::<Health>(503, "A check fails"),
+        RouteMethod::get("/readyz", ready)
+            .summary("ready", "Whether the node can get leases")
+            .query::<Probe>()
+            .json::<Health>(200, "Ready")
+            .json::<Health>(503, "A check fails"),
+        RouteMethod::get("/metrics", metrics)
+            .summary("metrics", "Metrics for Prometheus")
+            .media("OpenMetrics text format", &["application/openmetrics-text"]),
+        RouteMethod::get("/openapi.json", open_api)
+            .summary("openapi", "This document")
+            .media("Success", &["application/json"]),
+        RouteMethod::get(LEASES, leases)
+            .summary("leases", "Leases under which the node serves, in pages")
+            .query::<LeaseParameters>()
+            .returns::<ServedLeases>(),
+        RouteMethod::get(KEY_STATISTICS, windows)
+            .summary("keyStatistics", "Cost of the requests by table")
+            .returns::<Windows>(),
+        RouteMethod::get("/v1/key-statistics/{window}", window)
+            .summary("keyStatisticsOfWindow", "Key statistics of 10 seconds")
+            .query::<WindowParameters>()
+            .media("Success", &["application/json", "application/octet-stream"]),
+        RouteMethod::new("post", REQUESTS, requests)
+            .summary("requests", "Count client requests")
+            .details(
+                "A list of objects with `group`, `key` and `cost`, or a chunk of docs/FORMATS.md.",
+            )
+            .request(json!({"content": {"application/json": {}, "application/octet-stream": {}}}))
+            .returns::<ChunkReply>(),
+    ]);
+    methods
+}
+
 async fn not_found(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(200).collect();
     ApiError::not_found(format!(
-        "no route {path}: this is a node, with the routes /healthz, /livez, /readyz, /metrics, {LEASES}, {KEY_STATISTICS} and {REQUESTS}"
+        "no route {path}: this is a node, see /openapi.json"
     ))
+}
+
+async fn open_api() -> Json<&'static Value> {
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
+        let mut document = openapi::document(route_methods(&MemoryBudget::default()));
+        document["info"]["title"] = "leasehold node".into();
+        document["info"]["description"] =
+            "The leases of one node, for the service that runs next to it.".into();
+        // These describe routes of drivers.
+        document["tags"] = json!([]);
+        document["components"]["requestBodies"] = json!({});
+        if let Some(responses) = document["components"]["responses"].as_object_mut() {
+            responses.remove("Batch");
+        }
+        document
+    });
+    Json(&DOCUMENT)
 }
 
 async fn health(State(service): State<NodeService>) -> Health {
@@ -107,11 +174,14 @@ async fn metrics(State(service): State<NodeService>) -> Result<Response, ApiErro
     metrics::node_metrics(&service.node.summary(), &service.requests, &service.access)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct LeaseParameters {
+    /// Returns the leases after this partition.
+    #[schemars(with = "String")]
     #[serde(default, deserialize_with = "optional_text::deserialize")]
     after: Option<GroupId>,
+    /// Number of leases per page, at most 10,000.
     limit: Option<NonZeroUsize>,
 }
 

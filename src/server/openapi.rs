@@ -18,9 +18,9 @@ use crate::server::roles::AccessRole;
 const BASE: &str = include_str!("openapi.json");
 
 /// One method of a route: its handler and its description.
-pub struct RouteMethod {
+pub struct RouteMethod<S = App> {
     pub path: &'static str,
-    pub handler: MethodRouter<App>,
+    pub handler: MethodRouter<S>,
     method: &'static str,
     description: Value,
     parameters: Vec<Value>,
@@ -28,13 +28,13 @@ pub struct RouteMethod {
     schemas: Vec<fn(&mut SchemaGenerator) -> Schema>,
 }
 
-impl RouteMethod {
-    pub fn get<T: 'static>(path: &'static str, handler: impl Handler<T, App>) -> Self {
+impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
+    pub fn get<T: 'static>(path: &'static str, handler: impl Handler<T, S>) -> Self {
         Self::new("get", path, routing::get(handler))
     }
 
     /// `handler` must be for this method only.
-    pub fn new(method: &'static str, path: &'static str, handler: MethodRouter<App>) -> Self {
+    pub fn new(method: &'static str, path: &'static str, handler: MethodRouter<S>) -> Self {
         let segments = path.split('/');
         let names = segments.filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
         let responses = json!({
@@ -139,7 +139,7 @@ pub fn reference(kind: &str, name: &str) -> Value {
 }
 
 /// The description of these methods in OpenAPI 3.1.
-pub fn document(methods: Vec<RouteMethod>) -> String {
+pub fn document<S>(methods: Vec<RouteMethod<S>>) -> Value {
     let mut document: Value = serde_json::from_str(BASE).unwrap_or_default();
     document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     let mut generator = generator(SchemaSettings::draft2020_12().for_serialize());
@@ -161,7 +161,7 @@ pub fn document(methods: Vec<RouteMethod>) -> String {
     for (name, schema) in generator.take_definitions(true) {
         document["components"]["schemas"][name] = schema;
     }
-    document.to_string()
+    document
 }
 
 /// The schema of query parameters or of a body, without references.

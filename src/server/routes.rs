@@ -17,13 +17,14 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 use crate::catalog::command::NodeCommand;
 use crate::records::outages::OutageList;
 use crate::records::sizes::SizeReport;
+use crate::runtime::node::embedded::Route;
 use crate::runtime::sockets::CONNECT_PATH;
 use crate::runtime::view::{Status, View};
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
-    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Route,
-    Tables, TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes,
-    status, tables,
+    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
+    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
+    tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -45,7 +46,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Describes the response to a change that takes some time.
 const IN_PROGRESS: &str = "The change is in progress";
 
-static OPEN_API: LazyLock<String> = LazyLock::new(|| openapi::document(route_methods()));
+static OPEN_API: LazyLock<String> =
+    LazyLock::new(|| openapi::document(route_methods()).to_string());
 
 /// Router of `leasehold run`.
 pub fn router(app: App) -> Router {
@@ -314,7 +316,7 @@ async fn not_found(uri: Uri) -> ApiError {
     ApiError::not_found(format!("no route {path}: see /openapi.json"))
 }
 
-async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
+pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let detail = format!("no method {method} for {}: see /openapi.json", uri.path());
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
 }

@@ -71,6 +71,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         Upgrade => &[NodeStopped, NodeLost, NodeRestarted, NoReplica, NoDriver],
         StopNode => &[NodeStopped, NoReplica],
         PauseNode | FreezeNode => &[NodePaused, NodeLost, NoReplica],
+        FailService => &[ServiceDown],
         LeaveNode => &[NodeLost, NoReplica],
         SlowNode => &[NodeStalled, NodeLost, NoReplica],
         LagWatch | CutWatch => &[NodeStalled],

@@ -280,6 +280,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
                 _ => Entry::at(driver, text),
             }
         }
+        Input::ServiceDown(..) => Entry::at(driver, "received the health of a service"),
         Input::KeysDeleted => Entry::at(driver, "received the deletion of keys"),
         Input::Observed { epoch, .. } => match epoch {
             Some(epoch) if *epoch > 0 => Entry::at(driver, format!("received new epoch {epoch}")),
@@ -618,6 +619,8 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("{leases} leases begin to move, for balance or a drain")
         }
         DriverEvent::Damaged(damage) => format!("damaged: {damage}"),
+        DriverEvent::ServiceDown(node, true) => format!("the service of {node} is down"),
+        DriverEvent::ServiceDown(node, false) => format!("the service of {node} is healthy"),
         DriverEvent::Halted(reason) => format!("halted: {reason}"),
         DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {
             format!(

@@ -8,6 +8,8 @@ use leasehold::internals::metastorage::store::{CrashableStore, Metastorage, Rang
 use leasehold::internals::records::request::{StoreReply, StoreRequest};
 use leasehold::internals::records::verify::verify;
 use leasehold::internals::records::{execute_request, is_batch_key, outages, read_time, sizes};
+use leasehold::internals::sim::Simulation;
+use leasehold::internals::sim::scenario::Scenario;
 
 /// A new kind of key is tested as soon as this scenario writes it.
 const SCENARIO: &str = "cluster = { tables = 2, partitions = 5, drivers = 2 }

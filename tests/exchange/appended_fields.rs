@@ -17,6 +17,7 @@ const HEADER: usize = 16;
 fn status() -> NodeStatus {
     NodeStatus {
         done_until: None,
+        is_service_down: false,
         sent: Some(at(7_000)),
         last_driver_time: Some(at(6_000)),
         last_offer_time: None,

@@ -142,6 +142,7 @@ impl Harness {
         driver.set_active(true);
         driver.add_connection(START_US, CONNECTION);
         let hello = Hello {
+            service_address: None,
             node,
             host: "there".into(),
             versions: node_versions,

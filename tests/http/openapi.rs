@@ -1,13 +1,15 @@
 //! Compares `/openapi.json` with the routes and their real responses.
 
 use std::collections::BTreeSet;
+use std::io::BufRead;
 
 use leasehold::internals::sim::scenario::Action;
 use serde_json::{Value, json};
 
-use crate::client::{call, get};
+use crate::client::{call, get, open};
 use crate::schema::Description;
 use crate::support::live::Live;
+use crate::support::processes::{Instance, Node};
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
 
@@ -189,4 +191,48 @@ fn integer_parameters_have_exactly_the_described_limits() {
         }
     }
     assert!(checked > 60, "{checked}");
+}
+
+#[test]
+fn a_node_describes_its_routes_and_gives_tokens_routes_and_events() {
+    let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "1"]);
+    let node = Node::start(&driver, "a", &["--advertise", "a:80"]);
+    driver.until_held();
+    let url = &node.url();
+    let description = Description(get(url, "/openapi.json"));
+    for reference in description.0.to_string().split("\"$ref\":\"").skip(1) {
+        description.resolve(&json!({"$ref": reference.split('"').next()}));
+    }
+    let checked = |path: &str| {
+        let response = &description.0["paths"][path]["get"]["responses"]["200"];
+        let value = get(url, &fill_parameters(path));
+        assert_eq!(
+            description.check(&response["content"]["application/json"]["schema"], &value),
+            Ok(())
+        );
+        value
+    };
+    let start = &checked("/v1/leases")["leases"][0]["start"];
+    let token = (start["physical"].as_u64().unwrap() << 16 | start["logical"].as_u64().unwrap())
+        .to_string();
+    let lease = checked("/v1/leases/{kind}/{object}/{partition}");
+    assert_eq!(lease["token"], token);
+    assert!(lease["remaining_ms"].as_u64().unwrap() <= 2_000);
+    assert_eq!(
+        checked("/v1/route/{kind}/{object}/{partition}"),
+        json!({"node": "a", "address": "a:80"})
+    );
+    for path in ["/v1/leases/table/2/0", "/v1/route/table/2/0"] {
+        assert_eq!(call(url, "GET", path, "").status, 404);
+    }
+
+    let lines = open(url, "/v1/events", "localhost").1.lines();
+    let mut events = lines.filter_map(|line| {
+        serde_json::from_str::<Value>(line.unwrap().strip_prefix("data: ")?).ok()
+    });
+    let event =
+        |name| Some(json!({"event": name, "leases": [{"group": "table/1/0", "token": token}]}));
+    assert_eq!(events.next(), event("acquired"));
+    node.signal("TERM");
+    assert_eq!(events.next(), event("ending"));
 }

@@ -37,7 +37,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
             panic!("the first event is another one");
         };
         let group = leases[0].group;
-        assert_eq!(a.find_holder(group).await, Ok(Some("a".into())));
+        assert_eq!(&*a.find_holder(group).await.unwrap().unwrap().node, "a");
         assert_eq!(a.find_holder("table/9/0".parse().unwrap()).await, Ok(None));
         let request = a.begin_request(group).unwrap();
         assert_eq!(request.lease(), leases[0]);
@@ -67,6 +67,50 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
             last = Some(event);
         }
         assert!(matches!(last, Some(LeaseEvent::Ended(_))), "{last:?}");
+    };
+    timeout(TIMEOUT, test).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
+    let driver = start_driver("1");
+    let join = |name: &str| {
+        let mut options = NodeOptions::new(name, [&driver.url]);
+        (options.confirms_readiness, options.advertise) = (true, Some(format!("{name}:80")));
+        EmbeddedNode::join(options)
+    };
+    let test = async {
+        // The first node gets offers, and the second one handovers.
+        let mut nodes = Vec::new();
+        for name in ["a", "b"] {
+            let (node, mut events) = join(name).await.unwrap();
+            let (mut chosen, mut all) = (None, Vec::new());
+            let leases = loop {
+                match events.next().await.unwrap() {
+                    LeaseEvent::Preparing(groups) => {
+                        node.ready(&[*chosen.get_or_insert(groups[0])]);
+                        all.extend(groups);
+                    }
+                    LeaseEvent::Acquired(leases) => break leases,
+                    other => panic!("{other:?}"),
+                }
+            };
+            assert_eq!((leases.len(), Some(leases[0].group)), (1, chosen));
+            while node
+                .find_holder(leases[0].group)
+                .await
+                .unwrap()
+                .unwrap()
+                .address
+                != Some(format!("{name}:80"))
+            {}
+            node.ready(&all);
+            assert!(matches!(
+                events.next().await,
+                Some(LeaseEvent::Acquired(_) | LeaseEvent::Preparing(_))
+            ));
+            nodes.push(node);
+        }
     };
     timeout(TIMEOUT, test).await.unwrap();
 }

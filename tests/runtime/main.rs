@@ -14,6 +14,7 @@ mod history_pins;
 mod key_statistics;
 mod node_and_drivers;
 mod recovery;
+mod sidecar;
 mod slow_store;
 #[path = "../support/mod.rs"]
 mod support;

@@ -63,6 +63,7 @@ impl Harness {
             host: "here".to_owned(),
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),
+            service: Default::default(),
             sample_every: 1,
             drivers: 2,
         };
@@ -390,4 +391,21 @@ fn tokens_grow_if_only_a_node_knows_that_cluster_time_is_ahead() {
         .stored_leases()
         .unwrap();
     assert!(time > token);
+}
+
+#[test]
+fn node_is_not_done_within_the_time_that_it_has_given_to_its_service() {
+    let mut harness = Harness::serving();
+    harness.node.leave(harness.now);
+    harness.run_for(SECOND);
+    let group = harness.node.leases(harness.now, None).next().unwrap().group;
+    let (_, deadline) = harness
+        .node
+        .begin_timed_request(harness.now, group)
+        .unwrap();
+    harness.machine(0).start += 400 * MILLI;
+    harness.run_until(|it| it.served() == 0);
+    assert!(harness.now < deadline);
+    harness.run_until(|it| it.node.has_left(it.now));
+    assert!((deadline..=deadline + 10 * MILLI).contains(&harness.now));
 }

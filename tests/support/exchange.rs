@@ -11,6 +11,7 @@ use leasehold::internals::runtime::view::View;
 /// `node7`, connected from another machine, and `node8`, disconnected, on this machine.
 pub fn peers(now: u64) -> Vec<Peer> {
     let connected = Peer {
+        service_address: None,
         name: "node7".into(),
         id: NodeId::from_halves(7, 1),
         host: "rack4.example".to_owned(),
@@ -24,6 +25,7 @@ pub fn peers(now: u64) -> Vec<Peer> {
         connections: 3,
     };
     let disconnected = Peer {
+        service_address: None,
         name: "node8".into(),
         id: NodeId::from_halves(8, 1),
         host: "localhost".to_owned(),

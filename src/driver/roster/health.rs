@@ -21,6 +21,8 @@
 //! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
 //! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault. Offers
 //! use the same connection as renewals, so a node that gets no offers is stalled too.
+//!
+//! **A node whose service is down** counts as stalled for that time, and afterwards as one that has stopped as planned.
 
 use std::collections::BTreeMap;
 
@@ -69,6 +71,7 @@ struct Progress {
     expired: Option<(u64, u64)>,
     /// Whether the last report that could be judged had valid leases.
     is_valid: bool,
+    is_service_down: bool,
     state: ProgressState,
 }
 
@@ -358,10 +361,21 @@ impl NodeHealth {
 
     /// Whether a node is up but does not serve.
     pub fn is_stalled(&self, node: NodeId) -> bool {
+        self.progress.get(&node).is_some_and(|progress| {
+            progress.state == ProgressState::Stalled || progress.is_service_down
+        }) && !bug_enabled(Bug::StalledHolderKept)
+    }
+
+    pub fn is_service_down(&self, node: NodeId) -> bool {
         self.progress
             .get(&node)
-            .is_some_and(|progress| progress.state == ProgressState::Stalled)
-            && !bug_enabled(Bug::StalledHolderKept)
+            .is_some_and(|it| it.is_service_down)
+    }
+
+    pub fn set_service_down(&mut self, node: NodeId, is_down: bool) {
+        self.progress
+            .entry(node)
+            .and_modify(|it| it.is_service_down = is_down);
     }
 
     /// Whether any node is stalled.
@@ -371,10 +385,9 @@ impl NodeHealth {
 
     /// Whether a node would serve a new lease, as far as the driver knows.
     pub fn can_serve(&self, node: NodeId) -> bool {
-        self.progress
-            .get(&node)
-            .is_some_and(|progress| progress.state == ProgressState::Serving)
-            && !self.has_wrong_clock(node)
+        self.progress.get(&node).is_some_and(|progress| {
+            progress.state == ProgressState::Serving && !progress.is_service_down
+        }) && !self.has_wrong_clock(node)
     }
 
     /// Number of nodes whose reports arrive.

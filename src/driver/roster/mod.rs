@@ -46,6 +46,21 @@ impl Roster {
         self.update_eligible(step)
     }
 
+    pub fn set_service_down(&mut self, id: NodeId, is_down: bool, step: &mut Step<'_>) -> bool {
+        let Some(node) = self.up.name_of(id).cloned() else {
+            return false;
+        };
+        self.health.set_service_down(id, is_down);
+        if !is_down {
+            self.health.record_interruption(node.clone(), step.now);
+        }
+        step.recorder
+            .outages
+            .record_service(id, is_down, step.time_ms());
+        step.emit(DriverEvent::ServiceDown(node, is_down));
+        true
+    }
+
     /// Judges the clock of a node by its report.
     pub fn check_clock(&mut self, report: &NodeReport, step: &mut Step<'_>) -> bool {
         match clock_error_ms(report, step.physical, step.timings.max_skew_ms) {
@@ -87,7 +102,10 @@ impl Roster {
             return false;
         }
         let changed = self.health.update_progress(step.now, &step.timings);
-        for &(id, was_stalled) in changed.iter().filter(|_| is_active) {
+        for &(id, was_stalled) in changed
+            .iter()
+            .filter(|(id, _)| is_active && !self.health.is_service_down(*id))
+        {
             match (self.up.name_of(id), was_stalled, self.health.is_stalled(id)) {
                 (Some(node), false, true) => {
                     step.recorder.outages.record_stalled(id, step.time_ms());

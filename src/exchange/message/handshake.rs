@@ -21,8 +21,11 @@ const MAX_REASON_CHARS: usize = 500;
 /// Stands for an offset between clocks that is not known.
 const NO_OFFSET: i64 = i64::MIN;
 
-/// Size of a [`NodeStatus`] with all its fields.
+/// Size of a [`NodeStatus`] up to its `done_until`.
 const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
+
+/// Flag of a [`NodeStatus`].
+const SERVICE_DOWN: u64 = 1;
 
 /// The first message of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +38,8 @@ pub struct Hello {
     pub versions: VersionRange,
     /// `HOST:PORT` of its HTTP server, if it has one.
     pub address: Option<String>,
+    /// Where clients reach its service.
+    pub service_address: Option<String>,
 }
 
 impl Hello {
@@ -43,8 +48,13 @@ impl Hello {
         put_id(out, self.node.id);
         put_text(out, &self.node.name);
         put_text(out, &self.host);
-        if let Some(address) = &self.address {
-            put_text(out, address);
+        let texts = [&self.address, &self.service_address];
+        let count = texts
+            .iter()
+            .rposition(|it| it.is_some())
+            .map_or(0, |last| last + 1);
+        for text in texts.into_iter().take(count) {
+            put_text(out, text.as_deref().unwrap_or_default());
         }
     }
 
@@ -58,11 +68,18 @@ impl Hello {
                 name: read_plain_name(reader, "name")?.into(),
             },
             host: read_plain_name(reader, "host")?.to_owned(),
-            address: match reader.rest() {
-                [] => None,
-                _ => Some(read_plain_name(reader, "address")?.to_owned()),
-            },
+            address: read_address(reader)?,
+            service_address: read_address(reader)?,
         })
+    }
+}
+
+/// Reads an appended address. An empty one is none.
+fn read_address(reader: &mut Reader<'_>) -> Result<Option<String>, DecodeError> {
+    match reader.rest() {
+        [] => Ok(None),
+        [0, 0, ..] => read_text(reader, "address").map(|_| None),
+        _ => Ok(Some(read_plain_name(reader, "address")?.to_owned())),
     }
 }
 
@@ -75,7 +92,7 @@ pub struct Welcome {
     pub local: bool,
     /// Maximum difference between two clocks of the cluster, milliseconds.
     pub max_skew_ms: u64,
-    /// Maximum time that a replica takes to catch up before it accepts a lease, milliseconds.
+    /// Maximum time that a simulated replica takes to catch up before it accepts a lease, milliseconds.
     pub catch_up_ms: u64,
     /// Interval between heartbeats of each side, milliseconds.
     pub heartbeat_ms: u64,
@@ -150,6 +167,8 @@ pub struct NodeStatus {
     pub pause: Option<Pause>,
     /// As in [`NodeReport`]. It is sent from protocol version 2 on.
     pub done_until: Option<HybridTimestamp>,
+    /// Whether the node's service fails its health checks.
+    pub is_service_down: bool,
 }
 
 impl NodeStatus {
@@ -190,12 +209,15 @@ impl NodeStatus {
         ] {
             put_u64(out, offset.cast_unsigned());
         }
-        if self.pause.is_some() || self.done_until.is_some() {
+        if self.pause.is_some() || self.done_until.is_some() || self.is_service_down {
             put_u64(out, self.pause.map_or(0, |pause| pause.duration_ms));
             put_u64(out, self.pause.map_or(0, |pause| pause.ended_ms_ago));
         }
-        if let Some(until) = self.done_until {
-            put_u64(out, until.packed());
+        if self.done_until.is_some() || self.is_service_down {
+            put_optional_timestamp(out, self.done_until);
+        }
+        if self.is_service_down {
+            put_u64(out, SERVICE_DOWN);
         }
     }
 
@@ -223,9 +245,11 @@ impl NodeStatus {
                 .filter(|pause| pause.duration_ms > 0),
             },
             done_until: None,
+            is_service_down: false,
         };
         if has_done {
             status.done_until = read_optional_timestamp(reader, "done until")?;
+            status.is_service_down = reader.u64("flags").is_ok_and(|it| it & SERVICE_DOWN != 0);
         }
         Ok(status)
     }
@@ -279,6 +303,7 @@ mod tests {
     #[test]
     fn address_of_hello_is_optional() {
         let mut hello = Hello {
+            service_address: None,
             node: Incarnation {
                 id: NodeId::from_halves(1, 2),
                 name: "node1".into(),

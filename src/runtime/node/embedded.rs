@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::exchange::config::BatchingConfig;
@@ -15,6 +15,7 @@ use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::LeaseId;
 use crate::node::NodeConfig;
+use crate::node::service::{Readiness, ServiceConfig};
 use crate::runtime::bearer::BearerTokens;
 use crate::runtime::clock::{monotonic, uptime, wall_clock};
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
@@ -44,6 +45,12 @@ pub struct NodeOptions {
     pub token: Option<BearerTokens>,
     /// The certificates for `https` URLs.
     pub tls: Tls,
+    /// Where clients reach this program, in any form: 1 to 255 bytes. [`EmbeddedNode::find_holder`] returns it.
+    pub advertise: Option<String>,
+    /// Whether a new lease waits until the program has answered [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
+    /// Otherwise the node is ready at once.
+    pub confirms_readiness: bool,
+    pub(crate) has_health_checks: bool,
     pub(crate) host: String,
     pub(crate) versions: VersionRange,
     /// Address of the HTTP server of `leasehold node`.
@@ -61,6 +68,9 @@ impl NodeOptions {
             drivers: drivers.into_iter().map(Into::into).collect(),
             token: None,
             tls: Tls::default(),
+            advertise: None,
+            confirms_readiness: false,
+            has_health_checks: false,
             host: host_name(),
             versions: SUPPORTED_VERSIONS,
             listen_address: None,
@@ -142,7 +152,21 @@ impl EmbeddedNode {
         if !is_name(&options.name) {
             return invalid(NAME_RULES);
         }
+        if !options.advertise.as_deref().is_none_or(is_name) {
+            return invalid(
+                "an advertised address must have 1 to 255 bytes and no control characters",
+            );
+        }
         let config = NodeConfig {
+            service: ServiceConfig {
+                address: options.advertise,
+                is_checked: options.has_health_checks,
+                readiness: if options.confirms_readiness {
+                    Readiness::Confirmed
+                } else {
+                    Readiness::Immediate
+                },
+            },
             batching: BatchingConfig::default(),
             sample_every: 1,
             drivers: drivers.len(),
@@ -150,7 +174,6 @@ impl EmbeddedNode {
             versions: options.versions,
         };
         let client = |timeout| HttpClient::new(options.token.as_ref(), &options.tls, timeout);
-        let (sender, events) = LeaseEventSender::new();
         let (name, address) = (options.name.as_str().into(), options.listen_address);
         let (node, handle) = NodeRuntime::new(
             name,
@@ -158,8 +181,8 @@ impl EmbeddedNode {
             drivers.clone(),
             client(CONNECT_TIMEOUT),
             address,
-            sender,
         );
+        let events = handle.subscribe();
         let (ended, result) = watch::channel(None);
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -203,17 +226,21 @@ impl EmbeddedNode {
         })
     }
 
+    /// Says that the program is ready for the leases of these groups, after a [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
+    ///
+    /// A move for balance waits about 5 s for that, and is tried again later. If the previous lease has ended, the group is not served
+    /// until this call, or until the driver chooses again after its `acceptance-limit`.
+    pub fn ready(&self, groups: &[GroupId]) {
+        self.0.handle.call(|node, now| node.on_ready(now, groups));
+    }
+
     /// Asks a driver which node serves a group, or will serve it next. `None` if the group has no lease or does not exist.
     ///
     /// A client sends its request there, and asks again if that node does not serve.
     ///
     /// # Errors
     /// If no driver answers.
-    pub async fn find_holder(&self, group: GroupId) -> Result<Option<NodeName>, NodeError> {
-        #[derive(Deserialize)]
-        struct Route {
-            node: NodeName,
-        }
+    pub async fn find_holder(&self, group: GroupId) -> Result<Option<Route>, NodeError> {
         let followed = self.0.handle.call(|node, _| node.followed_driver());
         let drivers = self.0.drivers.iter().cycle().skip(followed.unwrap_or(0));
         let (path, mut reason) = (format!("/v1/route/{group}"), String::new());
@@ -221,7 +248,7 @@ impl EmbeddedNode {
             let body =
                 async { read_body(self.0.client.get(driver, &path).await?, MAX_ROUTE_BYTES).await };
             reason = match body.await.map(|body| serde_json::from_slice(&body)) {
-                Ok(Ok(Route { node })) => return Ok(Some(node)),
+                Ok(Ok(route)) => return Ok(Some(route)),
                 Err(HttpError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
                 Ok(Err(error)) => format!("{driver}: {error}"),
                 Err(error) => format!("{driver}: {error}"),
@@ -250,6 +277,18 @@ impl EmbeddedNode {
         let result = result.ok().and_then(|result| result.clone());
         result.unwrap_or_else(|| Err(NodeError::Thread("it has panicked".to_owned())))
     }
+}
+
+/// Where to send the requests of a partition.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "program", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Route {
+    /// The holder until its lease expires, then the next holder as far as it is known.
+    pub node: NodeName,
+    /// The address that this node advertises, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 
 /// A request that runs under a lease. Drop the guard when the request has ended.

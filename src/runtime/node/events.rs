@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_stream::Stream;
 
+use crate::model::ids::GroupId;
 use crate::model::lease::LeaseId;
 use crate::node::Node;
 
@@ -15,6 +16,9 @@ use crate::node::Node;
 /// [`begin_request`](super::embedded::EmbeddedNode::begin_request) says whether the node may serve now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEvent {
+    /// The node is to get the leases of these groups. Load their data, then call [`ready`](super::embedded::EmbeddedNode::ready).
+    /// Only with [`confirms_readiness`](super::embedded::NodeOptions::confirms_readiness). The lease may still go to another node.
+    Preparing(Vec<GroupId>),
     /// The node may serve these groups. A lease can come again with the same start, if it was prolonged after all.
     ///
     /// A request can begin before this event is read. The previous holder may have written until a moment ago, so the
@@ -66,12 +70,22 @@ impl LeaseEventSender {
         (sender, LeaseEvents(receiver))
     }
 
+    /// Whether the receiver is gone.
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    pub fn send(&self, event: LeaseEvent) {
+        // The receiver may be gone.
+        let _ = self.sender.send(event);
+    }
+
     /// Sends the events since the last call. `has_changes` is whether the node has applied more than renewals.
     pub fn update(&mut self, node: &mut Node, now: u64, has_changes: bool) {
         let was_leaving = std::mem::replace(&mut self.is_leaving, node.is_leaving());
         let is_same =
             node.served_count(now) == self.served.len() as u64 && was_leaving == self.is_leaving;
-        if (is_same && !has_changes) || self.sender.is_closed() {
+        if is_same && !has_changes {
             return;
         }
         let served = node.replica(now).into_iter().flat_map(|(replica, time)| {
@@ -111,8 +125,7 @@ impl LeaseEventSender {
         let kinds: [fn(_) -> _; 3] = [LeaseEvent::Ended, LeaseEvent::Acquired, LeaseEvent::Ending];
         for (leases, event) in [ended, acquired, ending].into_iter().zip(kinds) {
             if !leases.is_empty() {
-                // The receiver may be gone.
-                let _ = self.sender.send(event(leases));
+                self.send(event(leases));
             }
         }
     }

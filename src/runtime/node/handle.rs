@@ -8,6 +8,7 @@ use crate::exchange::packet::Version;
 use crate::model::ids::{NodeId, NodeName};
 use crate::node::Node;
 use crate::runtime::clock::{uptime, wall_clock};
+use crate::runtime::node::events::{LeaseEventSender, LeaseEvents};
 use crate::sketch::statistics::KeySnapshot;
 
 /// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the last one again.
@@ -25,6 +26,8 @@ struct Shared {
     priority: Mutex<()>,
     /// Wakes the node's thread.
     changed: Notify,
+    /// The streams of events that the node's thread has not taken over yet.
+    subscribers: Mutex<Vec<LeaseEventSender>>,
     summary: watch::Sender<NodeSummary>,
     /// The statistics of the latest windows, oldest first.
     windows: watch::Sender<Vec<Arc<KeySnapshot>>>,
@@ -43,6 +46,8 @@ pub struct NodeSummary {
     pub error: Option<String>,
     /// Number of groups that it may serve.
     pub serving: u64,
+    /// Whether its service fails the health checks.
+    pub is_service_down: bool,
     /// Whether it is going to end when its leases have expired.
     pub is_leaving: bool,
     /// Totals since the process started.
@@ -73,6 +78,7 @@ impl NodeHandle {
             drivers: Vec::new(),
             error: None,
             serving: 0,
+            is_service_down: node.is_service_down(),
             is_leaving: false,
             totals: Totals::default(),
             updated_at: uptime(),
@@ -81,6 +87,7 @@ impl NodeHandle {
             node: Mutex::new(node),
             priority: Mutex::new(()),
             changed: Notify::new(),
+            subscribers: Mutex::default(),
             summary: watch::Sender::new(summary),
             windows: watch::Sender::default(),
         }))
@@ -109,6 +116,21 @@ impl NodeHandle {
             let excess = windows.len().saturating_sub(MAX_WINDOWS);
             windows.drain(..excess);
         });
+    }
+
+    /// A new stream of events. It begins with the leases under which the node serves.
+    pub fn subscribe(&self) -> LeaseEvents {
+        let (sender, events) = LeaseEventSender::new();
+        self.new_subscribers().push(sender);
+        self.0.changed.notify_one();
+        events
+    }
+
+    pub(super) fn new_subscribers(&self) -> MutexGuard<'_, Vec<LeaseEventSender>> {
+        self.0
+            .subscribers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs a function with the node and its local time. The node handles no packet meanwhile.
@@ -158,6 +180,7 @@ mod tests {
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),
+            service: Default::default(),
             sample_every: 1,
             drivers: 0,
         };

@@ -8,6 +8,8 @@ mod address;
 pub mod embedded;
 pub mod events;
 pub mod handle;
+#[cfg(feature = "program")]
+pub mod health_check;
 mod runtime;
 #[cfg(feature = "program")]
 pub mod statistics;

@@ -19,7 +19,7 @@ use crate::node::{Node, NodeConfig, NodeOutput};
 use crate::runtime::clock::{uptime, wall_clock};
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl};
 use crate::runtime::node::address::reachable_address;
-use crate::runtime::node::events::LeaseEventSender;
+use crate::runtime::node::events::{LeaseEvent, LeaseEventSender};
 use crate::runtime::node::handle::{NodeHandle, NodeSummary, Totals};
 use crate::runtime::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, SocketEvent};
 
@@ -58,7 +58,7 @@ pub(super) struct NodeRuntime {
     client: HttpClient,
     /// Address of the node's server.
     listen_address: Option<SocketAddr>,
-    lease_events: LeaseEventSender,
+    subscribers: Vec<LeaseEventSender>,
     tasks: JoinSet<()>,
     /// The events of the links, each with the index of the driver and the number of the attempt.
     sender: UnboundedSender<(usize, u64, LinkEvent)>,
@@ -131,7 +131,6 @@ impl NodeRuntime {
         drivers: Vec<ServerUrl>,
         client: HttpClient,
         listen_address: Option<SocketAddr>,
-        lease_events: LeaseEventSender,
     ) -> (Self, NodeHandle) {
         let link = |url| Link {
             url,
@@ -150,7 +149,7 @@ impl NodeRuntime {
             links: drivers.into_iter().map(link).collect(),
             client,
             listen_address,
-            lease_events,
+            subscribers: Vec::new(),
             alternation: Alternation::default(),
             tasks: JoinSet::new(),
             sender,
@@ -214,12 +213,16 @@ impl NodeRuntime {
         while let Some(driver) = node.poll_connect(now) {
             self.connect(driver);
         }
+        self.subscribers.append(&mut self.handle.new_subscribers());
+        self.subscribers.retain(|it| !it.is_closed());
         let mut has_changes = false;
         for output in node.take_outputs() {
             match output {
                 NodeOutput::Answered(answer) => {
                     self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted)
                 }
+                NodeOutput::Preparing(groups) => (self.subscribers.iter())
+                    .for_each(|it| it.send(LeaseEvent::Preparing(groups.clone()))),
                 NodeOutput::Window(snapshot) => self.handle.add_window(*snapshot),
                 NodeOutput::Applied(_, changes) => {
                     has_changes |= !changes.is_empty();
@@ -238,7 +241,7 @@ impl NodeRuntime {
                 | NodeOutput::Stop(_) => {}
             }
         }
-        self.lease_events.update(node, now, has_changes);
+        (self.subscribers.iter_mut()).for_each(|it| it.update(node, now, has_changes));
         let summary = summary(node, &self.links, self.totals);
         let (logged_at, logged) = self.last_logged;
         if summary.serving != logged && (now >= logged_at + LOG_INTERVAL || summary.serving == 0) {
@@ -444,6 +447,7 @@ fn summary(node: &mut Node, links: &[Link], totals: Totals) -> NodeSummary {
         drivers,
         error,
         serving: node.served_count(now),
+        is_service_down: node.is_service_down(),
         is_leaving: node.is_leaving(),
         totals,
         updated_at: now,

@@ -98,7 +98,7 @@ impl From<&KeySnapshot> for WindowSummary {
 }
 
 /// The leases under which a node serves.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServedLeases {
     /// The node.
     pub node: Incarnation,

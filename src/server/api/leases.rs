@@ -17,10 +17,11 @@ use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
 use crate::model::tracker::{Primary, primary, route};
 use crate::records::{self, HEARTBEAT_KEY, ReadError, decode_time};
+use crate::runtime::node::embedded::Route;
 use crate::runtime::view::View;
 use crate::server::api::batches::BYTES_PER_ROW;
 use crate::server::api::query::StoreQuery;
-use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, Route, optional_text};
+use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, Query};
 use crate::sim::scenario::ProcessNames;
@@ -268,7 +269,15 @@ pub async fn get_route(
         _ if !app.view.has_group(group) => {
             Err(ApiError::not_found(format!("{group} does not exist")))
         }
-        Some(node) => Ok(Json(Route { node })),
+        Some(node) => {
+            let exchange = app.view.exchange();
+            let address = exchange
+                .peers
+                .iter()
+                .find(|it| it.name == node)
+                .and_then(|it| it.service_address.clone());
+            Ok(Json(Route { node, address }))
+        }
         None => Err(ApiError::not_found(format!("{group} has no lease"))),
     }
 }

@@ -207,13 +207,6 @@ pub struct PrimaryLease {
     pub lease: Lease,
 }
 
-/// `GET /v1/route/{kind}/{object}/{partition}`
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Route {
-    /// The holder until its lease expires, then the next holder as far as it is known.
-    pub node: NodeName,
-}
-
 /// `GET /v1/tables`
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Tables {

@@ -110,7 +110,7 @@ function isPlannedMove() {
 
 /** @param {import('./cluster.js').NodeStatus[]} nodes */
 function describeFailedNodes(nodes) {
-  const states = /** @type {const} */ ([['down', 'down'], ['unknown', 'not reporting'], ['paused', 'paused'], ['wrong-clock', 'up with a wrong clock']]);
+  const states = /** @type {const} */ ([['down', 'down'], ['unknown', 'not reporting'], ['paused', 'paused'], ['service-down', 'without a healthy service'], ['wrong-clock', 'up with a wrong clock']]);
   const parts = states.flatMap(([state, text]) => {
     const names = nodes.filter((node) => node.state === state).map(({ name }) => name);
     if (names.length === 0) return [];

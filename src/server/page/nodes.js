@@ -133,7 +133,7 @@ function updateRow(item, node, i, groups) {
   const ahead = node.clock_ahead_ms;
   const clock = Math.abs(ahead) < 0.05 ? 'clock exact' : `clock ${ahead > 0 ? '+' : '−'}${duration(Math.abs(ahead))}`;
   const id = node.id ? `id ${node.id.slice(0, 8)}` : 'no id';
-  const details = isDriver() ? (node.state === 'up' ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
+  const details = isDriver() ? (['up', 'service-down'].includes(node.state) ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
   const membership = isMember || part('.state').textContent === node.membership ? '' : `${node.membership}, `;
   const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} without another replica, ` : '';
   const trust = isMember && node.trusted_in_ms ? `gets its share in ${Math.ceil(node.trusted_in_ms / 1_000)} s, ` : '';

@@ -26,6 +26,7 @@ const CAUSES = {
   'node-stopped': 'NODES stopped',
   'node-paused': 'NODES paused',
   'node-stalled': 'NODES stalled',
+  'service-down': 'the service of NODES was down',
   'wrong-clock': 'wrong clock',
   'store-slow': 'store slow',
   'store-away': 'store unavailable',

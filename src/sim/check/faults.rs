@@ -53,6 +53,7 @@ pub(crate) struct NodeFaults {
     /// How often it has crashed or was paused.
     pub stops: u64,
     pub is_paused: bool,
+    pub is_service_down: bool,
     /// Whether it is stopping as planned, has stopped so, or was removed.
     pub is_leaving: bool,
     /// Error of its wall clock, and whether most nodes have another.
@@ -67,7 +68,10 @@ impl NodeFaults {
 
     /// Whether it can get a new lease from a driver.
     pub fn works_with(&self, driver: usize) -> bool {
-        self.health.max(self.link(driver)) == Working && !self.is_leaving && !self.clock.1
+        self.health.max(self.link(driver)) == Working
+            && !self.is_leaving
+            && !self.clock.1
+            && !self.is_service_down
     }
 }
 
@@ -185,6 +189,7 @@ impl Faults {
                 links: links.filter(|(_, health)| *health != Working).collect(),
                 stops: node.stops,
                 is_paused: node.is_paused(),
+                is_service_down: node.is_service_down(now),
                 is_leaving,
                 clock: (
                     node.clock.error(now),

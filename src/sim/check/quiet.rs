@@ -269,10 +269,10 @@ impl QuietCheck {
                     .get(*index)
                     .is_some_and(|it| states.of(&it.name) == MemberState::Member)
         };
-        let stopping = cluster
-            .nodes()
-            .iter()
-            .filter(|it| it.id().is_some() && it.leaving_since.is_some_and(|at| at + budget < now));
+        let stopping = cluster.nodes().iter().filter(|it| {
+            it.id().is_some()
+                && (it.is_service_down(now) || it.leaving_since.is_some_and(|at| at + budget < now))
+        });
         for name in states
             .draining()
             .into_iter()
@@ -289,7 +289,7 @@ impl QuietCheck {
                 .map(|row| row.group());
             if let Some(group) = served.find(|it| replicas_of(cluster, *it).iter().any(can_take)) {
                 let first = format!(
-                    "{name} is draining or stopping, without faults since {}",
+                    "{name} is to hand its leases over, without faults since {}",
                     format_true_time(since)
                 );
                 return check_failed(

@@ -295,6 +295,7 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
             digest_reply(reply, hash);
         }
         Input::KeysDeleted => hash.add_word(13),
+        Input::ServiceDown(..) => hash.add_word(14),
         Input::Observed {
             epoch, heartbeat, ..
         } => {

@@ -9,7 +9,7 @@ use crate::catalog::command::{AdminCommand, AdminError, AdminResult, CommandId, 
 use crate::model::ids::GroupId;
 use crate::model::row::Row;
 use crate::sim::cluster::Cluster;
-use crate::sim::cluster::context::{Micros, micros};
+use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros, micros};
 use crate::sim::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::sim::cluster::network::{FaultKind, LinkFault};
 use crate::sim::cluster::process::{ActiveFaults, CrashTrigger, SimulatedDriver};
@@ -114,6 +114,12 @@ impl Cluster {
                 }
                 self.nodes[node].stops += 1;
                 self.pause(Process::Node(node), duration);
+            }
+            Action::FailService => {
+                let node = self.select_node(operation);
+                let interval = self.ctx.scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+                self.nodes[node].service_fault = Some((end, interval));
+                self.ctx.schedule(end, Event::FaultExpired);
             }
             Action::LeaveNode => {
                 let node = self.select_node(operation);
@@ -425,6 +431,9 @@ impl Cluster {
         for index in members {
             let node = &mut self.nodes[index];
             (node.silent_until, node.restart) = (0, None);
+            if let Some((end, _)) = &mut node.service_fault {
+                *end = self.ctx.now.min(*end);
+            }
             node.clock.set_wrong(0, 0);
             // A node can't take back the announcement of its end.
             if node.leaving_since.is_some() {

@@ -192,6 +192,8 @@ impl Cluster {
                 self.nodes[index].report_applied(&mut self.ctx, update, &changes);
                 self.changed_nodes.push(index);
             }
+            // A simulated replica gets ready by itself.
+            NodeOutput::Preparing(_) => {}
             NodeOutput::Offered(offer) => self.ctx.emit(ClusterEvent::OfferReceived(index, offer)),
             NodeOutput::Answered(answer) => {
                 self.ctx.emit(ClusterEvent::OfferAnswered(index, answer));

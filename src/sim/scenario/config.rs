@@ -7,6 +7,7 @@ use crate::catalog::settings::{ClusterSettings, StoredSettings};
 use crate::driver::DriverConfig;
 use crate::exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use crate::node::NodeConfig;
+use crate::node::service::{Readiness, ServiceConfig};
 use crate::sim::scenario::{Scenario, keys};
 
 impl Scenario {
@@ -87,6 +88,10 @@ impl Scenario {
                 ..SUPPORTED_VERSIONS
             },
             batching: self.exchange.batching_config(),
+            service: ServiceConfig {
+                readiness: Readiness::Simulated,
+                ..ServiceConfig::default()
+            },
             sample_every: self.load.sample_every,
             drivers: self.cluster.drivers as usize,
         }

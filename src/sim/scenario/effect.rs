@@ -48,6 +48,7 @@ impl Scenario {
             Action::LongRequests
             | Action::WrongClock
             | Action::FreezeNode
+            | Action::FailService
             | Action::ScaleTimings
             | Action::CorruptPackets
                 if rules.nodes_watch_store =>

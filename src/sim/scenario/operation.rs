@@ -613,6 +613,8 @@ actions! {
     ScaleTimings "scale-timings" ["percent"],
     /// The value of one key with a prefix gets a flipped bit, or is truncated.
     DamageKey "damage-key" ["prefix"],
+    /// The service next to a node fails its health checks.
+    FailService "fail-service" ["node", "for"],
 }
 
 impl Action {

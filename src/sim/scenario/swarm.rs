@@ -48,7 +48,10 @@ const DAMAGED_PREFIXES: &[&str] = &[
 ];
 
 /// The kinds that [`Generator::draw_around`] adds to a schedule, each with the seed of its own generator.
-const ADDED_KINDS: &[(Action, u64)] = &[(Action::DamageKey, 0x4461_6D61_6765_0000)];
+const ADDED_KINDS: &[(Action, u64)] = &[
+    (Action::DamageKey, 0x4461_6D61_6765_0000),
+    (Action::FailService, 0x5365_7276_6963_6500),
+];
 
 /// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
 const TIMINGS: [(u64, u64); 5] = [
@@ -525,6 +528,9 @@ impl Generator {
                 // Some faults outlast the time in which the cluster has to work around them.
                 "for" if self.rng.random_range(0..8) == 0 => {
                     operation.duration = Some(self.millis(20_000..=90_000))
+                }
+                "for" if action == Action::FailService => {
+                    operation.duration = Some(self.millis(1_000..=60_000))
                 }
                 "for" => operation.duration = Some(self.millis(100..=20_000)),
                 "age" => operation.age = Some(self.millis(500..=120_000)),

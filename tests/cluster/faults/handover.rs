@@ -2,6 +2,7 @@
 
 use leasehold::internals::catalog::members::MemberState;
 use leasehold::internals::driver::messages::DriverEvent;
+use leasehold::internals::model::lease::Lease;
 use leasehold::internals::outages::OutageCause;
 use leasehold::internals::sim::cluster::event::ClusterEvent;
 use leasehold::internals::sim::scenario::{Action, Scenario};
@@ -224,4 +225,32 @@ fn while_the_store_is_slow_only_a_drain_moves_leases() {
         assert_eq!(shares(&run, 119.0), [150, 150, 0]);
         assert_eq!(shares(&run, 140.0), [100, 100, 100]);
     }
+}
+
+#[test]
+fn leases_leave_a_node_while_its_service_is_down() {
+    let operations = [
+        "at = '20s', do = 'fail-service', node = 'node2', for = '40s'",
+        "at = '30s', do = 'restart-driver'",
+        "at = '40s', do = 'create-tables', count = 6",
+    ];
+    let run = simulate(3, "", &operations);
+    assert_eq!(shares(&run, 26.5), [150, 0, 150]);
+    assert_eq!(shares(&run, 69.0), [225, 0, 225]);
+    assert_eq!(shares(&run, 80.0), [150, 150, 150]);
+    assert!(longest_gap_ms(&run) <= 30);
+    let causes: Vec<_> = run
+        .result
+        .measures
+        .outages
+        .iter()
+        .map(|it| it.cause)
+        .collect();
+    assert_eq!(causes, [OutageCause::ServiceDown]);
+}
+
+#[test]
+fn no_lease_moves_if_all_services_are_down() {
+    let run = simulate(3, "", &["at = '20s', do = 'fail-service', for = '40s'"; 3]);
+    run.assert_no_elections_after(10.0);
 }

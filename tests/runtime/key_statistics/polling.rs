@@ -34,6 +34,7 @@ pub fn peer(node: &TestNode) -> Peer {
 
 pub fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
     Peer {
+        service_address: None,
         name: node.name.clone(),
         id: node.id,
         host: "here".to_owned(),

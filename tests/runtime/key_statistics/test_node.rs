@@ -38,6 +38,7 @@ impl TestNode {
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),
+            service: Default::default(),
             sample_every: 1,
             drivers: 0,
         };
@@ -49,6 +50,7 @@ impl TestNode {
         };
         let service = NodeService {
             node: handle.clone(),
+            embedded: None,
             access,
             versions: VersionRange {
                 min: 0,

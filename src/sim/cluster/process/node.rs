@@ -37,6 +37,8 @@ pub struct NodeProcess {
     pub(crate) stops: u64,
     /// Whether the process has ended itself and is about to start again.
     pub(crate) has_failed: bool,
+    /// Until when its service fails the health checks, and for how long after that its leases can still end for this reason.
+    pub(crate) service_fault: Option<(Micros, Micros)>,
     running: Option<RunningNode>,
     /// Time at which the node's timer is due.
     pub(crate) timer_at: Micros,
@@ -102,6 +104,7 @@ impl NodeProcess {
             },
             stops: 0,
             has_failed: false,
+            service_fault: None,
             timer_at: 0,
             mailbox: Mailbox::default(),
             uses_push: !scenario.rules().nodes_watch_store,
@@ -134,14 +137,23 @@ impl NodeProcess {
         }
     }
 
-    /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock.
+    /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock, and checked
+    /// its service.
     pub(crate) fn connected(&mut self, now: Micros) -> Option<(&mut Node, u64)> {
+        self.service_fault
+            .take_if(|(end, after)| now > *end + *after);
+        let is_healthy = !self.is_service_down(now);
         let RunningNode::Connected(node) = self.running.as_mut()? else {
             return None;
         };
         let local = self.monotonic.read(now);
         node.on_wall_clock(local, self.clock.micros(now));
+        node.on_service_check(local, is_healthy);
         Some((node, local))
+    }
+
+    pub(crate) fn is_service_down(&self, now: Micros) -> bool {
+        self.service_fault.is_some_and(|(end, _)| now < end)
     }
 
     /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
@@ -204,9 +216,10 @@ impl NodeProcess {
     }
 
     /// Whether the node's lease of a group should be renewed. It ends as planned if the node is about to stop, its
-    /// replica has moved, or the group was dropped.
+    /// service is down, its replica has moved, or the group was dropped.
     pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
         self.leaving_since.is_none()
+            && self.service_fault.is_none()
             && catalog.contains(group)
             && catalog.has_replica_on(group, &self.name)
     }
