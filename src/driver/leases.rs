@@ -10,7 +10,7 @@ use crate::driver::roster::{Roster, candidates, is_candidate};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
 use crate::model::group_map::GroupSet;
-use crate::model::ids::{GroupId, NodeId, NodeName};
+use crate::model::ids::{GroupId, NodeId, NodeName, ObjectId};
 use crate::model::row::Row;
 use crate::model::topology::Assignment;
 use crate::records::request::BatchWrite;
@@ -112,6 +112,14 @@ impl LeaseTable {
             self.without_candidate
                 .set(*group, has_candidate == Some(false));
         }
+    }
+
+    /// The leases of a table or zone.
+    pub fn rows_of(&self, table: ObjectId) -> impl Iterator<Item = &Row> {
+        self.batch()
+            .rows()
+            .iter_from_group(table.first_group())
+            .take_while(move |it| ObjectId::from(it.group()) == table)
     }
 
     /// Makes all leases dirty.

@@ -236,9 +236,9 @@ impl RenewalPlanner<'_> {
                     .handovers
                     .counted_for(it, self.leases, self.roster)
             });
-            plan.shares
-                .get_or_insert_with(count)
-                .transfer(counted, None);
+            let shares = plan.shares.get_or_insert_with(count);
+            (self.moves.handovers).select_table(shares, group, self.leases, self.roster);
+            shares.transfer(counted, None);
         }
         let Some(holder) = self.choose_holder(group, proposal, plan.shares.as_ref()) else {
             plan.without_candidate += usize::from(assignment.is_some());

@@ -33,7 +33,7 @@ use crate::driver::store_link::ResendTimer;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use crate::model::lease::{LeaseId, Prepare, Ready};
 use crate::model::row::Row;
 use crate::model::timings::Timings;
@@ -160,8 +160,13 @@ impl Handovers {
             let Some(assignment) = roster.assignments.get(group) else {
                 continue;
             };
-            if has_even_shares && shares.is_none() {
-                shares = Some(self.count_shares(leases, roster));
+            if has_even_shares {
+                self.select_table(
+                    shares.get_or_insert_with(|| self.count_shares(leases, roster)),
+                    *group,
+                    leases,
+                    roster,
+                );
             }
             let lease = leases.batch().lease(row);
             let proposal = Proposal::after(&lease);
@@ -246,7 +251,8 @@ impl Handovers {
     pub fn counted_for(&self, row: &Row, leases: &LeaseTable, roster: &Roster) -> Option<NodeId> {
         match self.of(row) {
             Some(handover) => Some(handover.successor.id),
-            None => (!leases.is_ending(row, roster)).then(|| leases.holder(row)),
+            None => (!leases.dirty.contains(&row.group()) || !leases.is_ending(row, roster))
+                .then(|| leases.holder(row)),
         }
     }
 
@@ -259,6 +265,7 @@ impl Handovers {
         let nodes = roster.topology.nodes().filter(is_preferred).count();
         let mut shares = Shares {
             counts: BTreeMap::new(),
+            table: None,
             even: roster.assignments.len().div_ceil(nodes.max(1)),
         };
         for (node, count) in batch.lease_counts() {
@@ -272,6 +279,33 @@ impl Handovers {
             );
         }
         shares
+    }
+
+    /// Counts the leases of one table.
+    pub fn count_table(&self, table: ObjectId, leases: &LeaseTable, roster: &Roster) -> Shares {
+        let mut shares = Shares::default();
+        for row in leases.rows_of(table) {
+            shares.transfer(None, self.counted_for(row, leases, roster));
+        }
+        shares
+    }
+
+    /// Sets [`Shares::table`] to that of a group. With ascending groups, each table is counted once.
+    pub fn select_table(
+        &self,
+        shares: &mut Shares,
+        group: GroupId,
+        leases: &LeaseTable,
+        roster: &Roster,
+    ) {
+        let table = ObjectId::from(group);
+        if shares
+            .table
+            .as_ref()
+            .is_none_or(|(known, _)| *known != table)
+        {
+            shares.table = Some((table, self.count_table(table, leases, roster).into()));
+        }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -109,13 +109,7 @@ impl ShareBalancer {
                 && last.replace(table) != Some(table)
             {
                 rows.clear();
-                rows.extend(
-                    batch
-                        .rows()
-                        .iter_from_group(table.first_group())
-                        .take_while(|it| table_of(it) == table)
-                        .cloned(),
-                );
+                rows.extend(wave.input.leases.rows_of(table).cloned());
                 wave.even_table(&rows);
             }
         }
@@ -135,6 +129,7 @@ impl ShareBalancer {
             if !roster.draining.contains(name) || !input.is_movable(row) {
                 continue;
             }
+            (input.handovers).select_table(shares, row.group(), input.leases, roster);
             let preference = Preference {
                 shares: Some(shares),
                 ..Preference::default()
@@ -352,23 +347,13 @@ impl<'a> Wave<'a> {
 
     /// The shares of one table.
     fn count(&self, rows: &[Row]) -> PlannedShares {
-        let (
-            WaveInput {
-                leases,
-                roster,
-                handovers,
-                ..
-            },
-            mut shares,
-        ) = (self.input, Shares::default());
-        for row in rows {
-            let node = match self.input.is_movable(row) {
-                true => Some(leases.holder(row)),
-                false => handovers.counted_for(row, leases, roster),
-            };
-            shares.transfer(None, node);
-        }
-        let mut shares = PlannedShares::new(shares);
+        let (input, leases) = (self.input, self.input.leases);
+        let shares = rows.first().map(|it| {
+            input
+                .handovers
+                .count_table(table_of(it), leases, input.roster)
+        });
+        let mut shares = PlannedShares::new(shares.unwrap_or_default());
         for row in rows {
             if let Some((_, to)) = self.moves.get(&row.group()) {
                 shares.record_move(leases.holder(row), to.id);

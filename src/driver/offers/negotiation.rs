@@ -12,7 +12,7 @@ use crate::catalog::rules::Rules;
 use crate::driver::roster::{Roster, eligible_holders};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use crate::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use crate::model::topology::Assignment;
 use crate::model::workload::SplitMix64;
@@ -85,6 +85,8 @@ pub(crate) struct Shares {
     pub counts: BTreeMap<NodeId, usize>,
     /// The number that each node has if the shares are even, rounded up.
     pub even: usize,
+    /// The shares within the table whose leases are being placed.
+    pub table: Option<(ObjectId, Box<Self>)>,
 }
 
 impl Shares {
@@ -94,6 +96,9 @@ impl Shares {
 
     /// Counts a lease for one node instead of another.
     pub fn transfer(&mut self, from: Option<NodeId>, to: Option<NodeId>) {
+        if let Some((_, table)) = &mut self.table {
+            table.transfer(from, to);
+        }
         if let Some(count) = from.and_then(|from| self.counts.get_mut(&from)) {
             *count = count.saturating_sub(1);
         }
@@ -145,7 +150,7 @@ pub(crate) struct Preference<'a> {
 ///    proposed node and a named successor;
 /// 4. the named successor, the proposed node, any other, the node that has resigned. The proposed
 ///    node counts as any other if it has its even share already;
-/// 5. the node with the smallest share;
+/// 5. the node with the smallest share of the table, and then of all leases;
 /// 6. the smallest hash of (name, group), which spreads the leases over the nodes. Without
 ///    [`Rules::spreads_offers`], the smallest name.
 pub(crate) fn choose_holder(
@@ -156,6 +161,7 @@ pub(crate) fn choose_holder(
     rules: Rules,
 ) -> Option<Incarnation> {
     let health = &roster.health;
+    let table = preference.shares.and_then(|it| it.table.as_ref());
     let (name, id) = eligible_holders(assignment, roster).min_by_key(|(name, id)| {
         let proposal = preference.proposal.filter(|it| it.name == **name);
         let share = preference.shares.map_or(0, |shares| shares.of(*id));
@@ -171,6 +177,7 @@ pub(crate) fn choose_holder(
             roster.draining.contains(*name),
             absences,
             order,
+            table.map(|(_, it)| it.of(*id)),
             share,
             rules.spreads_offers.then(|| hash(name, group)),
             *name,
