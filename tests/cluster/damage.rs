@@ -25,7 +25,7 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
     let mut simulation =
         Simulation::new(Scenario::parse(SCENARIO).unwrap(), Arc::new(store.clone())).unwrap();
     simulation
-        .run_for(Duration::from_secs(300), &mut ())
+        .run_for(Duration::from_secs(420), &mut ())
         .unwrap();
     let revision = store.revision().unwrap();
     store.compact(revision).unwrap();

@@ -6,6 +6,7 @@ use leasehold::internals::codec::Format;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::records::checksum::with_checksum;
 use leasehold::internals::records::request::{Cause, RecordKind, StoreReply, StoreRequest};
 use leasehold::internals::records::sizes::{
     self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
@@ -166,7 +167,10 @@ fn stored_row_has_known_bytes() {
         ..Cause::default()
     };
     let written = row(START, cause, RecordKind::Snapshot, 200, 300);
-    assert_eq!(hex::encode(written.encode()), "010384c9010403ad02c99402");
+    assert_eq!(
+        hex::encode(written.encode()),
+        "020384c9010403ad02c99402eb64140c"
+    );
     let revision = 1;
     let read = single_rows(&store_of([written.clone()]));
     assert_eq!(
@@ -177,7 +181,7 @@ fn stored_row_has_known_bytes() {
         }]
     );
     // Three keys, the row and the heartbeat.
-    assert_eq!(read[0].bookkeeping_bytes, 11 + 22 + 10 + 12 + 8);
+    assert_eq!(read[0].bookkeeping_bytes, 11 + 22 + 10 + 16 + 12);
 }
 
 #[test]
@@ -264,7 +268,11 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
         &size_key(ts(START + MINUTE)),
         renewal(START).encode(),
     );
-    put(&store, &size_key(ts(START + 15 * MINUTE)), vec![1, 0, 9]);
+    put(
+        &store,
+        &size_key(ts(START + 15 * MINUTE)),
+        with_checksum(&[2, 0, 9]),
+    );
     store.compact(store.revision().unwrap()).unwrap();
 
     let findings = format!("{:?}", verify(&store, 500).unwrap().damage);
@@ -275,7 +283,10 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     ] {
         assert!(findings.contains(expected), "{findings}");
     }
-    assert!(SizeReport::read(&store, 0, None, BucketWidth::ForCount(1)).is_err());
+    let read = || SizeReport::read(&store, 0, None, BucketWidth::ForCount(1));
+    assert_eq!(read().unwrap().summary.rows, 30);
+    put(&store, &size_key(ts(START + 15 * MINUTE)), vec![1, 0, 0]);
+    assert!(read().unwrap_err().to_string().contains("an earlier build"));
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).summary.rows, 30);
 }
