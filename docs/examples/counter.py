@@ -12,7 +12,7 @@ No acknowledged increment is lost, even if a service or a node is killed or stop
     done
     curl -L -X POST 127.0.0.1:9001/3
 """
-import json, os, sys, threading, urllib.request
+import contextlib, json, os, sys, threading, urllib.request
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 port, node, directory = sys.argv[1:]
@@ -79,8 +79,9 @@ class Handler(BaseHTTPRequestHandler):
         self.send_header("Connection", "close")
         if location:
             self.send_header("Location", location)
-        self.end_headers()
-        self.wfile.write(f"{text}\n".encode())
+        with contextlib.suppress(ConnectionError):  # The client may have given up.
+            self.end_headers()
+            self.wfile.write(f"{text}\n".encode())
 
 
 os.makedirs(directory, exist_ok=True)

@@ -768,6 +768,18 @@ impl Node {
             })
     }
 
+    /// The expiration of the leases that were prolonged last. `None` if the common expiration is too late for that: while most
+    /// leases are only offered, it can be theirs.
+    pub fn prolonged_until(&self, now: u64) -> Option<HybridTimestamp> {
+        let held = self.held.as_ref()?;
+        let longest_ms = held
+            .welcome
+            .lease_interval_ms
+            .saturating_add(held.welcome.max_skew_ms);
+        let common = held.replica.batch().common_expiration();
+        (common.physical() <= held.time(now)?.saturating_add(longest_ms)).then_some(common)
+    }
+
     /// Number of these leases.
     pub fn served_count(&self, now: u64) -> u64 {
         self.replica(now)

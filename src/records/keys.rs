@@ -10,7 +10,7 @@ use crate::metastorage::store::{Bytes, Entry, Range, Revision};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::NodeId;
 use crate::model::timings::{MAX_LEASE_INTERVAL_MS, Waits};
-use crate::records::checksum::{CHECKSUM_BYTES, checked, with_checksum};
+use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
 
 /// Prefix of all keys but those of size rows and their buckets.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -122,6 +122,17 @@ pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
 /// Decodes the value of [`REACH_KEY`].
 pub(super) fn decode_reach(entry: &Entry) -> Result<u32, RecordError> {
     checked_array("number of reached nodes", entry).map(u32::from_be_bytes)
+}
+
+/// Returns the content of a value if its checksum matches. The error calls the value `what`.
+pub(super) fn checked<'a>(what: &'static str, entry: &'a Entry) -> Result<&'a [u8], RecordError> {
+    without_checksum(&entry.value).ok_or_else(|| {
+        let reason = format!(
+            "the checksum of `{}` does not match",
+            entry.key.escape_ascii()
+        );
+        RecordError::invalid(what, entry.mod_revision, reason)
+    })
 }
 
 fn checked_array<const N: usize>(

@@ -17,8 +17,8 @@ use crate::model::group_map::GroupSet;
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
-use crate::records::checksum::{checked, with_checksum};
-use crate::records::keys::RecordError;
+use crate::records::checksum::with_checksum;
+use crate::records::keys::{RecordError, checked};
 use crate::records::read::ReadError;
 
 /// Prefix of all keys of outages.

@@ -15,8 +15,7 @@ use crate::model::batch::LeaseBatch;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
-    SIZE_BUCKET_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, decode_time, decode_waits,
-    find_damage, is_batch_key,
+    SIZE_BUCKET_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, find_damage, is_batch_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};

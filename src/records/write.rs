@@ -18,7 +18,7 @@ use crate::records::keys::{
     encode_waits, find_damage, size_key, timestamp_in_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
-use crate::records::read::{ReadError, StoredState, read, read_entries};
+use crate::records::read::{ReadError, StoredState, read_entries};
 use crate::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };

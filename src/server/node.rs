@@ -7,11 +7,11 @@ use std::sync::{Arc, LazyLock};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::{DefaultBodyLimit, FromRef, State};
 use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::post;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use crate::exchange::chunk::{Chunk, ChunkError, ChunkReply, MAX_CHUNK_BYTES};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, VersionRange};
 use crate::model::ids::GroupId;
-use crate::runtime::node::embedded::EmbeddedNode;
+use crate::runtime::node::embedded::{EmbeddedNode, Route};
 use crate::runtime::node::handle::NodeHandle;
 use crate::runtime::node::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
 use crate::runtime::view::stall_error;
@@ -35,7 +35,7 @@ use crate::server::metrics::{self, ClientRequestMetrics};
 use crate::server::openapi::{self, RouteMethod};
 use crate::server::probes::Probe;
 use crate::server::routes::{method_not_allowed, with_layers};
-use crate::server::sidecar;
+use crate::server::sidecar::{self, HeldLease};
 
 /// Client requests that are served at once. The node handles no packet meanwhile.
 const MAX_REQUESTS_PER_CALL: usize = 512;
@@ -56,6 +56,18 @@ pub struct NodeService {
     pub versions: VersionRange,
     /// Totals for `/metrics`.
     pub requests: ClientRequestMetrics,
+}
+
+impl FromRef<NodeService> for NodeHandle {
+    fn from_ref(service: &NodeService) -> Self {
+        service.node.clone()
+    }
+}
+
+impl FromRef<NodeService> for Option<EmbeddedNode> {
+    fn from_ref(service: &NodeService) -> Self {
+        service.embedded.clone()
+    }
 }
 
 /// Serves requests until the future is dropped.
@@ -81,8 +93,20 @@ fn route_methods(memory: &MemoryBudget) -> Vec<RouteMethod<NodeService>> {
     let requests = post(requests)
         .layer(DefaultBodyLimit::max(MAX_CHUNK_BYTES))
         .layer(account_body);
-    let mut methods = sidecar::route_methods();
-    methods.extend([
+    vec![
+RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", sidecar::lease)
+.summary("lease", "Fencing token and remaining time of a partition")
+.details("404 if this node may not serve the partition now.")
+.returns::<HeldLease>(),
+RouteMethod::get("/v1/route/{kind}/{object}/{partition}", sidecar::route)
+.summary("route", "Node and advertised address for a partition")
+.details("The node asks a driver. 404 if the partition has no lease.")
+.returns::<Route>(),
+RouteMethod::get("/v1/events", sidecar::events)
+.summary("events", "Changes of the leases of this node")
+.details("Server-sent events `acquired`, `ending` and `ended`. Their data is JSON: `event`, and `leases` with the `group` and \
+                 the `token` of each. A stream begins with the leases under which the node serves. Events give no right to serve.")
+.media("Success", &["text/event-stream"]),
         RouteMethod::get("/healthz", health)
             .summary("health", "Health check")
             .json::<Health>(200, "Healthy")
@@ -121,8 +145,7 @@ fn route_methods(memory: &MemoryBudget) -> Vec<RouteMethod<NodeService>> {
             )
             .request(json!({"content": {"application/json": {}, "application/octet-stream": {}}}))
             .returns::<ChunkReply>(),
-    ]);
-    methods
+    ]
 }
 
 async fn not_found(uri: Uri) -> ApiError {

@@ -1,4 +1,4 @@
-//! The routes of a node for a service in another process: what [`EmbeddedNode`](crate::EmbeddedNode) gives to one in the same.
+//! The routes of a node for a service in another process: what [`EmbeddedNode`] gives to one in the same.
 
 use axum::Extension;
 use axum::extract::State;
@@ -13,12 +13,11 @@ use tokio_stream::StreamExt;
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseId};
 use crate::model::timings::MICROS_PER_MILLI;
-use crate::runtime::node::embedded::Route;
+use crate::runtime::node::embedded::{EmbeddedNode, Route};
 use crate::runtime::node::events::LeaseEvent;
+use crate::runtime::node::handle::NodeHandle;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, Query};
-use crate::server::node::NodeService;
-use crate::server::openapi::RouteMethod;
 
 /// Permits for event streams. The node's thread compares all its leases for each one after a change.
 static STREAMS: Semaphore = Semaphore::const_new(16);
@@ -44,37 +43,19 @@ impl From<LeaseId> for LeaseToken {
 
 /// The right to serve a partition for some time.
 #[derive(Serialize, JsonSchema)]
-struct HeldLease {
+pub struct HeldLease {
     #[serde(flatten)]
     lease: LeaseToken,
     /// No other node serves the partition for this time. Count it from before the request was sent.
     remaining_ms: u64,
 }
 
-pub(super) fn route_methods() -> Vec<RouteMethod<NodeService>> {
-    vec![
-RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", lease)
-.summary("lease", "Fencing token and remaining time of a partition")
-.details("404 if this node may not serve the partition now.")
-.returns::<HeldLease>(),
-RouteMethod::get("/v1/route/{kind}/{object}/{partition}", route)
-.summary("route", "Node and advertised address for a partition")
-.details("The node asks a driver. 404 if the partition has no lease.")
-.returns::<Route>(),
-RouteMethod::get("/v1/events", events)
-.summary("events", "Changes of the leases of this node")
-.details("Server-sent events `acquired`, `ending` and `ended`. Their data is JSON: `event`, and `leases` with the `group` and \
-                 the `token` of each. A stream begins with the leases under which the node serves. Events give no right to serve.")
-.media("Success", &["text/event-stream"]),
-]
-}
-
-async fn lease(
-    State(service): State<NodeService>,
+pub async fn lease(
+    State(node): State<NodeHandle>,
     IdPath(group): IdPath<GroupId>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<Json<HeldLease>, ApiError> {
-    let held = service.node.call(|node, now| {
+    let held = node.call(|node, now| {
         let (Lease { start, .. }, deadline) = node.begin_timed_request(now, group)?;
         Some(HeldLease {
             lease: LeaseId { group, start }.into(),
@@ -88,13 +69,11 @@ async fn lease(
     })
 }
 
-async fn route(
-    State(service): State<NodeService>,
+pub async fn route(
+    State(node): State<Option<EmbeddedNode>>,
     IdPath(group): IdPath<GroupId>,
 ) -> Result<Json<Route>, ApiError> {
-    let node = service
-        .embedded
-        .ok_or_else(|| ApiError::unavailable("the node has no drivers"))?;
+    let node = node.ok_or_else(|| ApiError::unavailable("the node has no drivers"))?;
     let route = node
         .find_holder(group)
         .await
@@ -104,15 +83,15 @@ async fn route(
         .ok_or_else(|| ApiError::not_found(format!("{group} has no lease, or does not exist")))
 }
 
-async fn events(
-    State(service): State<NodeService>,
+pub async fn events(
+    State(node): State<NodeHandle>,
     Extension(slot): Extension<ConnectionSlot>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<impl IntoResponse, ApiError> {
     let permit = STREAMS
         .try_acquire()
         .map_err(|_| ApiError::unavailable("too many event streams are open: close one first"))?;
-    let events = service.node.subscribe().filter_map(move |event| {
+    let events = node.subscribe().filter_map(move |event| {
         let _permit = &permit;
         let (name, leases) = match event {
             LeaseEvent::Acquired(leases) => ("acquired", leases),

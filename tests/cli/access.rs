@@ -107,6 +107,7 @@ fn every_route_has_a_rule_and_follows_it_for_every_role() {
     for command in [
         format!("run {SMALL_CLUSTER}"),
         format!("driver {SMALL_CLUSTER}"),
+        "node --name a --driver http://127.0.0.1:1".to_owned(),
     ] {
         let (_process, url, _) = start_run(&mut leasehold(
             directory.path(),

@@ -105,10 +105,14 @@ async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
                 != Some(format!("{name}:80"))
             {}
             node.ready(&all);
-            assert!(matches!(
-                events.next().await,
-                Some(LeaseEvent::Acquired(_) | LeaseEvent::Preparing(_))
-            ));
+            let next = events.next().await;
+            assert!(
+                matches!(
+                    next,
+                    Some(LeaseEvent::Acquired(_) | LeaseEvent::Preparing(_))
+                ),
+                "{name}: {next:?}"
+            );
             nodes.push(node);
         }
     };

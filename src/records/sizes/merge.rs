@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
-use crate::records::checksum::{checked, with_checksum};
+use crate::records::checksum::with_checksum;
 use crate::records::keys::{
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, size_bucket_key, time_in_key, time_range,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, checked, size_bucket_key, time_in_key, time_range,
 };
 use crate::records::sizes::row::SizeRow;
 use crate::records::sizes::sums::SizeSums;

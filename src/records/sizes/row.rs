@@ -8,10 +8,10 @@ use crate::codec::{DecodeError, Format, naive_size};
 use crate::metastorage::store::{Entry, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
-use crate::records::checksum::{checked, with_checksum};
+use crate::records::checksum::with_checksum;
 use crate::records::keys::{
-    BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, HEARTBEAT_KEY, RecordError, SIZE_KEY_BYTES,
-    SIZE_PREFIX, time_in_key,
+    BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, RecordError, SIZE_KEY_BYTES, SIZE_PREFIX, checked,
+    time_in_key,
 };
 use crate::records::request::{BatchWrite, Cause, RecordKind};
 

@@ -19,7 +19,7 @@ use crate::node::service::{Readiness, ServiceConfig};
 use crate::runtime::bearer::BearerTokens;
 use crate::runtime::clock::{monotonic, uptime, wall_clock};
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl, read_body};
-use crate::runtime::node::events::{LeaseEventSender, LeaseEvents};
+use crate::runtime::node::events::LeaseEvents;
 use crate::runtime::node::handle::NodeHandle;
 use crate::runtime::node::runtime::{NodeError, NodeRuntime};
 use crate::runtime::sockets::host_name;

@@ -88,13 +88,14 @@ impl LeaseEventSender {
         if is_same && !has_changes {
             return;
         }
+        let prolonged_until = node.prolonged_until(now);
         let served = node.replica(now).into_iter().flat_map(|(replica, time)| {
             let common = replica.batch().common_expiration();
             let rows = replica.served_rows(time);
             rows.map(move |row| {
                 (
                     row.id(),
-                    !row.is_prolongable() || row.expiration(common) < common,
+                    !row.is_prolongable() || Some(row.expiration(common)) < prolonged_until,
                 )
             })
         });

@@ -16,7 +16,7 @@ use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseState};
 use crate::model::tracker::{Primary, primary, route};
-use crate::records::{self, HEARTBEAT_KEY, ReadError, decode_time};
+use crate::records::{self, ReadError};
 use crate::runtime::node::embedded::Route;
 use crate::runtime::view::View;
 use crate::server::api::batches::BYTES_PER_ROW;
