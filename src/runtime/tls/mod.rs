@@ -5,4 +5,4 @@ mod backend;
 mod types;
 
 pub use crate::runtime::tls::backend::{Connector, Tls};
-pub use crate::runtime::tls::types::{CertificateValidity, ClientCertificate, TlsError, TlsFiles};
+pub use crate::runtime::tls::types::{ClientCertificate, TlsError, TlsFiles};
