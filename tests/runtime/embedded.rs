@@ -73,7 +73,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
 
 #[tokio::test]
 async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
-    let driver = start_driver("1");
+    let driver = start_driver("2");
     let join = |name: &str| {
         let mut options = NodeOptions::new(name, [&driver.url]);
         (options.confirms_readiness, options.advertise) = (true, Some(format!("{name}:80")));
