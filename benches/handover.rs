@@ -110,10 +110,18 @@ fn print_row(title: &str, mut times: Vec<f64>) -> f64 {
 }
 
 fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: Duration) -> f64 {
+    let store = format!("--store etcd://{server}/leasehold-{prefix}");
+    let init = Command::new(env!("CARGO_BIN_EXE_leasehold"))
+        .args(format!("init {store} {timings}").split_whitespace())
+        .output();
+    assert!(
+        init.as_ref().is_ok_and(|it| it.status.success()),
+        "{init:?}"
+    );
     let address = free_address();
     let _driver = Process::start(
         Command::new(env!("CARGO_BIN_EXE_leasehold")).stdout(Stdio::null()),
-        &format!("driver --listen {address} --store etcd://{server}/leasehold-{prefix} {timings}"),
+        &format!("driver --listen {address} {store}"),
     );
     trial(
         |number| format!("node {number} http://{address}"),

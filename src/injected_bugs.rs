@@ -82,6 +82,11 @@ bugs! {
     RecordNotRestored "a driver follows a restored store back to an older cluster record",
     CommandRepeated "a command whose acknowledgement was lost is applied again",
     EarlierWaitsIgnored "after the lease interval was shortened, a driver does not wait for longer leases",
+    OtherClusterFollowed "a node follows the driver of another cluster",
+    ZombieEndsSuccessor "the process of a node that has connected last replaces the others, although it is older",
+    DeadNodeKept "a node that never comes back keeps its replicas",
+    ReplacedNodeNotRestored "a node that has lost its replicas does not get them back when it returns",
+    UnknownNodesIgnored "a new generation of a cluster waits only for the nodes in its record",
 }
 
 impl Bug {

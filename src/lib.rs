@@ -152,6 +152,7 @@ pub use crate::codec::{
 };
 pub use crate::model::batch::{BatchError, LeaseBatch};
 pub use crate::model::hlc::HybridTimestamp;
+pub use crate::model::identity::ClusterId;
 pub use crate::model::ids::{GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName};
 pub use crate::model::lease::{Lease, LeaseId, LeaseState};
 pub use crate::model::row::Row;

@@ -2,7 +2,7 @@
 //! processes share. No acknowledged increment is lost, even if a process is killed or stopped at any moment.
 //!
 //! ```sh
-//! leasehold driver --tables 1 --partitions 8 --nodes 2 &
+//! leasehold driver --store memory --tables 1 --partitions 8 --nodes 2 &
 //! cargo run --example counter -- 127.0.0.1:9001 counters http://127.0.0.1:7117 &
 //! cargo run --example counter -- 127.0.0.1:9002 counters http://127.0.0.1:7117 &
 //! echo 3 | nc -N 127.0.0.1 9001    # "ok 1", or "ask 127.0.0.1:9002"

@@ -38,7 +38,7 @@ impl Catalog {
     /// The catalog of a record that was decoded, or made of a scenario.
     pub fn new(record: ClusterRecord) -> Self {
         Self {
-            encoded: serde_json::to_vec(&record).unwrap_or_default().into(),
+            encoded: record.encode().into(),
             settings: record.settings.parse().unwrap_or_default(),
             placement: Arc::new(record.placement()),
             record,
@@ -50,6 +50,9 @@ impl Catalog {
     /// # Errors
     /// If it is damaged, or of another build.
     pub fn decode(encoded: Arc<[u8]>) -> Result<Self, String> {
+        if !ClusterRecord::is_intact(&encoded) {
+            return Err("its checksum is missing or wrong".to_owned());
+        }
         let record: ClusterRecord =
             serde_json::from_slice(&encoded).map_err(|error| error.to_string())?;
         record.validate()?;
@@ -238,7 +241,9 @@ impl Catalog {
         }
         record.add_version(id, &self.encoded);
         let next = self.with_record(record);
-        if let RecordChange::Node(NodeCommand::Remove, name) = change {
+        if let RecordChange::Node(NodeCommand::Remove, name) = change
+            && is_up(name)
+        {
             self.check_removal(name, &next, is_up)?;
         }
         Ok(next)
@@ -260,21 +265,18 @@ impl Catalog {
         }
     }
 
-    /// Checks that each group of a node that is to be removed has a replica to copy from, and will have one that can take its
-    /// lease.
+    /// Checks that each group of a running node that is to be removed will have a replica that can take its lease.
     fn check_removal(
         &self,
         name: &NodeName,
         after: &Self,
         is_up: &dyn Fn(&NodeName) -> bool,
     ) -> Result<(), AdminError> {
-        let has = |catalog: &Self, group, accepts: &dyn Fn(&NodeName) -> bool| {
-            catalog
-                .assignment(group)
-                .stable
-                .iter()
-                .any(|it| accepts(&it.name))
-        };
+        if after.nodes().is_empty() && !self.nodes().is_empty() {
+            return Err(AdminError::Conflict(format!(
+                "{name} is the last node, so no partition would have a replica: add another node first"
+            )));
+        }
         let can_take =
             |node: &NodeName| is_up(node) && after.members().of(node) == MemberState::Member;
         let groups = after
@@ -282,7 +284,13 @@ impl Catalog {
             .into_iter()
             .map(|(group, _)| group);
         let groups: Vec<_> = groups
-            .filter(|it| !has(self, *it, is_up) || !has(after, *it, &can_take))
+            .filter(|it| {
+                !after
+                    .assignment(*it)
+                    .stable
+                    .iter()
+                    .any(|it| can_take(&it.name))
+            })
             .collect();
         let partitions = match groups.len() {
             0 => return Ok(()),
@@ -290,7 +298,7 @@ impl Catalog {
             count => format!("{count} partitions"),
         };
         Err(AdminError::Conflict(format!(
-            "without {name}, {partitions} would have no replica on a node that is up and not draining ({}): start, resume or add a node first",
+            "without {name}, {partitions} would have no replica on a node that is up and not draining ({}): first start or resume a node, or remove those that are down",
             list_groups(&groups, groups.len())
         )))
     }
@@ -321,7 +329,12 @@ mod tests {
 
     fn with_state(catalog: &Catalog, name: &str, state: MemberState) -> Catalog {
         let mut members = catalog.members().clone();
-        members.set(&name.into(), state);
+        match state {
+            MemberState::Member => members.join(&name.into()),
+            MemberState::Replaced => members.replace(&name.into()),
+            MemberState::Forgotten => members.forget(&name.into()),
+            _ => members.set(&name.into(), state),
+        }
         catalog.with_record(catalog.with_members(members))
     }
 
@@ -369,15 +382,15 @@ mod tests {
     }
 
     #[test]
-    fn removal_needs_a_replica_to_copy_from_and_one_to_take_the_lease() {
+    fn only_the_removal_of_a_running_node_needs_another_to_take_its_leases() {
         let single = catalog("replicas = 1");
-        for (down, is_accepted) in [("", true), ("node1", false), ("node2", false)] {
+        for (down, is_accepted) in [("", true), ("node1", true), ("node2", false)] {
             assert_eq!(
                 node(&single, NodeCommand::Remove, "node1", down).is_ok(),
                 is_accepted
             );
         }
-        assert!(node(&catalog(""), NodeCommand::Remove, "node1", "node1").is_ok());
+        assert!(node(&catalog("nodes = 1"), NodeCommand::Remove, "node1", "node1").is_ok());
     }
 
     #[test]
@@ -399,16 +412,17 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_joining_node_nor_a_new_record_replaces_a_lost_command() {
+    fn lost_command_is_replaced_by_a_new_generation_but_not_by_a_joining_node() {
         let (first, mut recreated) = (catalog(""), catalog("partitions = 1").record().clone());
         let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
         let [joined, both] =
             [&first, &drained].map(|it| with_state(it, "new", MemberState::Member));
         assert_eq!(drained.record().merge(joined.record()), *both.record());
         assert_eq!(joined.record().merge(drained.record()), *both.record());
-        recreated.history[0].command += 1;
+        recreated.begin_generation(0);
         for known in [first.record(), drained.record()] {
-            assert_eq!(known.merge(&recreated), *known);
+            assert_eq!(known.merge(&recreated), recreated);
+            assert_eq!(recreated.merge(known), recreated);
         }
     }
 
@@ -432,19 +446,50 @@ mod tests {
     }
 
     #[test]
-    fn damaged_record_is_refused_or_usable() {
+    fn any_flipped_bit_of_a_record_is_found() {
+        let encoded = catalog("").encoded().clone();
+        for bit in 0..8 * encoded.len() {
+            let mut damaged = encoded.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(Catalog::decode(damaged.into()).is_err(), "{bit}");
+        }
+    }
+
+    #[test]
+    fn any_record_with_the_right_checksum_is_refused_or_usable() {
         let encoded = catalog("").encoded().clone();
         for (index, byte) in
             (0..encoded.len()).flat_map(|index| [b'0', b'9', b'-'].map(|byte| (index, byte)))
         {
-            let mut damaged = encoded.to_vec();
-            damaged[index] = byte;
-            if let Ok(catalog) = Catalog::decode(damaged.into()) {
+            let mut changed = encoded.to_vec();
+            changed[index] = byte;
+            if let Ok(record) = serde_json::from_slice::<ClusterRecord>(&changed)
+                && let Ok(catalog) = Catalog::decode(record.encode().into())
+            {
                 assert_eq!(
                     catalog.assignments().len() as u64,
                     catalog.tables().group_count()
                 );
             }
         }
+    }
+
+    #[test]
+    fn record_stays_small_while_names_change_and_each_version_wins_over_the_last() {
+        let mut last = catalog("");
+        for number in 0..600 {
+            for state in [
+                MemberState::Member,
+                MemberState::Replaced,
+                MemberState::Forgotten,
+            ] {
+                let next = with_state(&last, &format!("pod-{number}"), state);
+                assert_eq!(last.record().merge(next.record()), *next.record());
+                assert_eq!(next.record().merge(last.record()), *next.record());
+                last = next;
+            }
+        }
+        assert_eq!((last.members().joins(), last.members().count()), (603, 3));
+        assert!(last.members().iter().count() < 300);
     }
 }

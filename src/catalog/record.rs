@@ -1,5 +1,6 @@
 //! [`ClusterRecord`]: the tables, members and settings of a cluster, as the store keeps them.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use crate::catalog::tables::Tables;
 use crate::exchange::message::is_name;
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::batch::LeaseBatch;
+use crate::model::identity::ClusterIdentity;
 use crate::model::ids::{GroupId, GroupKind};
 use crate::model::topology::{Assignment, Assignments, Replica};
 
@@ -23,6 +25,8 @@ const MAX_HISTORY: usize = 64;
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterRecord {
+    /// Its id and generation.
+    pub identity: ClusterIdentity,
     /// Where its nodes come from.
     pub kind: ClusterKind,
     /// Determines the placement of replicas.
@@ -62,7 +66,7 @@ pub enum ClusterKind {
 pub struct RecordVersion {
     /// Number of commands since the creation.
     pub number: u64,
-    /// The command that made it. For number 0, the time of the creation in microseconds.
+    /// The command that made it.
     pub command: CommandId,
     /// CRC-32 of the record that it replaced.
     pub parent: u32,
@@ -70,7 +74,30 @@ pub struct RecordVersion {
     pub last_table: i32,
 }
 
+/// The begin of a stored record: a first field with the CRC-32 of all bytes after it.
+fn checksum_field(rest: &[u8]) -> Vec<u8> {
+    format!(r#"{{"crc32":"{:08x}","#, crc32fast::hash(rest)).into_bytes()
+}
+
 impl ClusterRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let json = serde_json::to_vec(self).unwrap_or_default();
+        let rest = json.get(1..).unwrap_or_default();
+        [&checksum_field(rest), rest].concat()
+    }
+
+    /// Whether a stored record has the right checksum.
+    pub fn is_intact(encoded: &[u8]) -> bool {
+        let parts = encoded.split_at_checked(checksum_field(&[]).len());
+        parts.is_some_and(|(field, rest)| field == checksum_field(rest))
+    }
+
+    /// Makes this the record of a cluster that is brought back at a time, milliseconds since the Unix epoch.
+    pub fn begin_generation(&mut self, time_ms: u64) {
+        self.identity.generation = time_ms.max(self.identity.generation.saturating_add(1));
+        self.members.has_unknown_nodes = !bug_enabled(Bug::UnknownNodesIgnored);
+    }
+
     /// The latest version.
     pub fn version(&self) -> RecordVersion {
         self.history.back().copied().unwrap_or_default()
@@ -117,29 +144,27 @@ impl ClusterRecord {
         Err(format!("`{field}` is not valid"))
     }
 
-    /// Whether this record has all commands of another, and more. A driver that starts on an emptied store creates a
-    /// record without commands, which every earlier record supersedes.
+    /// Whether this record has all commands of another, and more.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
-        let (own, other) = (self.version(), other.version());
-        match (own.number, other.number) {
-            (0, 0) => own.command < other.command,
-            (_, 0) => true,
-            _ => {
-                own.number > other.number
-                    && self
-                        .history
-                        .iter()
-                        .all(|it| it.number != other.number || *it == other)
-            }
-        }
+        let other = other.version();
+        self.version().number > other.number
+            && self
+                .history
+                .iter()
+                .all(|it| it.number != other.number || *it == other)
     }
 
     /// What the store must have if it has `stored`, and a driver has seen this record there.
     ///
     /// If the store has lost commands and accepted others since, the lost ones stay lost. Their table ids and their nodes
-    /// are kept in any case.
+    /// are kept in any case. A later generation takes nothing from an earlier one.
     #[must_use]
     pub fn merge(&self, stored: &Self) -> Self {
+        match self.identity.generation.cmp(&stored.identity.generation) {
+            Ordering::Less => return stored.clone(),
+            Ordering::Greater => return self.clone(),
+            Ordering::Equal => {}
+        }
         let (mut merged, other) =
             match self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored) {
                 true => (self.clone(), stored),

@@ -69,6 +69,11 @@ impl ClusterSettings {
                 "balance: end_percent = {end} must be below begin_percent = {begin}"
             ));
         }
+        if self.failures.replace_after_ms.is_some() && !rules.hands_over_leases {
+            return Err(
+                "replace-after needs --model leasehold: with ignite-3 it is `never`".to_owned(),
+            );
+        }
         if self.balance.by == BalancePolicy::Count && !rules.hands_over_leases {
             return Err("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
         }
@@ -220,6 +225,9 @@ settings! {
     pub struct Failures in "failures" {
         /// Time until a node that is down leaves the topology. With ignite-3 the default is 23s or more, by --nodes.
         detection_ms: u64 = 1_000 => key("detection", Millis, Cluster).range(0, 600_000).flag("DURATION", WITH_STORE);
+        /// Time after which a node that is down loses its replicas and is forgotten, or never. With ignite-3 it is never.
+        replace_after_ms: Option<u64> = Some(300_000)
+            => key("replace-after", MillisOrNever, Cluster).range(1_000, 86_400_000).flag("DURATION", WITH_STORE);
         /// Time until a node that has started joins the topology.
         join_ms: u64 = 100 => key("join", Millis, StoredWorld).range(0, 600_000);
         /// Time until a group that lost its leader has a new one.
@@ -235,7 +243,7 @@ settings! {
     pub struct BalanceConfig in "balance" {
         /// What leases move for: count (even shares), load or off.
         by: BalancePolicy = BalancePolicy::default()
-            => key("balance", Plain, Cluster).flag("BY", &["run", "driver", "check"]);
+            => key("balance", Plain, Cluster).flag("BY", &["run", "init", "driver", "check"]);
         /// Maximum number of leases that begin to move per tick, 1 to 10,000.
         max_moves: u32 = 10 => key("balance-max-moves", Number, Cluster).range(1, 10_000);
         /// Leases begin to move when a node's load is more than this percentage above the average.

@@ -10,6 +10,10 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
+use crate::catalog::Catalog;
+use crate::catalog::record::ClusterKind;
+use crate::cli::args::store::EtcdSource;
+use crate::cli::init::confirm_drivers_stopped;
 use crate::cli::input::Input;
 use crate::cli::live;
 use crate::cli::output::{
@@ -19,8 +23,13 @@ use crate::cli::query::{Source, SourceArgs, TEMP_PREFIX};
 use crate::metastorage::backup::{BackupSummary, ReadError, Reader, WriteError, export};
 use crate::metastorage::sled::{RestoreError, SledOptions, SledStore};
 use crate::metastorage::store::{Entry, Revision};
+use crate::records::cluster::{read_catalog, swap_record};
+use crate::records::copy::copy_cluster;
 use crate::records::{BATCH_KEY, DELTA_PREFIX, StoredState};
+use crate::runtime::clock::wall_clock;
+use crate::runtime::node::random_seed;
 use crate::runtime::recovery::store_path;
+use crate::sim::cluster::context::MICROS_PER_MILLI;
 
 /// Copy the stored data at one revision into a file
 ///
@@ -225,23 +234,38 @@ impl Write for BackupOutput {
     }
 }
 
-/// Create a data directory from a backup
+/// Restore a backup into a new data directory or etcd prefix
 ///
-/// All keys keep their revisions, and `leasehold run` continues from the restored state. The
-/// history before the backup is not available. The store gets its final name when it is complete.
+/// The history before the backup is not available. In a directory all keys keep their revisions. In
+/// etcd they get new ones, and the sizes of batches are merged into buckets of 10 minutes.
+///
+/// A cluster of real processes comes back with its id, in a new generation. Its old drivers must be
+/// stopped. Its nodes may continue to run: the drivers wait until their leases have expired.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold restore leasehold.backup --data leasehold-again
+  leasehold restore leasehold.backup --store etcd://10.0.0.1:2379/prod
   leasehold restore leasehold.backup --dry-run      verifies the backup
   ssh host cat leasehold.backup | leasehold restore - --data leasehold-again")]
+#[command(mut_arg("store", |flag| flag.help("Restore into this empty prefix: etcd://HOST:PORT,HOST:PORT/PREFIX")))]
 pub(crate) struct Restore {
     /// Backup file to read. `-` is standard input
     file: PathBuf,
     /// Data directory to create. An existing directory must be empty
-    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = "leasehold-data",
+        group = "source"
+    )]
     data: PathBuf,
+    #[command(flatten)]
+    etcd: EtcdSource,
+    /// Confirm without a question that all drivers of the cluster are stopped
+    #[arg(long, short)]
+    yes: bool,
     /// Verify the backup without creating a data directory
-    #[arg(long, conflicts_with = "data")]
+    #[arg(long, conflicts_with_all = ["data", "store"])]
     dry_run: bool,
     /// Print JSON
     #[arg(long)]
@@ -261,17 +285,68 @@ impl Restore {
                 false => output::print(&text),
             };
         }
-        let directory = NewDataDirectory::prepare(&self.data)?;
-        let contents = restore_backup(backup, &directory.store(), &name)?;
-        directory.finish()?;
-        let data = self.data.display().to_string();
+        // For etcd the backup is first restored into a temporary directory, so that a damaged one writes nothing.
+        let etcd = self.etcd.open()?;
+        let temporary = std::env::temp_dir().join(format!("leasehold-restore-{:x}", random_seed()));
+        let directory = NewDataDirectory::prepare(if etcd.is_some() {
+            &temporary
+        } else {
+            &self.data
+        })?;
+        let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
+        let old = read_catalog(&store).unwrap_or_else(|error| {
+            output::warn(error);
+            None
+        });
+        let mut record = old
+            .as_ref()
+            .map(|it| it.record().clone())
+            .unwrap_or_default();
+        let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
+        if is_real {
+            confirm_drivers_stopped(record.identity.id, self.yes)?;
+            record.begin_generation(wall_clock() / MICROS_PER_MILLI);
+        }
+        let (identity, catalog) = (record.identity, Catalog::new(record));
+        let (flag, place) = match etcd.zip(self.etcd.address()) {
+            Some(_) if old.is_none() => {
+                return Err(CommandError::with_context(
+                    name,
+                    "the backup has no valid cluster record: use `leasehold init --cluster-id`",
+                ));
+            }
+            Some((etcd, address)) => {
+                copy_cluster(&store, &catalog, &*etcd).context(address)?;
+                ("store", address.to_string())
+            }
+            None => {
+                if is_real {
+                    swap_record(&store, old.map(|it| it.encoded().clone()), &catalog)?;
+                }
+                drop(store);
+                directory.finish()?;
+                ("data", self.data.display().to_string())
+            }
+        };
         if self.json {
-            return output::print_json(&contents.json("data", &data));
+            let mut document = contents.json(flag, &place);
+            if is_real {
+                (document["cluster_id"], document["generation"]) =
+                    (json!(identity.id), json!(identity.generation));
+            }
+            return output::print_json(&document);
         }
         let contents = contents.text();
-        output::print(&format!(
-            "{contents}; continue with `leasehold run --data {data}`\n"
-        ))
+        output::print(&match (is_real, flag) {
+            (true, _) => format!(
+                "{contents}\ncluster {}, generation {}\ncontinue with `leasehold driver --{flag} {place}`\n",
+                identity.id, identity.generation
+            ),
+            (_, "store") => format!(
+                "{contents}\ncontinue with `leasehold init --change-cluster --store {place}`\n"
+            ),
+            _ => format!("{contents}; continue with `leasehold run --data {place}`\n"),
+        })
     }
 }
 
@@ -288,17 +363,17 @@ fn restore_backup(
     backup: Reader<impl Read>,
     store: &Path,
     name: &str,
-) -> Result<Contents, CommandError> {
+) -> Result<(SledStore, Contents), CommandError> {
     let mut progress = CopyProgress::new();
     let options = SledOptions::create_if_missing();
     let restored = SledStore::restore(store, options, backup, |entry, summary| {
         progress.add(summary.revision, entry);
     });
-    let (_, summary) = restored.map_err(|error| match error {
+    let (store, summary) = restored.map_err(|error| match error {
         RestoreError::Backup(error) => CommandError::with_context(name, error),
         RestoreError::Store(error) => error.into(),
     })?;
-    Ok(progress.finish(summary))
+    Ok((store, progress.finish(summary)))
 }
 
 /// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.

@@ -7,13 +7,19 @@ use clap::Args;
 use crate::catalog::record::ClusterKind;
 use crate::cli::args::ProtocolArgs;
 use crate::cli::args::given::Given;
-use crate::cli::output::{CommandError, counted, print_message};
-use crate::cli::service::ServiceArgs;
+use crate::cli::output::{CommandError, counted, print_message, warn};
+use crate::cli::service::{ServiceArgs, check_real_settings};
 use crate::exchange::packet::{BINARY_STATISTICS_VERSION, VersionRange};
+use crate::model::identity::ClusterId;
+use crate::model::setting::{Key, Scope};
+use crate::runtime::DaemonError;
 use crate::runtime::clock::Speed;
+use crate::runtime::init::InitRequest;
 use crate::runtime::node_client::NodeDirectory;
 use crate::runtime::node_client::poller::{PollingConfig, StatisticsPoller};
+use crate::runtime::start::{Start, find_cluster};
 use crate::runtime::state_machine::StateMachine;
+use crate::sim::scenario::key_named;
 use crate::sim::settings::Origin;
 
 const REAL_TIME: Speed = Speed::Times(1.0);
@@ -24,12 +30,12 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// With etcd, any number of drivers can run: one is active, and a standby takes over if it fails or
 /// reaches fewer nodes. On sled there is one driver. Each driver serves the dashboard.
 ///
-/// Tables, node names and settings are kept in the store. The first driver creates them; later
-/// ones need no settings. A given setting changes the stored one for all drivers.
+/// Tables, nodes and settings are kept in the store. On a store without a cluster the driver waits for
+/// `leasehold init`; only --store memory needs none. A given setting changes the stored one for all drivers.
 /// The clocks of all machines must agree within --max-skew.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold driver --tables 40               the only driver, on sled
+  leasehold driver                           the only driver, on sled
   leasehold driver --config leasehold.toml   settings from a file
   leasehold driver --store etcd://10.0.0.1,10.0.0.2,10.0.0.3/prod \\
       --listen 0.0.0.0:7117 --token-file token
@@ -41,6 +47,10 @@ pub(crate) struct Driver {
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
+    /// Fail if the store has a cluster with another id. With --store memory, begin a new generation of this
+    /// cluster, so that its nodes follow the driver after a restart
+    #[arg(long, hide_short_help = true, value_name = "ID")]
+    cluster_id: Option<ClusterId>,
     #[command(flatten)]
     protocol: ProtocolArgs,
 
@@ -51,25 +61,47 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         let live = self.service.log.start()?;
-        if given.scenario.is_some() {
-            return Err(CommandError::Usage(
-                "`scenario` needs a simulated cluster: remove it, or use `leasehold run`"
-                    .to_owned(),
-            ));
-        }
-        let scenario = given.settings.to_scenario()?;
-        scenario
-            .validate_for_several_processes()
-            .map_err(|error| given.error(error))?;
-        let mut context = self.service.prepare(given, REAL_TIME, live)?;
-        context.access.allow_nodes = true;
+        check_real_settings(given)?;
+        let is_in_memory = self.service.store.name() == "memory";
         let mut given = given.clone();
+        if !is_in_memory {
+            remove_size(&mut given)?;
+        }
+        let mut context = self.service.prepare(&given, REAL_TIME, live)?;
+        context.access.allow_nodes = true;
+        let _instance_file = self.service.write_instance_file(&context.url)?;
+        if is_in_memory {
+            let request = InitRequest {
+                settings: given.settings.values(),
+                cluster_id: self.cluster_id,
+                old_drivers_stopped: true,
+                change_cluster: false,
+            };
+            request.execute(&context.store)?;
+        }
+        match find_cluster(&*context.store.store) {
+            // Another driver may repair a shared record.
+            Err(error)
+                if matches!(error, DaemonError::Identity(_))
+                    || (context.store.is_shared && matches!(error, DaemonError::Record(_))) =>
+            {
+                print_message(&format!("listening on {}", context.url));
+                warn(format!("the driver waits, because {error}"));
+                if !context.wait_for_cluster(error.to_string(), self.run_for)? {
+                    return Ok(());
+                }
+            }
+            result => result?,
+        }
         given
             .settings
             .set("operation", serde_json::json!([]), Origin::Flag)?;
         let mut start = self
             .service
-            .start(&context, &given, ClusterKind::Real, |_| Ok(()))?;
+            .start(&context, &given, ClusterKind::Real, false, |it| {
+                self.check_id(it)
+            })?;
+        let cluster = start.catalog.record().identity.id;
         let exchange = &mut start.scenario.exchange;
         let versions = self.protocol.versions(VersionRange {
             min: exchange.min_version,
@@ -77,7 +109,6 @@ impl Driver {
         });
         (exchange.min_version, exchange.max_version) = (versions.min, versions.max);
         let recovered = start.into_driver(self.protocol.host(), context.store.is_shared);
-        let _instance_file = self.service.write_instance_file(&context.url)?;
         let settings = recovered.machine.scenario();
         let groups = counted(recovered.machine.catalog().tables().group_count(), "lease");
         let (format, layout, url) = (
@@ -86,7 +117,7 @@ impl Driver {
             &context.url,
         );
         print_message(&format!(
-            "driver for {groups}, {format}, layout {layout}\nlistening on {url}"
+            "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));
         if settings.node_names.is_empty() {
             let nodes = counted(settings.cluster.nodes.into(), "node");
@@ -113,4 +144,30 @@ impl Driver {
             .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
         context.run(event_loop, view)
     }
+
+    fn check_id(&self, start: &Start) -> Result<(), CommandError> {
+        let stored = start.catalog.record().identity.id;
+        match self.cluster_id.filter(|id| *id != stored) {
+            Some(id) => Err(CommandError::Usage(format!(
+                "the store has cluster {stored}, not {id}: check --store, --data and --cluster-id"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Refuses flags for the size of the cluster. Ignores such keys of a file, which `init` may read too.
+fn remove_size(given: &mut Given) -> Result<(), CommandError> {
+    let is_size = |key: &Key| key.scope == Scope::Shape || key.name == "seed";
+    if let Some((name, value)) = given
+        .flags
+        .iter()
+        .find(|(name, _)| key_named(name).is_some_and(is_size))
+    {
+        return Err(CommandError::Usage(format!(
+            "a driver takes --{name} only with --store memory: create the cluster with `leasehold init --{name} {value}`, and remove the flag here"
+        )));
+    }
+    given.settings.remove(is_size);
+    Ok(())
 }

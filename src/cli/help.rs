@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 const GROUPS: &[(&str, &[&str])] = &[
     ("Start here", &["run", "sizes", "compare"]),
     ("Test and plan", &["check", "plan", "scenarios", "store-bench"]),
-    ("Run a real cluster", &["driver", "node", "nodes", "replay"]),
+    ("Run a real cluster", &["init", "driver", "node", "nodes", "replay"]),
     ("Look into a cluster", &["leases", "outages", "hot"]),
     ("Manage stored data", &["verify", "backup", "restore", "import"]),
     ("Read and write batches", &["inspect", "decode", "encode"]),

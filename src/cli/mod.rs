@@ -12,6 +12,7 @@ mod driver;
 mod formats;
 mod help;
 mod import;
+mod init;
 mod input;
 mod live;
 mod node;
@@ -39,6 +40,7 @@ use crate::cli::formats::compare::Compare;
 use crate::cli::formats::inspect::Inspect;
 use crate::cli::formats::{Decode, Encode};
 use crate::cli::import::Import;
+use crate::cli::init::Init;
 use crate::cli::node::Node;
 use crate::cli::output::{CommandError, USAGE_EXIT_CODE};
 use crate::cli::plan::Plan;
@@ -69,6 +71,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Run(Box<Run>),
+    Init(Box<Init>),
     Driver(Box<Driver>),
     Node(Node),
     Replay(Replay),
@@ -97,6 +100,7 @@ impl Command {
     fn run(self, given: Given) -> Result<(), CommandError> {
         match self {
             Self::Run(command) => command.run(given),
+            Self::Init(command) => command.run(&given),
             Self::Driver(command) => command.run(&given),
             Self::Node(command) => command.run(),
             Self::Replay(command) => command.run(),

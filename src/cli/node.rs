@@ -9,6 +9,7 @@ use crate::cli::args::{self, ProtocolArgs};
 use crate::cli::live::{self, LogArgs};
 use crate::cli::output::{CommandError, count, counted, print_message};
 use crate::exchange::packet::SUPPORTED_VERSIONS;
+use crate::model::identity::ClusterId;
 use crate::runtime::node::NodeError;
 use crate::runtime::node::embedded::{EmbeddedNode, NodeOptions};
 use crate::runtime::node::handle::NodeSummary;
@@ -48,6 +49,10 @@ pub(crate) struct Node {
     /// failures in a row, the node holds only the leases that no other replica can take
     #[arg(long, value_name = "URL")]
     service_health: Option<HealthCheck>,
+    /// Follow only drivers of the cluster with this id, as `leasehold init` has printed it [default: the cluster that the node finds at
+    /// its start]
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<ClusterId>,
     /// Address to serve HTTP on. Port 0 selects a free port. The drivers must be able to reach it:
     /// they fetch the node's load statistics there
     #[arg(long, value_name = "ADDRESS", default_value_t = (Ipv4Addr::LOCALHOST, 0).into(),
@@ -88,6 +93,7 @@ impl Node {
         let (node, _) = EmbeddedNode::start(NodeOptions {
             name: self.name.clone(),
             drivers,
+            cluster_id: self.cluster_id,
             token: access.token.clone(),
             tls: access.tls.clone(),
             host: self.protocol.host(),

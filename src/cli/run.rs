@@ -57,6 +57,10 @@ pub(crate) struct Run {
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
+    /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
+    /// what is created and dropped
+    #[arg(long)]
+    change_cluster: bool,
     #[command(flatten)]
     service: ServiceArgs,
 }
@@ -77,9 +81,13 @@ impl Run {
             return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
         }
         let context = self.service.prepare(&given, self.speed, live)?;
-        let start = self
-            .service
-            .start(&context, &given, ClusterKind::Simulated, check_balance)?;
+        let start = self.service.start(
+            &context,
+            &given,
+            ClusterKind::Simulated,
+            self.change_cluster,
+            check_balance,
+        )?;
         if start.settings.is_given("store-latency") && self.speed != Speed::Max {
             print_message(
                 "`store-latency` applies only with --speed max: at this speed the store has its\n\

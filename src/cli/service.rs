@@ -26,26 +26,19 @@ use crate::runtime::clock::Speed;
 use crate::runtime::commands::{self, Command, CommandQueue};
 use crate::runtime::event_loop::EventLoop;
 use crate::runtime::recovery::{self, Instance, StoreKind, store_path};
-use crate::runtime::start::{Recovered, Start};
+use crate::runtime::start::{Recovered, Start, wait_for_running_drivers};
 use crate::runtime::state_machine::StateMachine;
 use crate::runtime::store_client::OpenStore;
 use crate::runtime::view::{Status, View};
 use crate::server::auth::Access;
+use crate::server::waiting::serve_until_initialized;
 use crate::server::{Service, serve};
 use crate::sim::scenario::Scenario;
 use crate::sim::settings::{Origin, Settings};
 
-/// Time for running drivers to store a lost record again, before a starting one changes the stored cluster.
-const RESTORE_WAIT: Duration = Duration::from_secs(2);
-
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceArgs {
-    /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
-    /// what is created and dropped
-    #[arg(long)]
-    change_cluster: bool,
-
     /// Data directory
     #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
     data: PathBuf,
@@ -84,12 +77,7 @@ impl ServiceArgs {
         if kind == StoreKind::Memory
             || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
         {
-            let scenario = to_scenario(&given.settings)?;
-            given.settings.check_size_flags(&scenario)?;
-            let valid = scenario
-                .validate()
-                .and_then(|()| scenario.validate_for_real_store());
-            valid.map_err(|error| given.error(error))?;
+            check_new_cluster(given)?;
         }
         // First, so that a signal during the start also ends the process cleanly.
         let (runtime, signals) = live::start_runtime(2)?;
@@ -118,18 +106,13 @@ impl ServiceArgs {
         context: &ServiceContext,
         given: &Given,
         kind: ClusterKind,
+        may_resize: bool,
         check: impl Fn(&Start) -> Result<(), CommandError>,
     ) -> Result<Start, CommandError> {
         let store = &*context.store.store;
-        let plan = || Start::plan(store, &given.settings, kind, self.change_cluster);
-        if context.store.is_shared
-            && plan().map_or_else(
-                |error| matches!(error, DaemonError::RecordMissing(_)),
-                |it| it.changes_cluster(),
-            )
-        {
-            #[allow(clippy::disallowed_methods, reason = "nothing else runs yet")]
-            std::thread::sleep(RESTORE_WAIT);
+        let plan = || Start::plan(store, &given.settings, kind, may_resize);
+        if context.store.is_shared && plan().is_ok_and(|it| it.changes_cluster()) {
+            wait_for_running_drivers();
         }
         loop {
             let start = plan().map_err(|error| match error {
@@ -199,6 +182,30 @@ impl ServiceArgs {
     }
 }
 
+/// Validates the settings of a cluster that is not stored yet.
+pub(crate) fn check_new_cluster(given: &Given) -> Result<(), CommandError> {
+    let scenario = to_scenario(&given.settings)?;
+    given.settings.check_size_flags(&scenario)?;
+    let valid = scenario
+        .validate()
+        .and_then(|()| scenario.validate_for_real_store());
+    valid.map_err(|error| given.error(error))
+}
+
+/// Checks that the settings need no simulation.
+pub(crate) fn check_real_settings(given: &Given) -> Result<(), CommandError> {
+    if given.scenario.is_some() {
+        return Err(CommandError::Usage(
+            "`scenario` needs a simulated cluster: remove it, or use `leasehold run`".to_owned(),
+        ));
+    }
+    given
+        .settings
+        .to_scenario()?
+        .validate_for_several_processes()
+        .map_err(|error| given.error(error))
+}
+
 /// The scenario of these settings. It is not validated.
 fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
     let scenario = settings.to_scenario()?;
@@ -225,6 +232,32 @@ pub(crate) struct ServiceContext {
 }
 
 impl ServiceContext {
+    /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit ends the process before that.
+    #[allow(clippy::disallowed_methods, reason = "it waits for an operator")]
+    pub fn wait_for_cluster(
+        &mut self,
+        reason: String,
+        limit: Option<Duration>,
+    ) -> Result<bool, CommandError> {
+        let _runtime = self.runtime.enter();
+        let socket = socket2::SockRef::from(&self.listener).try_clone();
+        let listener = socket
+            .and_then(|it| TcpListener::from_std(it.into()))
+            .context("can't listen")?;
+        let waiting =
+            serve_until_initialized(listener, self.access.clone(), self.store.clone(), reason);
+        Ok(self.runtime.block_on(async {
+            tokio::select! {
+                () = waiting => true,
+                () = tokio::time::sleep(limit.unwrap_or(Duration::MAX)) => false,
+                signal = self.signals.wait() => {
+                    print_message(&format!("{signal}, ending"));
+                    false
+                }
+            }
+        }))
+    }
+
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
     /// end of the event loop. Then prints a summary.
     pub fn run(self, mut event_loop: EventLoop, view: Arc<View>) -> Result<(), CommandError> {

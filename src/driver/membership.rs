@@ -40,6 +40,8 @@ pub(super) struct Membership {
     changes: Vec<(Incarnation, bool)>,
     /// The time-out in use, and when it was last given.
     timeout: (u64, u64),
+    /// When each process was last up that has not announced its end and has a successor. It may only be cut off.
+    displaced_at: Vec<u64>,
 }
 
 impl Membership {
@@ -49,6 +51,12 @@ impl Membership {
 
     pub fn take_changes(&mut self) -> Vec<(Incarnation, bool)> {
         std::mem::take(&mut self.changes)
+    }
+
+    /// Number of earlier processes of nodes that were up at this time or later.
+    pub fn displaced_since(&mut self, since: u64) -> usize {
+        self.displaced_at.retain(|at| *at >= since);
+        self.displaced_at.len()
     }
 
     /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
@@ -84,8 +92,11 @@ impl Membership {
                 id,
                 is_up,
                 is_leaving,
+                heard_at,
                 ..
             } = std::mem::replace(member, new);
+            self.displaced_at
+                .extend((!is_leaving).then_some(now.min(heard_at + self.timeout.0)));
             member.predecessor = is_leaving.then_some(id);
             self.changes.extend(is_up.then(|| {
                 (
@@ -103,7 +114,7 @@ impl Membership {
             .extend((member.is_up != was_up).then(|| (node.clone(), !was_up)));
     }
 
-    /// Forgets a node that was removed from the cluster. One that is up first counts as leaving, because it has not failed.
+    /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.
     pub fn remove(&mut self, now: u64, name: &NodeName) {
         match self.members.get(name).filter(|member| member.is_up) {
             Some(&Member { id, .. }) => {

@@ -24,6 +24,7 @@ pub mod clock;
 pub mod election;
 mod leases;
 pub mod ledger;
+mod member_changes;
 pub mod membership;
 pub mod messages;
 mod moves;
@@ -47,10 +48,11 @@ use bytes::Bytes;
 
 use crate::catalog::Catalog;
 use crate::catalog::command::{AdminCommand, AdminError, AdminResult, Answer, CommandId};
-use crate::catalog::members::{MAX_NODES, MemberState, MemberStates};
+use crate::catalog::members::{MAX_NODES, MemberState};
 use crate::catalog::settings::ClusterSettings;
 use crate::driver::clock::{ClockState, DriverClock};
 use crate::driver::ledger::lost::Members;
+use crate::driver::member_changes::MemberChanges;
 use crate::driver::membership::{Member, Membership};
 use crate::driver::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::driver::placement::PlacementDriver;
@@ -91,9 +93,10 @@ pub struct DriverConfig {
 }
 
 impl DriverConfig {
-    fn connections(&self, catalog: &Catalog, timings: Timings) -> ConnectionConfig {
+    pub(crate) fn connections(&self, catalog: &Catalog, timings: Timings) -> ConnectionConfig {
         let settings = catalog.settings();
         ConnectionConfig {
+            cluster: catalog.record().identity,
             node_count: catalog.members().joins() as u64,
             host: self.host.clone(),
             versions: self.versions,
@@ -181,6 +184,9 @@ pub struct Driver {
     /// The timings in force that the endpoint has. `None` after a change of the record.
     announced: Option<Timings>,
     membership: Membership,
+    member_changes: MemberChanges,
+    /// Number of earlier processes of nodes that may still hold leases.
+    displaced: usize,
     /// The nodes that watch the store and are up.
     watchers: Topology,
     /// These, and the connected nodes that are up.
@@ -215,6 +221,8 @@ impl Driver {
             catalog,
             config,
             membership: Membership::default(),
+            member_changes: MemberChanges::default(),
+            displaced: 0,
             watchers: Topology::default(),
             topology: Topology::default(),
             clock: DriverClock::default(),
@@ -302,6 +310,8 @@ impl Driver {
         let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
         match input {
             DriverInput::Placement(Input::Start) => {
+                self.member_changes
+                    .update(now_ms, &self.catalog, &self.topology);
                 self.step_placement(
                     clocks,
                     Input::Draining(self.catalog.members().draining()),
@@ -310,7 +320,10 @@ impl Driver {
                 self.step_placement(clocks, Input::Start, out);
             }
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
-                let members = |it: &Catalog| changed_members(it, &self.topology, &self.placement);
+                let members = |it: &Catalog| {
+                    self.member_changes
+                        .next(now_ms, it, &self.topology, &self.placement)
+                };
                 self.record
                     .on_reply(now_ms, id, reply, &self.topology, members);
             }
@@ -323,7 +336,7 @@ impl Driver {
                 let timeout_ms = self.settings().failures.detection_ms
                     + self.settings().connection_heartbeat_ms();
                 self.membership.expire(now, timeout_ms * MICROS_PER_MILLI);
-                self.refuse_removed_nodes(now);
+                self.drop_former_members(now);
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
@@ -373,6 +386,15 @@ impl Driver {
                 }
             }
         }
+        if let Some(other) = self.record.other_cluster {
+            let own = self.catalog.record().identity.id;
+            let reason = format!(
+                "its store has cluster {other} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
+            );
+            return out.push(DriverOutput::Placement(Output::Event(DriverEvent::Halted(
+                reason,
+            ))));
+        }
         self.follow_record(clocks, out);
         self.announce_timings(now);
         if self.placement.timings().tick_ms != tick_ms {
@@ -386,11 +408,15 @@ impl Driver {
     }
 
     fn poll_record(&mut self, now_ms: u64) {
-        let interval = match changed_members(&self.catalog, &self.topology, &self.placement) {
-            Some(_) => 0,
-            None if self.config.has_other_drivers => SHARED_POLL_MS,
-            None => SINGLE_POLL_MS,
-        };
+        let interval =
+            match self
+                .member_changes
+                .next(now_ms, &self.catalog, &self.topology, &self.placement)
+            {
+                Some(_) => 0,
+                None if self.config.has_other_drivers => SHARED_POLL_MS,
+                None => SINGLE_POLL_MS,
+            };
         // A tick can be slightly less than its interval after the last request.
         self.record.poll(
             now_ms,
@@ -404,6 +430,11 @@ impl Driver {
             let new = self.record.catalog.clone();
             let old = std::mem::replace(&mut self.catalog, new.clone());
             out.push(DriverOutput::Catalog);
+            self.member_changes
+                .update(clocks.monotonic / MICROS_PER_MILLI, &new, &self.topology);
+            if new.record().identity != old.record().identity {
+                self.config.known_joins = 0;
+            }
             self.reconfigure();
             self.update_members();
             let (draining, changes, format) = (
@@ -589,6 +620,9 @@ impl Driver {
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
         self.ready.insert(id);
+        if self.endpoint.check_generation().is_err() {
+            self.ready.extend(self.endpoint.connections());
+        }
         // Messages count also if the same bytes end the connection. A node that leaves sends its Done last.
         let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
             return;
@@ -678,15 +712,30 @@ impl Driver {
         }
     }
 
-    /// Forgets removed nodes. The active driver closes their connections; a standby may not know yet that one was added again.
-    fn refuse_removed_nodes(&mut self, now: u64) {
-        for name in self.catalog.members().with_state(MemberState::Removed) {
-            self.membership.remove(now, name);
-            if self.placement.role().is_active() {
-                let reason = format!(
-                    "`{name}` was removed from the cluster: `leasehold nodes add {name}` adds it again"
-                );
-                self.ready.extend(self.endpoint.remove_peer(name, &reason));
+    /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the process of a removed one.
+    fn drop_former_members(&mut self, now: u64) {
+        // Another driver may have added a node again before it has connected.
+        let read_at = match self.config.has_other_drivers {
+            true => self.record.read_at * MICROS_PER_MILLI,
+            false => now,
+        };
+        for (name, state) in self.catalog.members().iter() {
+            if !matches!(state, MemberState::Removed | MemberState::Forgotten) {
+                continue;
+            }
+            let member = self.members().get(name).copied();
+            if state == MemberState::Removed {
+                if self.placement.role().is_active() {
+                    self.ready.extend(self.endpoint.dismiss_removed(
+                        name,
+                        member.map(|it| it.id),
+                        read_at,
+                    ));
+                }
+                self.membership.remove(now, name);
+            }
+            if member.is_none_or(|it| !it.is_up) && self.endpoint.forget(name) {
+                self.membership.remove(now, name);
             }
         }
     }
@@ -700,7 +749,10 @@ impl Driver {
         );
         if !self.trusts_store() {
             self.placement.set_members(Members {
-                node_count: members.count().max(nodes.len() + lost),
+                node_count: match members.has_unknown_nodes {
+                    true => usize::MAX,
+                    false => members.count().max(nodes.len() + lost) + self.displaced,
+                },
                 nodes: nodes.into(),
                 has_other_drivers: self.config.has_other_drivers,
             });
@@ -708,6 +760,13 @@ impl Driver {
     }
 
     fn report_membership(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        let since = clocks
+            .monotonic
+            .saturating_sub(self.placement.expiry_ms() * MICROS_PER_MILLI);
+        let displaced = self.membership.displaced_since(since);
+        if std::mem::replace(&mut self.displaced, displaced) != displaced {
+            self.update_members();
+        }
         let changes = self.membership.take_changes();
         if !changes.is_empty() {
             out.extend(changes.into_iter().map(|(node, is_up)| match is_up {
@@ -730,11 +789,19 @@ impl Driver {
             }
         }
         out.push(DriverOutput::Topology(self.topology.clone()));
+        self.member_changes.update(
+            clocks.monotonic / MICROS_PER_MILLI,
+            &self.catalog,
+            &self.topology,
+        );
         self.check_clock(clocks, out);
         self.step_placement(clocks, Input::Topology(self.topology.clone().into()), out);
     }
 
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {
+        if self.record.other_cluster.is_some() {
+            return;
+        }
         let readings = ClockReadings {
             physical: self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
             monotonic: clocks.monotonic / MICROS_PER_MILLI,
@@ -792,28 +859,4 @@ impl Driver {
             self.ready.extend(self.endpoint.connections());
         }
     }
-}
-
-/// The members after new nodes have connected, and nodes that no lease names have left. `None` without a change.
-fn changed_members(
-    catalog: &Catalog,
-    topology: &Topology,
-    placement: &PlacementDriver,
-) -> Option<MemberStates> {
-    let (members, mut changed) = (catalog.members(), None);
-    let new = topology
-        .nodes()
-        .filter(|it| matches!(members.get(&it.name), None | Some(MemberState::Joining)));
-    let drained = members
-        .with_state(MemberState::Removing)
-        .filter(|it| placement.is_drained(it));
-    for (name, state) in new
-        .map(|it| (it.name, MemberState::Member))
-        .chain(drained.map(|it| (it.clone(), MemberState::Removed)))
-    {
-        changed
-            .get_or_insert_with(|| members.clone())
-            .set(&name, state);
-    }
-    changed
 }

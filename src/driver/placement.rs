@@ -168,15 +168,24 @@ impl PlacementDriver {
         (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
     }
 
-    /// Whether a draining node certainly holds no lease. Only the active driver can know that.
-    pub fn is_drained(&self, node: &NodeName) -> bool {
+    /// Whether the driver is active, and no longer waits for leases that the store may have lost.
+    pub(crate) fn knows_all_leases(&self) -> bool {
+        self.election.term().is_some_and(|term| !term.is_waiting())
+    }
+
+    /// Whether a node certainly holds no lease. Only the active driver can know that.
+    pub fn holds_no_lease(&self, node: &NodeName) -> bool {
         self.election.term().is_some_and(|term| {
             let batch = term.leases.batch();
-            self.roster.draining.contains(node)
-                && !term.writer.is_pending()
+            !term.writer.is_pending()
                 && !term.is_waiting()
                 && (batch.lease_counts()).all(|(it, _)| batch.dictionary().name(it.name) != node)
         })
+    }
+
+    /// Time after which all present leases have expired on every clock, milliseconds.
+    pub(crate) fn expiry_ms(&self) -> u64 {
+        self.in_force.waits().expiry_ms()
     }
 
     /// Number of negotiations about new leases.

@@ -2,7 +2,7 @@
 //!
 //! A round reads the record, and then replaces it by compare-and-set, once for each of these:
 //!
-//! 1. what the store has lost;
+//! 1. what the store has lost or damaged;
 //! 2. nodes that have joined or left;
 //! 3. each command that arrived before the round, validated against the version that it replaces.
 //!
@@ -14,9 +14,11 @@ use std::sync::Arc;
 use crate::catalog::Catalog;
 use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
 use crate::catalog::members::MemberStates;
+use crate::catalog::record::ClusterRecord;
 use crate::driver::messages::{DriverEvent, RequestId};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::metastorage::store::Bytes;
+use crate::model::identity::ClusterId;
 use crate::model::topology::Topology;
 use crate::records::RecordError;
 use crate::records::request::{StoreReply, StoreRequest};
@@ -37,6 +39,10 @@ pub(super) struct RecordSync {
     pub catalog: Arc<Catalog>,
     /// What the driver has to pass on.
     pub outputs: Vec<SyncOutput>,
+    /// When the last request was sent whose result is in `catalog`.
+    pub read_at: u64,
+    /// The id of another cluster that was found in the store.
+    pub other_cluster: Option<ClusterId>,
     commands: VecDeque<Queued>,
     /// The request that has no result yet.
     pending: Option<StoreRequest>,
@@ -69,6 +75,8 @@ impl RecordSync {
         Self {
             catalog,
             outputs: Vec::new(),
+            read_at: 0,
+            other_cluster: None,
             commands: VecDeque::new(),
             pending: None,
             id: FIRST_REQUEST_ID,
@@ -140,7 +148,15 @@ impl RecordSync {
         let Some(stored) = stored.filter(|it| *it != self.catalog.encoded()) else {
             return Ok(stored.is_none());
         };
+        if !ClusterRecord::is_intact(stored) {
+            return Ok(true);
+        }
         let stored = Catalog::decode(stored.clone())?;
+        let id = stored.record().identity.id;
+        if id != self.catalog.record().identity.id {
+            self.other_cluster = Some(id);
+            return Err(format!("it is of cluster {id}"));
+        }
         let merged = self.catalog.record().merge(stored.record());
         let known = self.catalog.record();
         if merged.version() != known.version() && !merged.supersedes(known) {
@@ -198,7 +214,7 @@ impl RecordSync {
         if is_lost {
             return self.send(now, StoreRequest::SwapRecord(stored, self.catalog.clone()));
         }
-        self.pending = None;
+        (self.pending, self.read_at) = (None, self.sent_at);
         self.find_outcome();
         let next = members(&self.catalog)
             .map(|it| self.catalog.with_record(self.catalog.with_members(it)));

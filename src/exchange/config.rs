@@ -2,6 +2,7 @@
 
 use crate::exchange::compression::CompressionLevel;
 use crate::exchange::packet::VersionRange;
+use crate::model::identity::ClusterIdentity;
 
 /// Rows that fill a packet if `min_rows` is −1.
 pub const DEFAULT_PACKET_ROWS: u64 = 8192;
@@ -21,6 +22,8 @@ pub const MIN_QUEUE_BYTES: u64 = 4096;
 /// Settings of a driver for connections from its nodes.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConnectionConfig {
+    /// The driver's cluster.
+    pub cluster: ClusterIdentity,
     /// Number of the cluster's nodes.
     pub node_count: u64,
     /// Name of the driver's machine. Packets to nodes on the same machine are not compressed.

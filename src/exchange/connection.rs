@@ -7,7 +7,9 @@ use thiserror::Error;
 
 use crate::exchange::compression::{Compression, CompressionLevel, Locality};
 use crate::exchange::config::BatchingConfig;
-use crate::exchange::message::{Body, Encoding, Heartbeat, MAX_ROWS_PER_PACKET, write_close};
+use crate::exchange::message::{
+    Body, Dismissal, Encoding, Heartbeat, MAX_ROWS_PER_PACKET, write_close,
+};
 use crate::exchange::packet::{
     HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
 };
@@ -146,7 +148,14 @@ impl Connection {
 
     /// Sends `message` to the peer, and closes the connection once all queued packets are sent.
     pub fn close(&mut self, message: &str, reason: CloseReason) {
-        self.send(PacketKind::Close, |out| write_close(message, out));
+        self.close_with(message, None, reason);
+    }
+
+    /// The same, with the reason why the peer must not connect again.
+    pub fn close_with(&mut self, message: &str, dismissal: Option<Dismissal>, reason: CloseReason) {
+        self.send(PacketKind::Close, |out| {
+            write_close(message, dismissal, out)
+        });
         self.close_reason.get_or_insert(reason);
     }
 
@@ -183,7 +192,6 @@ impl Connection {
                 let reason = CloseReason::ProtocolError(error.clone());
                 match self.version {
                     None => self.close(&error, reason),
-                    // After a lost connection a node connects again, but not after a `Close` message.
                     Some(_) => self.cancel(reason),
                 }
             }

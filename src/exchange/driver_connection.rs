@@ -31,6 +31,10 @@ pub(crate) struct DriverConnection {
     pub inner: Connection,
     /// The node, once it has sent a valid `Hello`.
     pub peer: Option<Hello>,
+    /// When the connection was opened.
+    pub opened_at: u64,
+    /// The generation of the driver's cluster that the node follows.
+    pub generation: u64,
     /// The names in the node's client certificate, if it must have one.
     pub certified_names: Option<Vec<String>>,
     /// The leases that were sent last.
@@ -50,6 +54,8 @@ impl DriverConnection {
         Self {
             inner: Connection::new(now, versions, batching, config.heartbeat_ms),
             peer: None,
+            opened_at: now,
+            generation: 0,
             certified_names: None,
             last_sent: None,
             unsent: None,
@@ -74,7 +80,10 @@ impl DriverConnection {
             match &message {
                 NodeMessage::Hello(hello) if node.is_none() => {
                     match accept(connection, hello, config, self.certified_names.as_deref()) {
-                        Ok(()) => *peer = Some(hello.clone()),
+                        Ok(()) => {
+                            self.generation = hello.cluster.map_or(0, |it| it.generation);
+                            *peer = Some(hello.clone());
+                        }
                         Err(reason) => {
                             reject(connection, &reason);
                             return Ok(());
@@ -240,7 +249,11 @@ fn accept(
     }
     send_welcome(connection, version, config);
     connection.set_version(version);
-    Ok(())
+    // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a later generation.
+    hello
+        .cluster
+        .filter(|it| it.id != config.cluster.id)
+        .map_or(Ok(()), |it| it.check_driver(config.cluster))
 }
 
 fn reject(connection: &mut Connection, reason: &str) {
@@ -357,6 +370,7 @@ fn send_welcome(connection: &mut Connection, version: Version, config: &Connecti
         heartbeat_ms: config.heartbeat_ms,
         lease_interval_ms: config.lease_interval_ms,
         compression: config.batching.compression,
+        cluster: config.cluster,
     };
     connection.send(PacketKind::Welcome, |out| welcome.write(out));
 }

@@ -7,13 +7,22 @@ use bytes::Bytes;
 use crate::exchange::config::ConnectionConfig;
 use crate::exchange::connection::CloseReason;
 use crate::exchange::driver_connection::{DriverConnection, PublishedLeases, StoredLeases};
-use crate::exchange::message::{Hello, NodeMessage, Offer};
+use crate::exchange::message::{Dismissal, Hello, NodeMessage, Offer};
 use crate::exchange::stats::{Label, Peer, PeerState, TrafficCounts};
+use crate::injected_bugs::{Bug, bug_enabled};
+use crate::model::identity::ClusterIdentity;
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::lease::Prepare;
 
 /// Time after which a sender whose connection is full checks its time-outs, microseconds.
 pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
+
+/// Number of processes that are remembered for each name.
+const MAX_PROCESSES: usize = 4;
+/// Time in which a running node opens a lost connection again, microseconds.
+const RECONNECT_TIME: u64 = 1_000_000;
+/// The traffic of nodes without a handshake, and of forgotten ones, counts under this name.
+const UNKNOWN_PEER: &str = "unknown";
 
 /// Identifies a connection of a process. Ids are not reused.
 pub type ConnectionId = u64;
@@ -31,10 +40,22 @@ pub struct Endpoint {
     connections: BTreeMap<ConnectionId, DriverConnection>,
     /// Traffic of connections that were removed.
     closed_counts: TrafficCounts,
-    /// All nodes that have ever connected.
+    /// The nodes that have connected and are not forgotten.
     peers: BTreeMap<NodeName, Peer>,
-    /// The previous process of each node.
-    replaced: BTreeMap<NodeName, NodeId>,
+    /// The latest processes of each node, ordered by their start.
+    processes: BTreeMap<NodeName, Vec<NodeProcess>>,
+    /// The latest generation of the cluster that a node follows.
+    generation: u64,
+}
+
+/// A process that has connected. Times are on the driver's monotonic clock, microseconds.
+#[derive(Clone, Copy, Debug)]
+struct NodeProcess {
+    id: NodeId,
+    /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives late does not make it younger.
+    started_at: i64,
+    /// When its last connection was lost, plus the time in which it connects again if it runs.
+    expected_until: u64,
 }
 
 impl Endpoint {
@@ -47,7 +68,8 @@ impl Endpoint {
             connections: BTreeMap::new(),
             closed_counts: TrafficCounts::default(),
             peers: BTreeMap::new(),
-            replaced: BTreeMap::new(),
+            processes: BTreeMap::new(),
+            generation: 0,
         }
     }
 
@@ -67,7 +89,8 @@ impl Endpoint {
                 it.heartbeat_ms,
             ]
         };
-        let is_changed = times(&config) != times(&self.config);
+        let is_changed =
+            times(&config) != times(&self.config) || config.cluster != self.config.cluster;
         if is_changed {
             (self.connections.values_mut()).for_each(|it| it.reconfigure(now, &config));
         }
@@ -123,12 +146,57 @@ impl Endpoint {
         }
     }
 
-    /// Forgets a node, and refuses its connection if it has one. Returns that connection.
-    pub fn remove_peer(&mut self, name: &NodeName, reason: &str) -> Option<ConnectionId> {
-        let id = self.peers.remove(name)?.id;
-        let (connection, _) = self.connection_to(id)?;
-        self.refuse(connection, reason);
-        Some(connection)
+    /// Ends the process of a removed node, if it has connected by a time. `member` is the process that was in the cluster. Returns its
+    /// connection.
+    pub fn dismiss_removed(
+        &mut self,
+        name: &NodeName,
+        member: Option<NodeId>,
+        connected_by: u64,
+    ) -> Option<ConnectionId> {
+        let node = self.peers.get(name)?.id;
+        let (id, connection) = self
+            .connection_to(node)
+            .filter(|(_, it)| it.opened_at <= connected_by)?;
+        let dismissal = if member == Some(node) {
+            Dismissal::Removed
+        } else {
+            Dismissal::NotAMember
+        };
+        let reason = format!(
+            "`{name}` was removed from the cluster: `leasehold nodes add {name}` adds it again"
+        );
+        connection.inner.close_with(
+            &reason,
+            Some(dismissal),
+            CloseReason::Refused(reason.clone()),
+        );
+        Some(id)
+    }
+
+    /// Forgets a node, unless it is connected. Returns whether it is not.
+    pub fn forget(&mut self, name: &NodeName) -> bool {
+        if self.peers.contains_key(name)
+            && self.connections.values().all(|it| it.name() != Some(name))
+        {
+            self.peers.remove(name);
+            self.processes.remove(name);
+            self.closed_counts.rename(name, &UNKNOWN_PEER.into());
+        }
+        !self.peers.contains_key(name)
+    }
+
+    /// Checks that no node has a later generation of the cluster. Otherwise all nodes are refused: those that don't know of that
+    /// generation must not get renewals.
+    ///
+    /// # Errors
+    /// With the message for the operator.
+    pub fn check_generation(&self) -> Result<(), String> {
+        ClusterIdentity {
+            generation: self.generation,
+            ..self.config.cluster
+        }
+        .check_driver(self.config.cluster)
     }
 
     /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
@@ -146,25 +214,61 @@ impl Endpoint {
         let was_known = connection.peer.is_some();
         connection.receive(now, bytes, &self.config, messages);
         if !was_known && let Some(peer) = connection.to_peer(now) {
-            self.register(id, peer);
+            let age = connection.peer.as_ref().map_or(0, |hello| hello.age);
+            let started_at = connection
+                .opened_at
+                .cast_signed()
+                .saturating_sub_unsigned(age);
+            self.generation = self.generation.max(connection.generation);
+            match self.check_generation() {
+                Ok(()) => self.register(now, id, peer, started_at),
+                Err(reason) => self.connections.values_mut().for_each(|it| {
+                    it.inner
+                        .close(&reason, CloseReason::Refused(reason.clone()))
+                }),
+            }
         }
     }
 
-    fn register(&mut self, id: ConnectionId, mut peer: Peer) {
+    /// Of the processes with one name, keeps the one that has started last. Only the active driver ends the others, because drivers can
+    /// disagree about two that have started at the same time.
+    fn register(&mut self, now: u64, id: ConnectionId, mut peer: Peer, started_at: i64) {
         let message = format!("another process is `{}` now", peer.name);
-        let earlier = self.peers.get(&peer.name);
-        if let Some(earlier) = earlier.filter(|earlier| earlier.id != peer.id) {
-            // A process that was stopped or cut off must not replace its successor.
-            if self.replaced.get(&peer.name) == Some(&peer.id)
-                && matches!(earlier.state, PeerState::Connected(_))
-            {
-                if let Some(connection) = self.connections.get_mut(&id) {
-                    connection.inner.close(&message, CloseReason::Replaced);
-                }
-                return;
-            }
-            self.replaced.insert(peer.name.clone(), earlier.id);
+        let dismissal = self.active.then_some(Dismissal::Superseded);
+        let processes = self.processes.entry(peer.name.clone()).or_default();
+        if processes.iter().all(|it| it.id != peer.id) {
+            processes.drain(..processes.len().saturating_sub(MAX_PROCESSES - 1));
+            processes.push(NodeProcess {
+                id: peer.id,
+                started_at,
+                expected_until: 0,
+            });
+            processes.sort_by_key(|it| it.started_at);
         }
+        let successors = || {
+            processes
+                .iter()
+                .rev()
+                .take_while(|it| it.id != peer.id && !bug_enabled(Bug::ZombieEndsSuccessor))
+        };
+        let is_connected = successors().any(|process| {
+            self.connections
+                .values()
+                .any(|it| it.is_node(process.id) && it.inner.is_open())
+        });
+        if is_connected || successors().any(|it| now < it.expected_until) {
+            if let Some(connection) = self.connections.get_mut(&id) {
+                connection.inner.close_with(
+                    &message,
+                    dismissal.filter(|_| is_connected),
+                    CloseReason::Replaced,
+                );
+                // It tries again until it is dismissed. That is not a disconnection of the node.
+                connection.peer = None;
+            }
+            return;
+        }
+        let earlier = self.peers.get(&peer.name);
         peer.connections = 1 + earlier.map_or(0, |earlier| earlier.connections);
         for (other, connection) in self.connections.iter_mut() {
             if *other == id || connection.name() != Some(&peer.name) {
@@ -175,8 +279,7 @@ impl Endpoint {
             if connection_of_same_process {
                 inner.cancel(CloseReason::Replaced);
             } else {
-                // Without this message the other process would connect again and again.
-                inner.close(&message, CloseReason::Replaced);
+                inner.close_with(&message, dismissal, CloseReason::Replaced);
             }
         }
         self.peers.insert(peer.name.clone(), peer);
@@ -244,6 +347,10 @@ impl Endpoint {
         // A replaced connection says nothing about the state of the node.
         if let Some(peer) = peer.filter(|_| reason != CloseReason::Replaced) {
             peer.state = PeerState::Disconnected(reason.to_string());
+            let mut processes = self.processes.get_mut(&peer.name).into_iter().flatten();
+            if let Some(process) = processes.find(|it| connection.is_node(it.id)) {
+                process.expected_until = connection.inner.last_received_at + RECONNECT_TIME;
+            }
         }
         Some((connection.peer, reason))
     }
@@ -280,7 +387,7 @@ impl Endpoint {
 }
 
 fn add_traffic(connection: &DriverConnection, counts: &mut TrafficCounts) {
-    let unknown = || NodeName::from("unknown");
+    let unknown = || NodeName::from(UNKNOWN_PEER);
     let peer = connection.name().cloned().unwrap_or_else(unknown);
     for ((direction, kind, compression), stats) in connection.inner.traffic.iter() {
         let label = Label {

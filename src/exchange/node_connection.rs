@@ -6,8 +6,8 @@ use crate::exchange::compression::Locality;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::connection::{Batcher, CloseReason, Connection};
 use crate::exchange::message::{
-    DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome, write_lease_ids,
-    write_offer_answers, write_stop_prolongations,
+    Dismissal, DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome,
+    write_lease_ids, write_offer_answers, write_stop_prolongations,
 };
 use crate::exchange::packet::{HANDOVER_VERSION, PacketKind, Version};
 use crate::model::batch::LeaseBatch;
@@ -32,6 +32,8 @@ pub enum NodeEvent {
     Offers(Vec<Offer>),
     /// Leases whose successor the node is to be.
     Prepare(Prepare),
+    /// The driver ends this process, with this message.
+    Dismissed(Dismissal, String),
 }
 
 /// The node's side of a connection. `now` is the node's monotonic clock in all methods, microseconds.
@@ -103,7 +105,10 @@ impl NodeConnection {
                     }
                     (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
                 },
-                DriverMessage::Close(reason) => cancel(CloseReason::ByPeer(reason)),
+                DriverMessage::Close(reason, dismissal) => {
+                    events.extend(dismissal.map(|it| NodeEvent::Dismissed(it, reason.clone())));
+                    cancel(CloseReason::ByPeer(reason))
+                }
             }
             Ok(())
         });
@@ -151,6 +156,11 @@ impl NodeConnection {
     /// Closes the connection with a message to the driver, after everything else is sent.
     pub fn finish(&mut self, message: &str) {
         self.inner.close(message, CloseReason::Done);
+    }
+
+    /// Closes the connection at once, because the node must not follow this driver.
+    pub fn refuse(&mut self, reason: String) {
+        self.inner.cancel(CloseReason::Refused(reason));
     }
 
     /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.

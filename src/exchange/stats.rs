@@ -138,6 +138,16 @@ impl TrafficCounts {
         }
     }
 
+    /// Adds the counts of a peer to those of another, and removes them.
+    pub(crate) fn rename(&mut self, from: &NodeName, to: &NodeName) {
+        for (mut label, stats) in std::mem::take(&mut self.0) {
+            if label.peer == *from {
+                label.peer = to.clone();
+            }
+            self.add(label, &stats);
+        }
+    }
+
     /// All counts, ordered by label.
     pub fn iter(&self) -> impl Iterator<Item = (&Label, &PacketStats)> {
         self.0.iter()

@@ -9,10 +9,12 @@ use crate::catalog::rules::Model;
 use crate::catalog::tables::Objects;
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::duration::millis_text;
+use crate::model::identity::ClusterIdentity;
 use crate::model::ids::GroupKind;
 use crate::model::row::Row;
 use crate::model::timings::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
 use crate::model::topology::Assignments;
+use crate::runtime::init::new_cluster_id;
 use crate::sim::scenario::{Scenario, ScenarioError, key_named};
 use crate::sim::settings::Origin;
 use crate::sim::settings::stored::{to_layer, to_stored};
@@ -41,6 +43,10 @@ pub(crate) fn derive(
     }
     let nodes: Vec<_> = nodes.into_iter().cloned().collect();
     let mut record = ClusterRecord {
+        identity: ClusterIdentity {
+            id: new_cluster_id(),
+            generation: 0,
+        },
         kind: ClusterKind::Imported,
         seed: Scenario::default().seed,
         replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))

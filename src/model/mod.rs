@@ -8,6 +8,7 @@ pub mod digest;
 pub(crate) mod duration;
 pub mod group_map;
 pub mod hlc;
+pub mod identity;
 pub mod ids;
 pub mod lease;
 pub mod row;

@@ -50,6 +50,11 @@ impl Topology {
         self.leaving.get(&node.name) == Some(&node.id)
     }
 
+    /// The names of these nodes.
+    pub fn leaving(&self) -> impl Iterator<Item = &NodeName> {
+        self.leaving.keys()
+    }
+
     /// Removes a node.
     pub fn remove_node(&mut self, name: &str) {
         self.nodes.remove(name);

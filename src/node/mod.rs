@@ -28,12 +28,13 @@ use rand::{RngExt, SeedableRng};
 
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::connection::CloseReason;
-use crate::exchange::message::{Heartbeat, Hello, NodeStatus, Welcome};
+use crate::exchange::message::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
 use crate::exchange::node_connection::{NodeConnection, NodeEvent};
 use crate::exchange::packet::{Version, VersionRange};
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
 use crate::model::hlc::HybridTimestamp;
+use crate::model::identity::{ClusterId, ClusterIdentity};
 use crate::model::ids::{GroupId, Incarnation, NodeName};
 use crate::model::lease::{
     Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
@@ -53,6 +54,20 @@ const RECONNECT_DELAY: u64 = 250_000;
 /// Shorter pauses of the process are not reported, milliseconds. It shrinks with short leases.
 const MIN_PAUSE_MS: u64 = 1_000;
 
+/// For this time after its start, a node has no reason to prefer the cluster whose driver has answered first. Microseconds.
+const FIRST_CONTACT_TIME: u64 = 2_000_000;
+
+/// Why the process of a node must end.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NodeEnd {
+    /// It was removed from the cluster.
+    Removed,
+    /// The driver with this index refuses it for good, for this reason.
+    Refused(usize, String),
+    /// Its drivers are of these two clusters, and it was given no id.
+    TwoClusters(ClusterId, ClusterId),
+}
+
 /// Settings of a node that all its incarnations share.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -68,6 +83,8 @@ pub struct NodeConfig {
     pub sample_every: u64,
     /// Number of drivers. Methods name a driver by its index.
     pub drivers: usize,
+    /// The only cluster to follow. `None` for that of the first driver that answers.
+    pub cluster: Option<ClusterIdentity>,
 }
 
 /// What a node has done. Only [`Preparing`](Self::Preparing) needs an action.
@@ -99,6 +116,10 @@ pub struct Node {
     started_at: u64,
     random: ChaCha8Rng,
     links: Vec<Link>,
+    /// The cluster that the node follows, with the latest generation that it has seen.
+    cluster: Option<ClusterIdentity>,
+    end: Option<NodeEnd>,
+    has_had_leases: bool,
     /// `None` until a driver has sent leases and its time.
     held: Option<HeldLeases>,
     load_meter: LoadMeter,
@@ -136,6 +157,8 @@ struct OpenLink {
 #[derive(Debug)]
 struct HeldLeases {
     replica: Replica,
+    /// The node's start in cluster time, microseconds.
+    start_time: u64,
     /// The driver that has sent them, while its connection is open and its clock does not step.
     driver: Option<usize>,
     /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
@@ -157,6 +180,9 @@ impl Node {
             service: Service::new(&config.service),
             load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
             links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
+            cluster: config.cluster,
+            end: None,
+            has_had_leases: false,
             incarnation,
             config,
             started_at: now,
@@ -192,7 +218,72 @@ impl Node {
         self.failure.as_deref()
     }
 
+    /// Why the process must end. The node serves nothing from then on.
+    pub fn end(&self) -> Option<&NodeEnd> {
+        self.end.as_ref()
+    }
+
+    /// The cluster that the node follows. Its next incarnation must follow it too.
+    pub fn cluster(&self) -> Option<ClusterIdentity> {
+        self.cluster
+    }
+
+    /// Time since the start. It includes the time for which the machine was frozen.
+    fn age(&self, now: u64) -> u64 {
+        let in_cluster_time = self.held.as_ref().and_then(|held| {
+            (held.serving_time(now)? * MICROS_PER_MILLI).checked_sub(held.start_time)
+        });
+        now.saturating_sub(self.started_at)
+            .max(in_cluster_time.unwrap_or(0))
+    }
+
     // Connections
+
+    /// Decides whether the node may follow a driver. Closes the connections to all that it must not follow.
+    fn admit(&mut self, now: u64, driver: usize, offered: ClusterIdentity) -> bool {
+        let own = self.cluster.unwrap_or(offered);
+        if let Err(reason) = own.check_driver(offered) {
+            if own.id != offered.id
+                && self.config.cluster.is_none()
+                && now < self.started_at + FIRST_CONTACT_TIME
+            {
+                self.set_end(NodeEnd::TwoClusters(own.id, offered.id));
+            }
+            if let Some(link) = open_link(&mut self.links, driver) {
+                link.connection.refuse(reason);
+            }
+            return false;
+        }
+        self.cluster = Some(offered);
+        if offered.generation > own.generation {
+            self.node_count = 0;
+            for other in (0..self.links.len()).filter(|it| *it != driver) {
+                if let Some(link) = open_link(&mut self.links, other)
+                    && let Some((welcome, _)) = link.driver
+                    && let Err(reason) = offered.check_driver(welcome.cluster)
+                {
+                    link.connection.refuse(reason);
+                }
+            }
+        }
+        true
+    }
+
+    fn on_dismissed(&mut self, now: u64, driver: usize, dismissal: Dismissal, reason: String) {
+        match dismissal {
+            Dismissal::Superseded => self.set_end(NodeEnd::Refused(driver, reason)),
+            // A removed node has no leases. So another driver is active, and has added it again.
+            _ if self.served_count(now) > 0 => {}
+            Dismissal::NotAMember if !self.has_had_leases => {
+                self.set_end(NodeEnd::Refused(driver, reason))
+            }
+            _ => self.set_end(NodeEnd::Removed),
+        }
+    }
+
+    fn set_end(&mut self, end: NodeEnd) {
+        (self.end, self.failure) = (Some(end), Some("the process must end".to_owned()));
+    }
 
     /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
     pub fn poll_connect(&mut self, now: u64) -> Option<usize> {
@@ -209,6 +300,8 @@ impl Node {
             node: self.incarnation.clone(),
             host: self.config.host.clone(),
             versions: self.config.versions,
+            cluster: self.cluster,
+            age: self.age(now),
             address,
             service_address: self.config.service.address.clone(),
         };
@@ -245,6 +338,11 @@ impl Node {
             link.connection.receive(now, bytes, &mut events);
         }
         for event in events {
+            if let NodeEvent::Welcome(welcome) = &event
+                && !self.admit(now, driver, welcome.cluster)
+            {
+                return;
+            }
             let Some(link) = open_link(&mut self.links, driver).filter(|_| self.failure.is_none())
             else {
                 return;
@@ -260,6 +358,9 @@ impl Node {
                         held.set_welcome(welcome);
                         self.detect_pause(now);
                     }
+                }
+                NodeEvent::Dismissed(dismissal, reason) => {
+                    self.on_dismissed(now, driver, dismissal, reason)
                 }
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
                 NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
@@ -477,6 +578,7 @@ impl Node {
             }
             HeldLeases {
                 replica,
+                start_time,
                 driver: None,
                 offered_by: None,
                 term: (driver, term),
@@ -544,6 +646,7 @@ impl Node {
         }
         held.clock = clock;
         held.set_welcome(welcome);
+        self.has_had_leases |= !update.batch.is_empty();
         let changes = held.replica.apply(&usable);
         if is_new_driver || is_new_term || !changes.is_empty() {
             link.connection.request_heartbeat(now);

@@ -41,7 +41,7 @@ pub enum Failure {
 /// The parts of one partition's time without a server, in their order, microseconds. They add up to that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct OutageTerms {
-    /// Until the node has left the topology, or until a driver is active again.
+    /// Until the node has left the topology, or until a driver is active again. Without another replica, until the node is replaced.
     pub detection: Micros,
     /// Until the lease has expired.
     pub rest_of_lease: Micros,
@@ -140,7 +140,9 @@ impl Failure {
     /// The outage is a sawtooth function of this time: it jumps up where the failure begins to affect another renewal.
     /// So both moments are next to the worst one of a coarse grid.
     fn find_moments(&self, trial: &Trial) -> Result<(Micros, Micros), SimulationError> {
-        let (reduced, interval) = (trial.reduced(), trial.renewal_interval());
+        let (mut reduced, interval) = (trial.reduced(), trial.renewal_interval());
+        // A replacement does not depend on the moment, and takes long to simulate.
+        reduced.scenario.failures.replace_after_ms = None;
         let failure = match self {
             Self::Nodes(_) => Self::Nodes(busiest_node(&reduced)),
             Self::PlannedStop(_) => Self::PlannedStop(busiest_node(&reduced)),
@@ -171,8 +173,22 @@ impl Failure {
         // A driver allows a heartbeat to be late by its interval.
         let late_ms = u64::from(!scenario.rules().nodes_watch_store)
             * scenario.cluster_settings().connection_heartbeat_ms();
+        let has_replica = trial
+            .state
+            .catalog
+            .assignment(group)
+            .stable
+            .iter()
+            .any(|it| !self.nodes().contains(&it.name));
+        let replaced_ms = scenario
+            .failures
+            .replace_after_ms
+            .filter(|_| !has_replica)
+            .unwrap_or(0);
         let detected = match self {
-            Self::Nodes(_) => at + (scenario.failures.detection_ms + late_ms) * MICROS_PER_MILLI,
+            Self::Nodes(_) => {
+                at + (scenario.failures.detection_ms + late_ms + replaced_ms) * MICROS_PER_MILLI
+            }
             Self::PlannedStop(_) => at,
             Self::DriverWithStandby | Self::OnlyDriver => outages.driver_active_at,
         };
@@ -244,6 +260,11 @@ impl Failure {
             Duration::from_micros(at) + DRIVER_DOWNTIME + recovery,
             &mut outages,
         )?;
+        if let Some(after_ms) = trial.scenario.failures.replace_after_ms
+            && simulation.cluster().groups_without_candidate() > 0
+        {
+            simulation.run_for(Duration::from_millis(after_ms), &mut outages)?;
+        }
         // The driver grants very many leases in several batches.
         let mut recovered = None;
         while simulation.cluster().unserved_count() > 0 && recovered != Some(outages.groups.len()) {

@@ -249,7 +249,7 @@ pub enum RecordError {
     },
     /// The cluster record can't be decoded.
     #[error(
-        "the cluster record (key cluster/identity) is damaged or of another build ({0}): if a driver of this build is running, delete the key, and it is stored again. Otherwise use the build that wrote it, or restore a backup"
+        "the cluster record (key cluster/identity) is damaged or of another build ({0}): a running driver repairs damage. Without one, use the build that wrote it, `leasehold restore`, or `leasehold init --cluster-id`"
     )]
     Cluster(String),
     /// The next delta is missing, but a later one exists.

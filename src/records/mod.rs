@@ -33,6 +33,7 @@
 pub mod checksum;
 pub mod cluster;
 mod commit;
+pub mod copy;
 mod history;
 mod keys;
 pub mod outages;

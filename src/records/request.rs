@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
-use crate::codec::Format;
+use crate::catalog::storage_policy::StorageFormat;
 use crate::codec::delta::DeltaLog;
+use crate::codec::{Format, naive_size};
 use crate::metastorage::store::{Bytes, Revision};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
@@ -114,6 +115,28 @@ pub struct BatchWrite {
     pub cause: Cause,
     /// Size of the batch in the naive format, bytes.
     pub naive_bytes: u64,
+}
+
+impl BatchWrite {
+    /// The first batch of a store in which no driver has been active.
+    pub(crate) fn first(batch: LeaseBatch, storage: StorageFormat, time: HybridTimestamp) -> Self {
+        Self {
+            epoch: Epoch::default(),
+            previous_revision: 0,
+            previous_time: None,
+            naive_bytes: naive_size(&batch) as u64,
+            delta_log: DeltaLog::default(),
+            batch,
+            changed: Vec::new(),
+            done_until: BTreeMap::new(),
+            waits: None,
+            record_kind: RecordKind::Full,
+            format: storage.format,
+            substitute: storage.substitute(),
+            time,
+            cause: Cause::default(),
+        }
+    }
 }
 
 /// How a batch is stored.

@@ -308,7 +308,12 @@ impl StateMachine for DriverRuntime {
             .iter()
             .map(|(name, _)| name)
             .chain(members.keys())
-            .filter(|name| states.of(name) != MemberState::Removed)
+            .filter(|name| {
+                !matches!(
+                    states.of(name),
+                    MemberState::Removed | MemberState::Forgotten
+                )
+            })
             .collect();
         let reporting = members.values().filter(|member| member.status.is_some());
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
@@ -347,6 +352,7 @@ impl StateMachine for DriverRuntime {
             }
         };
         status.nodes = names.into_iter().map(node_status).collect();
+        status.cluster = Some(self.catalog.record().identity);
         status.drivers = vec![driver_state(Some(self.driver.placement().role()))];
         status.without_candidate = self.driver.placement().groups_without_candidate() as u64;
         status.error = match self.driver.clock_state() {
@@ -356,6 +362,9 @@ impl StateMachine for DriverRuntime {
             }
             _ => None,
         };
+        if let Err(reason) = self.driver.endpoint().check_generation() {
+            status.error = Some(reason);
+        }
         self.served.update(self.now, status);
         self.served.missing_since
     }

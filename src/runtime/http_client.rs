@@ -391,9 +391,27 @@ impl BlockingHttpClient {
         server: &ServerUrl,
         path: &str,
     ) -> Result<BodyReader, HttpError> {
-        let response = self
-            .runtime
-            .block_on(self.client.request(method, server, path))?;
+        self.read(self.client.request(method, server, path))
+    }
+
+    /// Sends a POST request with a body in JSON.
+    ///
+    /// # Errors
+    /// Those of [`HttpClient::get`].
+    pub fn post_json(
+        &self,
+        server: &ServerUrl,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<BodyReader, HttpError> {
+        self.read(self.client.post(server, path, "application/json", body))
+    }
+
+    fn read(
+        &self,
+        response: impl Future<Output = Result<Response<Incoming>, HttpError>>,
+    ) -> Result<BodyReader, HttpError> {
+        let response = self.runtime.block_on(response)?;
         let (head, body) = response.into_parts();
         Ok(BodyReader {
             runtime: Arc::clone(&self.runtime),

@@ -1,6 +1,6 @@
 //! The daemon: runs a simulated cluster, a driver or a node in real time.
 //!
-//! * [`recovery`] opens the store, [`start`] combines the stored cluster with the given settings, and [`resize`] changes
+//! * [`recovery`] opens the store, [`init`] creates a real cluster in it, [`start`] combines the stored cluster with the given settings, and [`resize`] changes
 //!   its size;
 //! * [`event_loop`] runs a [`state_machine`]: store calls go through [`store_client`], results are shown by
 //!   `view_updater` and `outage_log`;
@@ -18,6 +18,7 @@ pub mod commands;
 pub mod driver;
 pub mod event_loop;
 pub mod http_client;
+pub mod init;
 pub mod metrics;
 pub mod node;
 pub mod node_client;
@@ -69,6 +70,9 @@ pub enum DaemonError {
         "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
     )]
     RecordMissing(usize),
+    /// The store has no cluster for a driver, or has one already.
+    #[error("{0}")]
+    Identity(String),
     /// Another process uses the store.
     #[error("{0}")]
     InUse(String),

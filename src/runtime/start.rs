@@ -27,6 +27,12 @@ use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::scenario::{ClusterShape, InitialState, Scenario, ScenarioError};
 use crate::sim::settings::{Origin, Settings, stored};
 
+/// Gives running drivers the time to store a lost record again, before this process changes a shared store. Blocks for 2 s.
+#[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+pub fn wait_for_running_drivers() {
+    std::thread::sleep(std::time::Duration::from_secs(2));
+}
+
 /// What a start will do.
 pub struct Start {
     /// The given settings on top of the stored ones.
@@ -35,7 +41,8 @@ pub struct Start {
     pub scenario: Scenario,
     /// What changes in the stored cluster, for the user.
     pub notes: Vec<String>,
-    catalog: Arc<Catalog>,
+    /// The record to store.
+    pub catalog: Arc<Catalog>,
     /// The record that the store has.
     replaced: Option<Bytes>,
     data: StoredData,
@@ -54,7 +61,28 @@ impl Start {
         kind: ClusterKind,
         may_resize: bool,
     ) -> Result<Self, DaemonError> {
-        let (old, data) = (read_catalog(store)?, StoredData::read(store)?);
+        let stored = store.get(RECORD_KEY, None)?.map(|it| it.value);
+        let old = stored
+            .clone()
+            .map(Catalog::decode)
+            .transpose()
+            .map_err(RecordError::Cluster)?;
+        if kind == ClusterKind::Real {
+            check_initialized(old.as_ref())?;
+        }
+        Self::plan_from(store, (stored, old), given, kind, may_resize, |_| {})
+    }
+
+    /// The same for a stored value and its catalog, which a damaged one does not have. `finish` can change the new record.
+    pub(super) fn plan_from(
+        store: &dyn Metastorage,
+        (replaced, old): (Option<Bytes>, Option<Catalog>),
+        given: &Settings,
+        kind: ClusterKind,
+        may_resize: bool,
+        finish: impl FnOnce(&mut ClusterRecord),
+    ) -> Result<Self, DaemonError> {
+        let data = StoredData::read(store)?;
         // An outage can be stored long after the last batch.
         let outage_time =
             HybridTimestamp::MIN.plus_millis(outages::read_stored(store)?.progress.time_ms);
@@ -103,10 +131,11 @@ impl Start {
         } else if record.members.names().is_empty() {
             (record.kind, record.members) = (kind, scenario.new_record().members);
         }
+        finish(&mut record);
         match &old {
             Some(old) if *old.record() == record => {}
             Some(old) => record.add_version(random_seed(), old.encoded()),
-            None => record.add_version(clock::wall_clock(), &[]),
+            None => record.add_version(0, &[]),
         }
         // A size that fits the scenario can be too large together with the stored tables.
         let catalog =
@@ -116,7 +145,7 @@ impl Start {
             scenario,
             notes,
             catalog: Arc::new(catalog),
-            replaced: old.map(|it| it.encoded().clone()),
+            replaced,
             data,
             time,
         })
@@ -196,6 +225,25 @@ impl Start {
             resumed: self.replaced.is_some(),
         }
     }
+}
+
+/// Checks that a driver may run on a store. May block.
+///
+/// # Errors
+/// If the record can't be read, or neither `init` nor `import` has created it.
+pub fn find_cluster(store: &dyn Metastorage) -> Result<(), DaemonError> {
+    check_initialized(read_catalog(store)?.as_ref())
+}
+
+fn check_initialized(catalog: Option<&Catalog>) -> Result<(), DaemonError> {
+    let found = match catalog {
+        Some(it) if it.record().identity.is_initialized() => return Ok(()),
+        Some(_) => "only a simulated cluster",
+        None => "no cluster",
+    };
+    Err(DaemonError::Identity(format!(
+        "the store has {found}: check --store and --data, or create the cluster with `leasehold init`"
+    )))
 }
 
 fn valid_scenario(settings: &Settings, kind: ClusterKind) -> Result<Scenario, ScenarioError> {
@@ -296,8 +344,8 @@ fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut
     }
     let (expected, known) = (members.count(), members.names().len());
     if expected > known && members.joins() > known {
-        notes.push(format!("--nodes is {expected}, but the cluster has {known} after a removal, so new leases wait after each takeover: \
-             start the driver with --nodes {known}"));
+        notes.push(format!("--nodes is {expected}, but the cluster has {known}, so new leases wait after each takeover: \
+             run `leasehold init --change-cluster --nodes {known}`"));
     }
 }
 

@@ -17,6 +17,7 @@ use crate::metastorage::store::{Metastorage, Revision, StoreError};
 use crate::model::diff::LeaseUpdate;
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::identity::ClusterIdentity;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::outages::{Outage, OutageRecord};
@@ -446,6 +447,9 @@ pub struct Status {
     #[serde(default)]
     #[schemars(extend("enum" = ["run", "driver"]))]
     pub command: String,
+    /// Id and generation of the cluster. A simulated one has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterIdentity>,
     /// Whether administrators may inject simulated faults.
     pub faults_allowed: bool,
     /// The nodes.

@@ -18,6 +18,7 @@ mod probes;
 pub mod roles;
 mod routes;
 mod sidecar;
+pub mod waiting;
 
 use std::future::Future;
 use std::sync::Arc;

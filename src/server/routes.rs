@@ -17,6 +17,7 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 use crate::catalog::command::NodeCommand;
 use crate::records::outages::OutageList;
 use crate::records::sizes::SizeReport;
+use crate::runtime::init::{InitRequest, Initialized};
 use crate::runtime::node::embedded::Route;
 use crate::runtime::sockets::CONNECT_PATH;
 use crate::runtime::view::{Status, View};
@@ -239,6 +240,12 @@ fn changing() -> Vec<RouteMethod> {
             .summary("operate", "Run an operation, such as a fault or a restart")
             .request(reference("requestBodies", "Operation"))
             .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/init", post(operations::refuse_init))
+            .summary("init", "Create the cluster")
+            .details("For a driver that waits on a store without a cluster. Afterwards the response is 409.")
+            .body::<InitRequest>()
+            .json::<Initialized>(201, "Cluster created")
+            .response(409, reference("responses", "Problem")),
         RouteMethod::new("post", "/v1/tables", post(operations::create_tables))
             .summary("createTables", "Create tables")
             .details("The tables get the next free ids. A cluster has at most 16,777,216 partitions.")
@@ -268,7 +275,7 @@ fn changing() -> Vec<RouteMethod> {
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
             .summary("removeNode", "Remove a node")
-            .details("Its replicas and leases move to other nodes first. 409 if a partition would have no replica that is up.")
+            .details("Its replicas and leases move to other nodes first. 409 if it is up, and a partition would have no replica that is up.")
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
             .summary("snapshot", "Store a full snapshot at the next tick")

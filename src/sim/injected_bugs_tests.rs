@@ -75,6 +75,17 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
+/// The cluster is brought back without a node that is cut off and holds leases.
+const UNKNOWN_NODE: &str = "
+duration = '1m'
+cluster = { tables = 4, partitions = 5 }
+operation = [
+    { at = '5s', do = 'add-node', node = 'late' },
+    { at = '30s', on = 'write', after = '100ms', do = 'partition', from = 'late', to = 'drivers', for = '20s' },
+    { at = '30s', on = 'write', after = '100ms', do = 'recreate-cluster', down = '100ms' },
+]
+";
+
 /// The scenario that finds a bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
@@ -82,6 +93,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::OfferSentOnce => LOST_OFFERS,
         Bug::EarlierWaitsIgnored => SHORTER_LEASES,
         Bug::WrongClockIgnored => FAST_CLOCK,
+        Bug::UnknownNodesIgnored => UNKNOWN_NODE,
         _ => DEFAULT_SWARM,
     }
 }
@@ -234,7 +246,13 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
 
 #[test]
 fn no_violation_without_an_injected_bug() {
-    for text in [SHORTER_LEASES, RESTARTS, LOST_OFFERS, FAST_CLOCK] {
+    for text in [
+        SHORTER_LEASES,
+        RESTARTS,
+        LOST_OFFERS,
+        FAST_CLOCK,
+        UNKNOWN_NODE,
+    ] {
         let swarm = parse(text);
         for seed in 0..50 {
             let (_, result) = run_seed(&swarm, seed);

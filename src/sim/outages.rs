@@ -90,14 +90,15 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         // A driver can't tell a store that is away for some seconds from a slow one.
         CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => &[StoreAway, StoreSlow],
         FillStore => &[StoreAway],
+        RecreateCluster => &[StoreLostWrites, NoDriver],
         RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         DamageKey => &[StoreLostWrites, NoDriver],
-        CrashDriver | RestartDriver | PauseDriver => &[NoDriver],
+        CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],
-        Duplicate | Compact | LongRequests => &[],
+        Duplicate | Compact | ZombieNode | LongRequests => &[],
     };
     causes.contains(&cause)
 }

@@ -79,22 +79,7 @@ impl Simulation {
             time.plus_millis(first_renewal_ms(scenario) - timings.renewal_interval_ms());
         let batch = state.leases_at(time, last_renewal.plus_millis(timings.lease_interval_ms));
         let storage = scenario.store.storage_format();
-        let request = StoreRequest::Write(Box::new(BatchWrite {
-            epoch: Epoch::default(),
-            previous_revision: 0,
-            previous_time: None,
-            naive_bytes: naive_size(&batch) as u64,
-            delta_log: DeltaLog::default(),
-            batch,
-            changed: Vec::new(),
-            done_until: BTreeMap::new(),
-            waits: None,
-            record_kind: RecordKind::Full,
-            format: storage.format,
-            substitute: storage.substitute(),
-            time,
-            cause: Cause::default(),
-        }));
+        let request = StoreRequest::Write(Box::new(BatchWrite::first(batch, storage, time)));
         let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Unencodable(reason)
         | StoreReply::Unavailable(reason)

@@ -532,7 +532,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::SettingsChanged(values) => {
             Entry::cluster(RecordChange::Configure(values.clone()).to_string())
         }
-        ClusterEvent::Answered(..) => return None,
+        ClusterEvent::Answered(..) | ClusterEvent::StrayDriverFollowed(_) => return None,
         ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
         ClusterEvent::Ready(_)
         | ClusterEvent::StopRequested(_)

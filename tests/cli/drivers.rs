@@ -108,3 +108,47 @@ fn health_of_all_drivers_follows_the_store() {
     etcd.signal_member(0, "CONT");
     until_all("/readyz", true);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
+    use crate::queries::{failure, run, text};
+    use leasehold::internals::metastorage::store::{Metastorage, Transaction};
+    use leasehold::internals::records::{cluster::RECORD_KEY, copy::COPY_KEY};
+
+    let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
+    let (store, [old, new]) = (etcd.open("new"), ["old", "new"].map(|it| etcd.address(it)));
+    let file = folder.path().join("backup");
+    let file = file.to_str().unwrap();
+    let mut driver = Instance::start(&["--store", &old, "--nodes", "1"]);
+    let _node = Node::start(&driver, "a", &[]);
+    let before = driver.until_held().cluster.unwrap();
+    text(&run(&["backup", file, "--url", &driver.url]));
+    driver.kill();
+    assert!(
+        failure(&run(&["restore", file, "--store", &old, "--yes"]), 1).contains("has keys already")
+    );
+
+    // The remains of a restore that was killed.
+    for key in [COPY_KEY, b"lease/batch"] {
+        store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
+    }
+    assert!(failure(&run(&["init", "--store", &new]), 1).contains("unfinished restore"));
+    text(&run(&["restore", file, "--store", &new, "--yes"]));
+    assert!(text(&run(&["verify", "--store", &new])).contains("no damage found"));
+    assert!(text(&run(&["leases", "table/1/0", "--store", &new])).contains("accepted"));
+    let mut driver = Instance::start_at(&driver.url, &["--store", &new]);
+    let after = driver.until_held().cluster.unwrap();
+    assert!(after.id == before.id && after.generation > before.generation);
+
+    store
+        .invoke(Transaction::put(RECORD_KEY, b"junk".to_vec()))
+        .unwrap();
+    eventually("the record is repaired", || read_catalog(&store));
+    driver.kill();
+    Instance::start_at(&driver.url, &["--store", &old]).until("it is refused", |it| {
+        it.error
+            .as_ref()
+            .is_some_and(|it| it.contains("later generation"))
+    });
+}

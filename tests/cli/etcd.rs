@@ -22,7 +22,7 @@ fn errors(output: &Output) -> String {
 #[cfg(not(feature = "etcd"))]
 #[test]
 fn build_without_etcd_refuses_etcd_stores() {
-    for command in ["driver", "leases", "sizes", "verify", "store-bench"] {
+    for command in ["init", "driver", "leases", "sizes", "verify", "store-bench"] {
         let output = leasehold(&[command, "--store", "etcd://127.0.0.1:1/x"]);
         assert_eq!(output.status.code(), Some(2));
         let errors = errors(&output);
@@ -72,12 +72,10 @@ fn cluster_in_etcd_is_continued_and_queried() {
     let server = etcd::Etcd::start(&[]);
     drop(server.open("warm"));
     let address = server.address("prod");
-    let run = |more: &[&str]| {
-        let common = ["driver", "--listen", "127.0.0.1:0", "--for", "100ms"];
-        leasehold(&[&common, more].concat())
-    };
+    let run = |more: &[&str]| leasehold(&[&["init"], more].concat());
     // A naive batch of 25,000 leases exceeds the request limit. The error names formats that fit.
     let naive = server.address("naive");
+    assert!(run(&["--store", &naive, "--nodes", "1"]).status.success());
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
     command
         .args([
@@ -91,7 +89,7 @@ fn cluster_in_etcd_is_continued_and_queried() {
         ])
         .env_remove("ETCDCTL_USER");
     let full = ["--format", "naive", "--layout", "full", "--nodes", "1"];
-    let (mut refused, url, log) = start_run(command.args(full));
+    let (mut refused, url, log) = start_run(command.args(&full[..4]));
     let node = Node::start_at(&url, "node1", &[]);
     assert_eq!(refused.0.wait().unwrap().code(), Some(1));
     drop(node);
@@ -119,7 +117,7 @@ fn cluster_in_etcd_is_continued_and_queried() {
 
     let more = ["--store", &address, "--tables", "2009"];
     let refused = run(&more);
-    assert_eq!(refused.status.code(), Some(2));
+    assert_eq!(refused.status.code(), Some(1));
     assert!(errors(&refused).contains("--change-cluster"));
     let changed = run(&[&more[..], &["--change-cluster"]].concat());
     assert!(errors(&changed).contains("creates 1 table with 5 partitions"));

@@ -1,6 +1,7 @@
 //! `leasehold node`: nodes as processes, which are killed, paused, stopped and upgraded.
 
 mod cluster_record;
+mod identity;
 mod membership;
 mod refusals;
 
@@ -146,8 +147,9 @@ fn nodes_reconnect_to_a_restarted_driver() {
     let again = Instance::start_at(&instance.url, &data);
     assert_eq!(again.until_held().groups, 50, "the new tables are stored");
     drop(again);
-    // The nodes follow a driver with a new store, although its revisions are earlier.
-    let other = Instance::start_at(&instance.url, &[]);
+    // The nodes follow a new generation in a new store, although its revisions are earlier.
+    let id = before.cluster.unwrap().id.to_string();
+    let other = Instance::start_at(&instance.url, &["--cluster-id", &id]);
     assert_eq!(other.until_held().served, 40);
     drop(nodes);
 }

@@ -304,7 +304,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
             &format!("{command} --nodes 6 --tables 10"),
         )
     };
-    let report = text("plan --availability-zone node1,node2,node3,node4");
+    let report = text("plan --availability-zone node1,node2,node3,node4 --replace-after never");
     let row = |name| report.lines().find(|it| it.starts_with(name)).unwrap();
     let crash: Vec<_> = row("crash of").split_whitespace().collect();
     assert_eq!(crash[3], "42");
@@ -318,4 +318,9 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         "{check}"
     );
     assert_eq!(row("availability zone 1").matches("no end").count(), 2);
+    let report = text("plan --availability-zone node1,node2,node3,node4");
+    assert!(
+        !report.contains("no end") && report.contains("without any replica"),
+        "{report}"
+    );
 }

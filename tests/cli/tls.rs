@@ -163,7 +163,7 @@ mod enabled {
         let directory = certificates();
         let path = directory.path();
         let driver = format!(
-            "driver --tables 1 --nodes 1 --listen 127.0.0.1:0 --client-cert-auth {}",
+            "driver --store memory --tables 1 --nodes 1 --listen 127.0.0.1:0 --client-cert-auth {}",
             flags("server")
         );
         let (_driver, url, _) = start_run(&mut leasehold(path, &driver));
@@ -199,7 +199,10 @@ mod enabled {
             let access = format!("--client-cert-auth --token-file token {}", flags(name));
             start_run(&mut leasehold(path, &format!("{command} {access}")))
         };
-        let (_driver, url, _) = start("driver --tables 1 --nodes 1 --listen 127.0.0.1:0", "server");
+        let (_driver, url, _) = start(
+            "driver --store memory --tables 1 --nodes 1 --listen 127.0.0.1:0",
+            "server",
+        );
         let _node = start(&format!("node --name node1 --driver {url}"), "node1");
         let client = BlockingHttpClient::new(None, &load(path, "node1"), TIMEOUT).unwrap();
         wait_until("the node serves", || {

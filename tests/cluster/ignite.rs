@@ -293,6 +293,8 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
     assert_eq!(
         unchecked,
         [
+            Invariant::OneCluster,
+            Invariant::ReplicasKept,
             Invariant::DrainsEnd,
             Invariant::EvenShares,
             Invariant::FinalDone,

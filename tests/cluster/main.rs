@@ -22,6 +22,7 @@ mod faults {
     mod network;
     mod node_connections;
     mod nodes;
+    mod replacement;
     mod store;
     mod timings;
 }

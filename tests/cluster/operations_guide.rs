@@ -31,10 +31,27 @@ fn config_file_is_valid() {
 
 #[test]
 #[ignore = "needs systemd-analyze"]
-fn systemd_unit_is_valid() {
+fn systemd_units_are_valid() {
+    let units: Vec<_> = include_str!("../../docs/OPERATIONS.md")
+        .split("```ini\n")
+        .skip(1)
+        .collect();
+    assert_eq!(units.len(), 2);
+    for unit in units {
+        verify_unit(
+            &[
+                unit.split("```").next().unwrap(),
+                include_str!("../../docs/hardening.conf"),
+            ]
+            .concat(),
+        );
+    }
+}
+
+fn verify_unit(unit: &str) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("leasehold.service");
-    let unit = code_block("ini").replace("/usr/bin/leasehold", PROGRAM);
+    let unit = unit.replace("/usr/bin/leasehold", PROGRAM);
     // systemd-analyze complains about users that do not exist.
     fs::write(&file, unit.replace("User=leasehold", "User=root")).unwrap();
     let verify = Command::new("systemd-analyze")

@@ -142,7 +142,7 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     advance(&mut harness, 2_000);
     assert!(harness.lease(0).prolongable && harness.driver.kept_by(&holder).is_empty());
     harness.get_ready();
-    assert!(!harness.lease(0).prolongable && !harness.driver.is_drained(&holder));
+    assert!(!harness.lease(0).prolongable && !harness.driver.holds_no_lease(&holder));
     advance(&mut harness, 6_000);
-    assert!(harness.driver.is_drained(&holder));
+    assert!(harness.driver.holds_no_lease(&holder));
 }

@@ -101,7 +101,7 @@ fn is_accepted(kind: PacketKind, body: &[u8]) -> bool {
 fn body_may_end_only_before_an_appended_field() {
     let packets = handshake().packets;
     for (kind, index, lengths) in [
-        (PacketKind::Welcome, 1, &[35][..]),
+        (PacketKind::Welcome, 1, &[59][..]),
         (PacketKind::Heartbeat, 3, &[25, 97]),
     ] {
         let body = &packets[index].1[HEADER..];

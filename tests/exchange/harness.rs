@@ -127,6 +127,7 @@ impl Harness {
         node_versions: VersionRange,
     ) -> Self {
         let mut driver = Endpoint::new(ConnectionConfig {
+            cluster: Default::default(),
             node_count: 0,
             host: "here".into(),
             versions: driver_versions,
@@ -143,6 +144,8 @@ impl Harness {
         driver.add_connection(START_US, CONNECTION);
         let hello = Hello {
             service_address: None,
+            age: 1_000,
+            cluster: None,
             node,
             host: "there".into(),
             versions: node_versions,

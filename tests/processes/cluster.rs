@@ -1,15 +1,20 @@
-//! The nine processes, and a proxy on each link between them.
+//! The nine processes, and a proxy on each link between them. Drivers and nodes use TLS.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 use std::{env, thread};
 
 use leasehold::internals::outages::Outage;
 use leasehold::internals::records::outages::OutageList;
+use leasehold::internals::runtime::http_client::BlockingHttpClient;
+use leasehold::internals::server::api::Nodes;
+use leasehold::{Tls, TlsFiles};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -22,10 +27,13 @@ pub const PARTITIONS: usize = 12;
 /// Shorter than the default, so that a minute has each kind of fault.
 pub const LEASE_INTERVAL: Duration = Duration::from_secs(3);
 
+const NEW_CERTIFICATE: &str =
+    "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 /// The other timings, shortened likewise.
 const CONFIG: &str = "
 max-skew = '300ms'
 detection = '600ms'
+replace-after = '3s'
 [timings]
 tick = '100ms'
 heartbeat = '200ms'
@@ -39,30 +47,41 @@ pub enum Kind {
     Etcd,
 }
 
-/// With an index from 0 to 2.
+/// With an index from 0 to 2. Nodes have a fourth place, so that a process can start before another has ended.
 pub type ProcessId = (Kind, usize);
 
 pub struct Cluster {
     /// The process id of each process, and a shell that kills it when the shell's standard input is closed. So the
     /// processes end with the test, even if that is killed.
     running: BTreeMap<ProcessId, (String, Child)>,
-    /// Three for each kind, then the peer ports of etcd.
+    /// Four for each kind, then the peer ports of etcd.
     ports: Vec<u16>,
     /// By client and server. The link from an etcd member to itself is the one on which its peers reach it.
     links: BTreeMap<(ProcessId, ProcessId), Proxy>,
     directory: TempDir,
+    /// The name of the node in each place.
+    pub names: [String; 4],
+    /// The etcd prefix of the drivers that are started next.
+    pub prefix: &'static str,
+    id: String,
+    /// Number of the authority that signs certificates.
+    authority: u32,
 }
 
 impl Cluster {
     pub fn start() -> Self {
         // Below the ephemeral ports: no outgoing connection takes a port while its process is down.
-        let first = 14_000 + (std::process::id() % 400) as u16 * 12;
+        let first = 14_000 + (std::process::id() % 300) as u16 * 15;
         let ports = (first..).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
         let mut cluster = Self {
             running: BTreeMap::new(),
-            ports: ports.take(12).collect(),
+            ports: ports.take(15).collect(),
             links: BTreeMap::new(),
             directory: tempfile::tempdir().unwrap(),
+            names: [0, 1, 2, 3].map(|index| format!("n{index}")),
+            prefix: "test",
+            id: String::new(),
+            authority: 0,
         };
         fs::write(cluster.directory.path().join("config.toml"), CONFIG).unwrap();
         for (client, server) in [(Kind::Node, Kind::Driver), (Kind::Driver, Kind::Etcd)] {
@@ -77,17 +96,116 @@ impl Cluster {
         }
         all(Kind::Etcd).for_each(|member| cluster.spawn(member));
         cluster.etcdctl("get ready");
-        (all(Kind::Node).chain(all(Kind::Driver))).for_each(|process| cluster.spawn(process));
+        let init = format!(
+            "\"$0\" init --json --config config.toml --tables 1 --partitions {PARTITIONS} --lease-interval {LEASE_INTERVAL:?} --store etcd://{}",
+            cluster.address((Kind::Etcd, 0))
+        );
+        let created = cluster.shell(&format!("{init}/other >/dev/null & {init}/test; wait $!"));
+        cluster.id = serde_json::from_str::<Value>(&created).unwrap()["cluster_id"]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        cluster.new_authority();
+        cluster.issue("client", "client", "admin");
+        let file = |name| cluster.directory.path().join(name);
+        let files = TlsFiles {
+            trusted_ca: file("ca.pem"),
+            identity: Some((file("client.pem"), file("client.key"))),
+        };
+        CLIENT_TLS.set(Tls::load(&files, false).unwrap()).unwrap();
+        (all(Kind::Node).take(3).chain(all(Kind::Driver)))
+            .for_each(|process| cluster.spawn(process));
         cluster
+    }
+
+    /// Runs a line of the shell in the directory. Returns its output.
+    fn shell(&self, line: &str) -> String {
+        let output = Command::new("sh")
+            .args(["-ec", line])
+            .arg(program())
+            .current_dir(&self.directory)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Creates an authority, which all processes trust in addition to the last one.
+    fn new_authority(&mut self) {
+        self.authority += 1;
+        let ca = format!("ca{}", self.authority);
+        self.shell(&format!(
+            "{NEW_CERTIFICATE} -subj /CN={ca} -keyout {ca}.key -out {ca}.pem; cat {ca}.pem >>ca.pem"
+        ));
+    }
+
+    fn issue(&self, file: &str, name: &str, role: &str) {
+        self.shell(&format!("{NEW_CERTIFICATE} -subj /CN={name}/O=leasehold:{role} -keyout {file}.key -out {file}.pem -CA ca{0}.pem -CAkey ca{0}.key \
+             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1", self.authority));
+    }
+
+    /// Gives a process a new certificate. Returns its flags.
+    fn certify(&self, (kind, index): ProcessId) -> String {
+        let file = format!("{kind:?}{index}");
+        self.issue(
+            &file,
+            if kind == Kind::Node {
+                &self.names[index]
+            } else {
+                &file
+            },
+            "node",
+        );
+        format!(
+            "--cert-file {file}.pem --key-file {file}.key --trusted-ca-file ca.pem --client-cert-auth"
+        )
+    }
+
+    /// Replaces the authority and all certificates. No process restarts, and all nodes have to connect again.
+    pub fn rotate_certificates(&mut self) {
+        self.new_authority();
+        self.issue("client", "client", "admin");
+        for process in self.running.keys().filter(|(kind, _)| *kind != Kind::Etcd) {
+            self.certify(*process);
+        }
+        self.shell(&format!("cp ca{}.pem ca.pem", self.authority));
+        thread::sleep(Duration::from_millis(1_500));
+        for link in all(Kind::Node).flat_map(|node| self.links(node, None)) {
+            link.disconnect();
+            link.reconnect();
+        }
+    }
+
+    /// Starts a node in the free place.
+    pub fn spawn_node(&mut self, name: String) {
+        let process = all(Kind::Node)
+            .find(|it| !self.running.contains_key(it))
+            .unwrap();
+        self.names[process.1] = name;
+        self.spawn(process);
+    }
+
+    /// Waits until a node has ended by itself.
+    pub fn wait_for_end(&mut self, node: ProcessId) {
+        wait_until("the node has ended", || {
+            TcpStream::connect(self.address(node)).is_err()
+        });
+        self.kill(node);
+    }
+
+    /// The names of the nodes that a driver lists.
+    pub fn listed_nodes(&self, driver: ProcessId) -> Option<Vec<String>> {
+        let nodes = get::<Nodes>(&self.address(driver), "/v1/nodes")?.nodes;
+        Some(nodes.iter().map(|it| it.name.to_string()).collect())
     }
 
     /// The address of a process without a proxy.
     pub fn address(&self, (kind, index): ProcessId) -> String {
-        format!("127.0.0.1:{}", self.ports[3 * kind as usize + index])
+        format!("127.0.0.1:{}", self.ports[4 * kind as usize + index])
     }
 
     fn peer_address(&self, member: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[9 + member])
+        format!("127.0.0.1:{}", self.ports[12 + member])
     }
 
     /// The links of a process, except those to the spared kind.
@@ -115,14 +233,18 @@ impl Cluster {
             Kind::Driver => {
                 let [a, b, c] = servers(Kind::Etcd);
                 format!(
-                    "driver --listen {address} --store etcd://{a},{b},{c}/test --config config.toml \
-                     --allow-faults --tables 1 --partitions {PARTITIONS} --lease-interval {LEASE_INTERVAL:?}"
+                    "driver --listen {address} --store etcd://{a},{b},{c}/{} {}",
+                    self.prefix,
+                    self.certify(process)
                 )
             }
             Kind::Node => {
                 let [a, b, c] = servers(Kind::Driver);
                 format!(
-                    "node --listen {address} --name n{index} --driver http://{a},http://{b},http://{c}"
+                    "node --listen {address} --name {} --driver https://{a},https://{b},https://{c} --cluster-id {} {}",
+                    self.names[index],
+                    self.id,
+                    self.certify(process)
                 )
             }
             Kind::Etcd => format!(
@@ -132,10 +254,10 @@ impl Cluster {
                 self.peer_address(index),
             ),
         };
-        let program = match (kind, env::var_os("LEASEHOLD_PROCESSES_BINARY")) {
-            (Kind::Etcd, _) => "etcd".into(),
-            (_, Some(path)) => fs::canonicalize(path).unwrap(),
-            (_, None) => env!("CARGO_BIN_EXE_leasehold").into(),
+        let program = if kind == Kind::Etcd {
+            "etcd".into()
+        } else {
+            program()
         };
         let log = self.directory.path().join(format!("{kind:?}{index}.log"));
         let script = "\"$0\" \"$@\" >&2 & echo $!; cat >/dev/null; kill -9 $!; wait";
@@ -171,23 +293,34 @@ impl Cluster {
         })
     }
 
-    /// The recorded outages, as the first driver reads them.
     /// Sends a driver `drain` or `resume`. Returns whether it was accepted.
     pub fn change_node(&self, driver: ProcessId, (_, node): ProcessId, command: &str) -> bool {
-        let url = format!("http://{}/v1/nodes/n{node}/{command}", self.address(driver));
-        ureq::post(url).send_empty().is_ok()
+        let (url, path) = (
+            format!("https://{}", self.address(driver)),
+            format!("/v1/nodes/{}/{command}", self.names[node]),
+        );
+        CLIENT.with(|it| {
+            it.post_json(&url.parse().unwrap(), &path, Vec::new())
+                .is_ok()
+        })
     }
 
+    /// The recorded outages, as the first driver reads them.
     pub fn outages(&self) -> Vec<Outage> {
         let list = get::<OutageList>(&self.address((Kind::Driver, 0)), "/v1/outages");
         list.map_or(Vec::new(), |list| list.outages)
     }
 
     pub fn do_all_answer(&self) -> bool {
-        self.running.keys().all(|process| {
-            let path = ["/v1/status", "/v1/leases", "/health"][process.0 as usize];
-            get::<Value>(&self.address(*process), path).is_some()
-        })
+        self.running
+            .keys()
+            .all(|process| match (process.0, self.address(*process)) {
+                (Kind::Driver, address) => get::<Value>(&address, "/v1/status").is_some(),
+                (Kind::Node, address) => get::<Value>(&address, "/v1/leases").is_some(),
+                (Kind::Etcd, address) => {
+                    ureq::get(format!("http://{address}/health")).call().is_ok()
+                }
+            })
     }
 
     /// Repeats a command until it succeeds.
@@ -241,12 +374,28 @@ impl Drop for Cluster {
 }
 
 fn all(kind: Kind) -> impl Iterator<Item = ProcessId> {
-    (0..3).map(move |index| (kind, index))
+    (0..3 + usize::from(kind == Kind::Node)).map(move |index| (kind, index))
+}
+
+fn program() -> PathBuf {
+    env::var_os("LEASEHOLD_PROCESSES_BINARY").map_or(env!("CARGO_BIN_EXE_leasehold").into(), |it| {
+        fs::canonicalize(it).unwrap()
+    })
+}
+
+static CLIENT_TLS: OnceLock<Tls> = OnceLock::new();
+thread_local! {
+    static CLIENT: BlockingHttpClient = BlockingHttpClient::new(None, CLIENT_TLS.wait(), Duration::from_secs(5)).unwrap();
 }
 
 /// `None` if the process does not answer in time, or with an error.
 pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Option<T> {
-    let request = ureq::get(format!("http://{address}{path}")).config();
-    let request = request.timeout_global(Some(Duration::from_secs(5))).build();
-    request.call().ok()?.body_mut().read_json().ok()
+    let url = format!("https://{address}").parse().unwrap();
+    // The first attempt may use a connection to an earlier process.
+    serde_json::from_reader(
+        CLIENT
+            .with(|it| it.get(&url, path).or_else(|_| it.get(&url, path)))
+            .ok()?,
+    )
+    .ok()
 }

@@ -1,7 +1,7 @@
 //! Three drivers, three nodes and three etcd members as real processes, under a seeded schedule of faults.
 //!
 //! Only the answers of the nodes count: no partition has two servers, no fencing token goes back, and all partitions
-//! are served again after each fault. The default is one round with each kind of fault, which takes about a minute.
+//! are served again after each fault. The default is one round with each kind of fault, which takes about two minutes.
 //!
 //! ```sh
 //! LEASEHOLD_PROCESSES_FOR=30m LEASEHOLD_PROCESSES_SEED=7 \
@@ -55,6 +55,13 @@ enum Fault {
     Drain {
         kills_driver: bool,
     },
+    /// The active driver restarts on the prefix of no cluster or of another one, and later on its own.
+    WrongPrefix(&'static str),
+    /// A node with a new name starts, and another is killed or terminated for good.
+    NewName,
+    /// A node hangs, and a new process takes its name. The old one continues after a driver has restarted.
+    Zombie,
+    RotateCertificates,
     Lose(Loss),
     /// The store loses leases under which a node still serves, and no driver reaches that node.
     CutNodeAnd(Loss),
@@ -68,7 +75,7 @@ enum Loss {
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl"]
+#[ignore = "needs etcd, etcdctl and openssl"]
 fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
     let seed = env::var("LEASEHOLD_PROCESSES_SEED").map_or(1, |seed| seed.parse().unwrap());
     let length = env::var("LEASEHOLD_PROCESSES_FOR").ok();
@@ -129,7 +136,13 @@ fn shuffled_faults(random: &mut ChaCha8Rng) -> Vec<Fault> {
     }
     faults.extend([Kind::Driver, Kind::Node].map(Fault::DropReplies));
     faults.extend([false, true].map(|kills_driver| Fault::Drain { kills_driver }));
-    faults.push(Fault::Terminate);
+    faults.extend(["tset", "other"].map(Fault::WrongPrefix));
+    faults.extend([
+        Fault::Terminate,
+        Fault::NewName,
+        Fault::Zombie,
+        Fault::RotateCertificates,
+    ]);
     faults.shuffle(random);
     faults
 }
@@ -149,9 +162,8 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
         | Fault::Delay(kind)
         | Fault::Cut(kind)
         | Fault::DropReplies(kind) => target(kind),
-        Fault::Terminate | Fault::Drain { .. } | Fault::Lose(_) | Fault::CutNodeAnd(_) => {
-            target(Kind::Node)
-        }
+        Fault::WrongPrefix(_) => target(Kind::Driver),
+        _ => target(Kind::Node),
     };
     // A driver may keep its links to the nodes, or those to etcd.
     let spared = [None, Some(Kind::Node), Some(Kind::Etcd)][random.random_range(0..3)];
@@ -183,10 +195,7 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
         }
         Fault::Terminate => {
             cluster.signal(process, "TERM");
-            wait_until("the node has ended", || {
-                get::<Value>(&cluster.address(process), "/v1/leases").is_none()
-            });
-            cluster.kill(process);
+            cluster.wait_for_end(process);
             cluster.spawn(process);
         }
         Fault::Drain { kills_driver } => {
@@ -207,6 +216,39 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
                 cluster.change_node(driver, process, "resume")
             });
         }
+        Fault::WrongPrefix(prefix) => {
+            cluster.kill(process);
+            let own = std::mem::replace(&mut cluster.prefix, prefix);
+            cluster.spawn(process);
+            sleep(duration + LEASE_INTERVAL / 3);
+            assert_eq!(cluster.listed_nodes(process).unwrap_or_default(), [""; 0]);
+            cluster.kill(process);
+            cluster.prefix = own;
+            cluster.spawn(process);
+        }
+        Fault::NewName => {
+            cluster.spawn_node(format!("n{:x}", random.random::<u32>()));
+            cluster.signal(process, ["TERM", "KILL"][random.random_range(0..2)]);
+            cluster.wait_for_end(process);
+            wait_until("the old name is forgotten", || {
+                cluster
+                    .listed_nodes((Kind::Driver, member))
+                    .is_some_and(|it| it.len() == 3 && !it.contains(&cluster.names[process.1]))
+            });
+        }
+        Fault::Zombie => {
+            cluster.signal(process, "STOP");
+            // The old process must not get the message that it is replaced.
+            cluster.links(process, None).for_each(Proxy::disconnect);
+            cluster.spawn_node(cluster.names[process.1].clone());
+            cluster.kill((Kind::Driver, member));
+            cluster.spawn((Kind::Driver, member));
+            sleep(duration);
+            cluster.links(process, None).for_each(Proxy::reconnect);
+            cluster.signal(process, "CONT");
+            cluster.wait_for_end(process);
+        }
+        Fault::RotateCertificates => cluster.rotate_certificates(),
         Fault::Lose(loss) => lose(loss, cluster),
         Fault::DropReplies(_) => {
             cluster.links(process, spared).for_each(Proxy::drop_replies);

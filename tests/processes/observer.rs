@@ -27,7 +27,7 @@ struct State {
     /// For each partition the lease with the highest token, and when a node last served under it.
     served: BTreeMap<GroupId, (Lease, Instant)>,
     /// Number of leases in the last answer of each node.
-    counts: [usize; 3],
+    counts: [usize; 4],
     longest_gap: Duration,
     violation: Option<String>,
 }
@@ -35,7 +35,7 @@ struct State {
 impl Observer {
     pub fn start(cluster: &Cluster) -> Self {
         let state = Arc::new(Mutex::new(State::default()));
-        for node in 0..3 {
+        for node in 0..4 {
             let (state, address) = (Arc::downgrade(&state), cluster.address((Kind::Node, node)));
             thread::spawn(move || {
                 while let Some(state) = state.upgrade() {
@@ -60,7 +60,7 @@ impl Observer {
     }
 
     pub fn busiest_node(&self) -> usize {
-        self.with_state(|state| (0..3).max_by_key(|node| state.counts[*node]).unwrap())
+        self.with_state(|state| (0..4).max_by_key(|node| state.counts[*node]).unwrap())
     }
 
     pub fn latest_expiration(&self) -> Option<HybridTimestamp> {

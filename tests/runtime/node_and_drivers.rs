@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use leasehold::internals::catalog::Catalog;
+use leasehold::internals::catalog::record::ClusterRecord;
 use leasehold::internals::driver::clock::ClockState;
 use leasehold::internals::driver::messages::{Input, Output};
 use leasehold::internals::driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
@@ -12,10 +14,11 @@ use leasehold::internals::exchange::packet::SUPPORTED_VERSIONS;
 use leasehold::internals::metastorage::memory::MemoryStore;
 use leasehold::internals::metastorage::store::Metastorage;
 use leasehold::internals::model::hlc::HybridTimestamp;
+use leasehold::internals::model::identity::ClusterIdentity;
 use leasehold::internals::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold::internals::model::lease::{Request, WINDOW_MS, window_at};
 use leasehold::internals::model::timings::Timings;
-use leasehold::internals::node::{Node, NodeConfig, NodeOutput};
+use leasehold::internals::node::{Node, NodeConfig, NodeEnd, NodeOutput};
 use leasehold::internals::records::execute_request;
 use leasehold::internals::sim::scenario::Scenario;
 
@@ -27,6 +30,24 @@ const GROUPS: u64 = 4;
 
 fn group(partition: u64) -> GroupId {
     GroupId::new(GroupKind::Table, 1, partition as i64).unwrap()
+}
+
+/// A process of the only node.
+fn new_node(now: u64) -> Node {
+    let incarnation = Incarnation {
+        name: "a".into(),
+        id: NodeId::from_halves(1, now),
+    };
+    let config = NodeConfig {
+        host: "here".to_owned(),
+        versions: SUPPORTED_VERSIONS,
+        batching: BatchingConfig::default(),
+        service: Default::default(),
+        sample_every: 1,
+        drivers: 2,
+        cluster: None,
+    };
+    Node::new(now, incarnation, config, 1)
 }
 
 /// A driver, and its connection to the node.
@@ -50,30 +71,20 @@ struct Harness {
     store: MemoryStore,
     /// Of the drivers that are started next.
     timings: Timings,
+    cluster: ClusterIdentity,
 }
 
 impl Harness {
     /// A node without drivers.
     fn new() -> Self {
-        let incarnation = Incarnation {
-            name: "a".into(),
-            id: NodeId::from_halves(1, 1),
-        };
-        let config = NodeConfig {
-            host: "here".to_owned(),
-            versions: SUPPORTED_VERSIONS,
-            batching: BatchingConfig::default(),
-            service: Default::default(),
-            sample_every: 1,
-            drivers: 2,
-        };
         Self {
             now: SECOND,
             start: START,
-            node: Node::new(SECOND, incarnation, config, 1),
+            node: new_node(SECOND),
             drivers: [None, None],
             store: MemoryStore::new(),
             timings: Timings::default(),
+            cluster: ClusterIdentity::default(),
         }
     }
 
@@ -101,7 +112,11 @@ impl Harness {
             nonce: 0,
             known_joins: 0,
         };
-        let driver = Driver::new(Arc::new(scenario.catalog()), config);
+        let record = ClusterRecord {
+            identity: self.cluster,
+            ..scenario.catalog().record().clone()
+        };
+        let driver = Driver::new(Arc::new(Catalog::new(record)), config);
         self.drivers[index] = Some(Machine {
             driver,
             start,
@@ -408,4 +423,58 @@ fn node_is_not_done_within_the_time_that_it_has_given_to_its_service() {
     assert!(harness.now < deadline);
     harness.run_until(|it| it.node.has_left(it.now));
     assert!((deadline..=deadline + 10 * MILLI).contains(&harness.now));
+}
+
+const OTHER_CLUSTER: &str = "11111111-1111-1111-1111-111111111111";
+
+#[test]
+fn node_that_starts_with_drivers_of_two_clusters_ends() {
+    let mut harness = Harness::new();
+    harness.start_driver(0, START);
+    harness.cluster.id = OTHER_CLUSTER.parse().unwrap();
+    harness.start_driver(1, START);
+    harness.run_until(|it| matches!(it.node.end(), Some(NodeEnd::TwoClusters(..))));
+}
+
+#[test]
+fn driver_of_another_cluster_gets_neither_the_node_nor_the_store() {
+    let mut harness = Harness::serving();
+    harness.run_for(3 * SECOND);
+    harness.cluster.id = OTHER_CLUSTER.parse().unwrap();
+    harness.drivers[0] = None;
+    let revision = harness.store.revision();
+    harness.start_driver(1, START);
+    harness.run_for(20 * SECOND);
+    assert!(harness.machine(1).driver.members().is_empty());
+    assert_eq!(
+        (
+            harness.served(),
+            harness.node.end(),
+            harness.store.revision()
+        ),
+        (0, None, revision)
+    );
+}
+
+#[test]
+fn running_driver_follows_a_new_generation_in_its_store() {
+    let mut harness = Harness::serving();
+    harness.cluster.generation = 7;
+    harness.start_driver(1, START);
+    harness.run_for(3 * SECOND);
+    harness.drivers[1] = None;
+    harness.run_for(20 * SECOND);
+    assert_eq!(
+        (harness.served(), harness.node.cluster()),
+        (GROUPS, Some(harness.cluster))
+    );
+}
+
+#[test]
+fn new_process_does_not_confirm_for_an_old_one_that_is_cut_off() {
+    let mut harness = Harness::serving();
+    let old = std::mem::replace(&mut harness.node, new_node(harness.now));
+    harness.store = MemoryStore::new();
+    harness.run_until(|it| it.served() > 0);
+    assert_eq!(old.served_count(harness.now), 0);
 }

@@ -41,6 +41,30 @@ pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<V
     (RunningProcess(child), url.unwrap(), log)
 }
 
+/// Creates the cluster for a driver with these flags, unless it exists. Removes the flags for its size.
+fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
+    let mut init = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    init.env_remove("ETCDCTL_USER")
+        .args(["init", "--config"])
+        .arg(config);
+    let is_place = |it: &&[&str]| {
+        ["--store", "--data", "--user", "--cacert", "--cert", "--key"].contains(&it[0])
+            && it[1] != "sled"
+    };
+    init.args(flags.windows(2).filter(is_place).flatten());
+    while let Some(at) = flags
+        .iter()
+        .position(|it| ["--tables", "--partitions", "--nodes", "--replicas"].contains(it))
+    {
+        init.args(flags.drain(at..at + 2));
+    }
+    let output = init.output().unwrap();
+    assert!(
+        output.status.success() || String::from_utf8_lossy(&output.stderr).contains("already"),
+        "{output:?}"
+    );
+}
+
 /// A `leasehold driver` process.
 pub struct Instance {
     process: RunningProcess,
@@ -57,6 +81,10 @@ impl Instance {
     pub fn start_at(url: &str, more: &[&str]) -> Self {
         let scenario = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
         std::fs::write(scenario.path(), SCENARIO).unwrap();
+        let mut more = more.to_vec();
+        if more.contains(&"--store") && !more.contains(&"memory") {
+            initialize(scenario.path(), &mut more);
+        }
         let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
         command.env_remove("ETCDCTL_USER");
         command.args(["driver", "--config"]).arg(scenario.path());

@@ -71,7 +71,13 @@ impl Given {
             for key in file
                 .others
                 .iter()
-                .filter(|key| key.name != "store" || ["run", "driver"].contains(&command))
+                // In a file, `cluster-id` pins a driver. It must not make `init` begin a generation.
+                .filter(|key| command != "init" || !["cluster-id", "yes"].contains(&&*key.name))
+                .filter(|key| {
+                    key.name != "store"
+                        || ["run", "driver"].contains(&command)
+                        || (command == "init" && key.value.as_str() != Some("sled"))
+                })
             {
                 set_default(program, command, key).map_err(|why| {
                     CommandError::Usage(format!("{name}:{}: {}: {why}", key.line, key.name))

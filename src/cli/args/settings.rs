@@ -1,4 +1,4 @@
-//! The flags of `run`, `driver`, `check`, `plan` and `compare` that are settings of a scenario.
+//! The flags of `run`, `init`, `driver`, `check`, `plan` and `compare` that are settings of a scenario.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::Value;
 
 use crate::cli::input::{MAX_SETTINGS_BYTES, read_text};
-use crate::model::setting::COMMANDS;
+use crate::model::setting::{COMMANDS, Scope};
 use crate::sim::scenario::{Scenario, keys};
 use crate::sim::settings::{Origin, Settings};
 
@@ -15,9 +15,10 @@ const HEADING: &str = "Settings (a default applies if no file or stored cluster 
 /// Whether `-h` shows the flag of a setting.
 fn is_main_flag(command: &str, name: &str) -> bool {
     match name {
-        "tables" | "partitions" | "nodes" | "replicas" | "lease-interval" => true,
+        "tables" | "partitions" | "nodes" | "replicas" => command != "driver",
+        "lease-interval" => true,
         "format" | "layout" => command == "run",
-        "max-skew" => command == "driver",
+        "max-skew" | "replace-after" => matches!(command, "init" | "driver"),
         "model" | "store-latency" => command == "plan",
         _ => false,
     }
@@ -43,7 +44,12 @@ pub(crate) fn add_flags(command: Command) -> Command {
     let defaults = serde_json::json!(Scenario::default());
     command.arg(config).args(flags.map(|key| {
         let name = key.name;
-        let help = format!("{} [default: {}]", key.help(), key.text(&defaults));
+        let only = if command_name == "driver" && key.scope == Scope::Shape {
+            ". Only with --store memory"
+        } else {
+            ""
+        };
+        let help = format!("{}{only} [default: {}]", key.help(), key.text(&defaults));
         let is_list = command_name == "plan" && name == "model";
         flag(name, key.value_name, help)
             .hide_short_help(!is_main_flag(&command_name, name))

@@ -173,13 +173,20 @@ impl EtcdSource {
         self.store.as_ref()
     }
 
-    /// Opens the etcd of `--store`, if given.
+    /// The etcd of `--store`, if given.
+    pub(crate) fn kind(&self) -> Result<Option<StoreKind>, CommandError> {
+        match &self.store {
+            Some(address) => self.etcd.kind(address).map(Some),
+            None => self.etcd.reject_if_given().map(|()| None),
+        }
+    }
+
+    /// Opens it.
     pub(crate) fn open(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
-        let Some(address) = &self.store else {
-            return self.etcd.reject_if_given().map(|()| None);
-        };
-        let opened = recovery::open(&self.etcd.kind(address)?, Speed::Times(1.0))?;
-        Ok(Some(opened.store))
+        let opened = self
+            .kind()?
+            .map(|kind| recovery::open(&kind, Speed::Times(1.0)));
+        Ok(opened.transpose()?.map(|it| it.store))
     }
 }
 

@@ -27,7 +27,7 @@ use crate::cli::args::read_token;
 use crate::cli::args::store::EtcdSource;
 use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
-use crate::cli::output::CommandError;
+use crate::cli::output::{CommandError, Context};
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
@@ -37,7 +37,7 @@ use crate::runtime::bearer::BearerTokens;
 use crate::runtime::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
-use crate::runtime::recovery::{Instance, store_path};
+use crate::runtime::recovery::{Instance, StoreKind, store_path};
 use crate::runtime::tls::Tls;
 use crate::server::api::leases::store_time;
 use crate::server::api::query::StoreQuery;
@@ -118,6 +118,29 @@ impl Source {
 }
 
 impl SourceArgs {
+    /// The instance of `--url`, or the one that runs on the data directory.
+    pub(crate) fn running_instance(&self) -> Result<Option<Client>, CommandError> {
+        if self.instance.url.is_some() {
+            return self.instance.client();
+        }
+        let instance =
+            Instance::read(&self.instance.data).filter(|_| self.etcd.address().is_none());
+        // A killed process leaves its file behind, and another one may have its address.
+        Ok(match instance.map(|_| open_data(&self.instance.data)) {
+            Some(Ok(Source::Instance(client))) => Some(client),
+            _ => None,
+        })
+    }
+
+    /// The etcd or the data directory, for a command that writes to it.
+    pub(crate) fn store_kind(&self) -> Result<StoreKind, CommandError> {
+        let data = &self.instance.data;
+        self.etcd.kind()?.map_or_else(
+            || ensure_restored(data).map(|()| StoreKind::Sled(data.clone())),
+            Ok,
+        )
+    }
+
     /// Connects to the instance of `--url` or the one that runs on the data directory. If there is
     /// none, opens the etcd or the directory itself.
     pub(crate) fn open(&self) -> Result<Source, CommandError> {
@@ -482,7 +505,21 @@ impl Client {
 
     /// Sends a request without a body.
     pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
-        let response = self.http.request(method, &self.server, path);
+        self.check(self.http.request(method, &self.server, path))
+    }
+
+    /// Sends a JSON document, and gets one.
+    pub(crate) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, CommandError> {
+        let body = serde_json::to_vec(body).context(self.url())?;
+        let response = self.check(self.http.post_json(&self.server, path, body))?;
+        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES)).context(self.url())
+    }
+
+    fn check(&self, response: Result<BodyReader, HttpError>) -> Result<BodyReader, CommandError> {
         response.map_err(|error| match error.with_token_hint() {
             HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
             error => CommandError::with_context(self.url(), error),

@@ -69,8 +69,9 @@ enum Command {
     Add(Change),
     /// Move the replicas and leases of a node to other nodes, and take it out of the cluster
     ///
-    /// Refused if a partition would have no replica on a node that is up. Afterwards the active driver
-    /// refuses a process with this name, until it is added again.
+    /// A node that is down can always be removed. One that runs is refused if a partition would have no
+    /// replica on a node that is up. Its process exits with 0. A later process with this name exits with
+    /// 1, until the node is added again.
     Remove(Change),
 }
 
@@ -240,7 +241,10 @@ impl Wait<'_> {
         let Some(node) = nodes.nodes.iter().find(|node| *node.name == *name) else {
             return match self.command {
                 NodeCommand::Remove => Progress::Complete(format!("{name} is removed")),
-                _ => Progress::Waiting(format!("{name} is not listed")),
+                NodeCommand::Add => Progress::Waiting(format!("{name} is not listed")),
+                _ => {
+                    Progress::Complete(format!("{name} is down: the change applies if it returns"))
+                }
             };
         };
         if node.trusted_in_ms.is_some()
@@ -269,6 +273,15 @@ impl Wait<'_> {
                 )),
                 _ => Progress::Waiting(format!("{name} is draining, and still {holds}")),
             },
+            (
+                NodeCommand::Drain | NodeCommand::Resume,
+                MemberState::Replaced | MemberState::Forgotten,
+            ) if node.state == "down" => {
+                Progress::Complete(format!("{name} is down: the change applies if it returns"))
+            }
+            (NodeCommand::Drain | NodeCommand::Add, MemberState::Replaced) => {
+                Progress::Waiting(format!("{name} is down or stopping"))
+            }
             (NodeCommand::Remove, MemberState::Removing) => {
                 Progress::Waiting(format!("{name} is being removed, and {holds}"))
             }

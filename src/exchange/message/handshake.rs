@@ -12,6 +12,7 @@ use crate::exchange::message::fields::{
 };
 use crate::exchange::packet::{Version, VersionRange};
 use crate::model::hlc::HybridTimestamp;
+use crate::model::identity::{ClusterId, ClusterIdentity};
 use crate::model::ids::{Incarnation, NodeId};
 use crate::model::lease::{AppliedLeases, NodeReport, Pause};
 
@@ -36,6 +37,10 @@ pub struct Hello {
     pub host: String,
     /// Protocol versions that it supports.
     pub versions: VersionRange,
+    /// The cluster that it follows, if it has one yet.
+    pub cluster: Option<ClusterIdentity>,
+    /// Time since its start, microseconds.
+    pub age: u64,
     /// `HOST:PORT` of its HTTP server, if it has one.
     pub address: Option<String>,
     /// Where clients reach its service.
@@ -48,6 +53,11 @@ impl Hello {
         put_id(out, self.node.id);
         put_text(out, &self.node.name);
         put_text(out, &self.host);
+        put_u64(out, self.age);
+        out.push(self.cluster.is_some().into());
+        if let Some(cluster) = self.cluster {
+            put_cluster(out, cluster);
+        }
         let texts = [&self.address, &self.service_address];
         let count = texts
             .iter()
@@ -68,6 +78,11 @@ impl Hello {
                 name: read_plain_name(reader, "name")?.into(),
             },
             host: read_plain_name(reader, "host")?.to_owned(),
+            age: reader.u64("age")?,
+            cluster: match reader.u8("cluster")? {
+                0 => None,
+                _ => Some(read_cluster(reader)?),
+            },
             address: read_address(reader)?,
             service_address: read_address(reader)?,
         })
@@ -100,6 +115,8 @@ pub struct Welcome {
     pub lease_interval_ms: u64,
     /// Compression that the node is to use.
     pub compression: CompressionLevel,
+    /// The driver's cluster.
+    pub cluster: ClusterIdentity,
 }
 
 impl Welcome {
@@ -110,6 +127,7 @@ impl Welcome {
         }
         put_u64(out, self.lease_interval_ms);
         out.push(self.compression as u8);
+        put_cluster(out, self.cluster);
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -125,8 +143,21 @@ impl Welcome {
             compression: (CompressionLevel::ALL.get(usize::from(reader.u8("compression")?)))
                 .copied()
                 .unwrap_or_default(),
+            cluster: read_cluster(reader)?,
         })
     }
+}
+
+fn put_cluster(out: &mut Vec<u8>, cluster: ClusterIdentity) {
+    out.extend_from_slice(cluster.id.0.as_bytes());
+    put_u64(out, cluster.generation);
+}
+
+fn read_cluster(reader: &mut Reader<'_>) -> Result<ClusterIdentity, DecodeError> {
+    Ok(ClusterIdentity {
+        id: ClusterId(uuid::Uuid::from_bytes(reader.array("cluster id")?)),
+        generation: reader.u64("generation")?,
+    })
 }
 
 /// Keeps a connection alive and synchronises the node's clock: the node sends its monotonic time, and the
@@ -279,20 +310,40 @@ impl Heartbeat {
     }
 }
 
+/// Why a driver ends the process of a node. After any other `Close` the node connects again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Dismissal {
+    /// A process that has started later has its name.
+    Superseded = 1,
+    /// The node was removed while this process was running.
+    Removed = 2,
+    /// The node was removed before this process has connected.
+    NotAMember = 3,
+}
+
 /// Appends the body of a `Close` message.
-pub(crate) fn write_close(reason: &str, out: &mut Vec<u8>) {
+pub(crate) fn write_close(reason: &str, dismissal: Option<Dismissal>, out: &mut Vec<u8>) {
     put_text(out, reason);
+    out.push(dismissal.map_or(0, |it| it as u8));
 }
 
 /// Reads the reason of a `Close` message. It appears in logs, so control characters become spaces.
-pub(crate) fn read_close(bytes: &[u8]) -> Result<String, DecodeError> {
-    let reason = read_text(&mut Reader::new(bytes), "reason")?;
-    let printable = |c: char| if c.is_control() { ' ' } else { c };
-    Ok(reason
-        .chars()
-        .take(MAX_REASON_CHARS)
-        .map(printable)
-        .collect())
+pub(crate) fn read_close(bytes: &[u8]) -> Result<(String, Option<Dismissal>), DecodeError> {
+    let reader = &mut Reader::new(bytes);
+    let reason = read_text(reader, "reason")?.chars().take(MAX_REASON_CHARS);
+    let reason = reason
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
+    let mut all = [
+        Dismissal::Superseded,
+        Dismissal::Removed,
+        Dismissal::NotAMember,
+    ]
+    .into_iter();
+    Ok((
+        reason,
+        all.find(|it| reader.rest().first() == Some(&(*it as u8))),
+    ))
 }
 
 #[cfg(test)]
@@ -304,6 +355,8 @@ mod tests {
     fn address_of_hello_is_optional() {
         let mut hello = Hello {
             service_address: None,
+            age: 1,
+            cluster: Some(ClusterIdentity::default()),
             node: Incarnation {
                 id: NodeId::from_halves(1, 2),
                 name: "node1".into(),

@@ -27,7 +27,7 @@ use crate::model::lease::{LeaseGrantedResponse, Prepare, Ready, StopProlongation
 
 pub use crate::exchange::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
 pub(crate) use crate::exchange::message::handshake::write_close;
-pub use crate::exchange::message::handshake::{Heartbeat, Hello, NodeStatus, Welcome};
+pub use crate::exchange::message::handshake::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
 pub use crate::exchange::message::leases::LeasesMessage;
 pub use crate::exchange::message::negotiation::Offer;
 pub(crate) use crate::exchange::message::negotiation::{
@@ -48,7 +48,7 @@ pub enum DriverMessage {
     /// Leases whose successor the node is to be.
     Prepare(Prepare),
     /// Last message: the reason for closing the connection.
-    Close(String),
+    Close(String, Option<Dismissal>),
 }
 
 /// A message from a node to a driver.
@@ -164,7 +164,9 @@ impl DriverMessage {
             PacketKind::Prepare if version >= HANDOVER_VERSION => {
                 read_prepare(bytes).map(Self::Prepare)
             }
-            PacketKind::Close => read_close(bytes).map(Self::Close),
+            PacketKind::Close => {
+                read_close(bytes).map(|(reason, dismissal)| Self::Close(reason, dismissal))
+            }
             kind => return Err(PacketError::Unexpected(kind)),
         };
         message.map_err(|error| body.error(error))
@@ -191,7 +193,7 @@ impl NodeMessage {
                 })
             }
             PacketKind::Leaving => Ok(Self::Leaving),
-            PacketKind::Close => read_close(bytes).map(Self::Close),
+            PacketKind::Close => read_close(bytes).map(|(reason, _)| Self::Close(reason)),
             kind => return Err(PacketError::Unexpected(kind)),
         };
         message.map_err(|error| body.error(error))

@@ -6,6 +6,8 @@ use crate::model::duration::{
     duration_text, micros_text, millis_text, parse_duration, parse_micros, parse_millis,
 };
 
+const NEVER: &str = "never";
+
 /// How the value of a setting is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
@@ -19,6 +21,8 @@ pub enum Form {
     Time,
     /// `10s`, for a field in milliseconds.
     Millis,
+    /// The same, or `never`, for an optional field.
+    MillisOrNever,
     /// `2ms` or `200us..2ms`, for two fields in microseconds.
     Range,
     /// `20ms` or `p50=5ms,p99=200ms,max=1s`, for three fields in microseconds.
@@ -36,6 +40,12 @@ impl Form {
             Self::Size => vec![number.or_else(|_| parse_bytes(text).map(Value::from))?],
             Self::Time => vec![duration_text(parse_duration(text)?).into()],
             Self::Millis => vec![parse_millis(text)?.into()],
+            Self::MillisOrNever if text == NEVER => vec![Value::Null],
+            Self::MillisOrNever => vec![
+                parse_millis(text)
+                    .map_err(|why| format!("{why}, or `{NEVER}`"))?
+                    .into(),
+            ],
             Self::Range => {
                 let (min, max) = text.split_once("..").unwrap_or((text, text));
                 vec![parse_micros(min)?.into(), parse_micros(max)?.into()]
@@ -49,12 +59,14 @@ impl Form {
 
     /// The written value for fields. `None` if they are not set.
     pub fn write(self, fields: &[&Value]) -> Option<Value> {
-        let first = *fields.first().filter(|it| !it.is_null())?;
+        let Some(&first) = fields.first().filter(|it| !it.is_null()) else {
+            return (self == Self::MillisOrNever).then(|| NEVER.into());
+        };
         let time = |index: usize| fields.get(index)?.as_u64().map(micros_text);
         let text = match self {
             Self::Plain | Self::Number | Self::Size => return Some(first.clone()),
             Self::Time => duration_text(parse_duration(first.as_str()?).ok()?),
-            Self::Millis => millis_text(first.as_u64()?),
+            Self::Millis | Self::MillisOrNever => millis_text(first.as_u64()?),
             Self::Range if time(0) == time(1) => time(0)?,
             Self::Range => format!("{}..{}", time(0)?, time(1)?),
             Self::Percentiles => match time(2).or(time(1)) {

@@ -12,9 +12,9 @@ use crate::model::duration::millis_text;
 pub use crate::model::setting::form::{Form, parse_bytes, to_text};
 
 /// The commands that take settings.
-pub const COMMANDS: &[&str] = &["run", "driver", "check", "plan", "compare"];
+pub const COMMANDS: &[&str] = &["run", "init", "driver", "check", "plan", "compare"];
 pub(crate) const SIMULATED: &[&str] = &["run", "check", "plan", "compare"];
-pub(crate) const WITH_STORE: &[&str] = &["run", "driver", "check", "plan"];
+pub(crate) const WITH_STORE: &[&str] = &["run", "init", "driver", "check", "plan"];
 pub(crate) const SIMULATIONS: &[&str] = &["check", "plan"];
 pub(crate) const RUN: &[&str] = &["run"];
 
@@ -149,8 +149,8 @@ impl Key {
         match self.scope {
             Scope::Cluster | Scope::Shape => true,
             Scope::Process => command != "compare",
-            Scope::StoredWorld => command != "driver",
-            Scope::World => !matches!(command, "driver" | "compare"),
+            Scope::StoredWorld => !matches!(command, "init" | "driver"),
+            Scope::World => !matches!(command, "init" | "driver" | "compare"),
             Scope::Workload => matches!(command, "run" | "check"),
             Scope::Check => command == "check",
         }
@@ -213,13 +213,18 @@ pub(crate) fn check_ranges(
             .as_f64()
             .is_some_and(|it| it < min as f64 || it > max as f64)
         {
-            return Err(match value.as_u64().filter(|_| key.form == Form::Millis) {
-                Some(time) => {
-                    let [time, min, max] = [time, min, max].map(millis_text);
-                    format!("{name} = {time} must be from {min} to {max}")
-                }
-                None => format!("{name} = {value} is outside {min}..={max}"),
-            });
+            return Err(
+                match value
+                    .as_u64()
+                    .filter(|_| matches!(key.form, Form::Millis | Form::MillisOrNever))
+                {
+                    Some(time) => {
+                        let [time, min, max] = [time, min, max].map(millis_text);
+                        format!("{name} = {time} must be from {min} to {max}")
+                    }
+                    None => format!("{name} = {value} is outside {min}..={max}"),
+                },
+            );
         }
     }
     Ok(())

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::exchange::config::BatchingConfig;
 use crate::exchange::message::{NAME_RULES, is_name};
 use crate::exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use crate::model::identity::{ClusterId, ClusterIdentity};
 use crate::model::ids::{GroupId, NodeId, NodeName};
 use crate::model::lease::LeaseId;
 use crate::node::NodeConfig;
@@ -41,6 +42,8 @@ pub struct NodeOptions {
     pub name: String,
     /// The URL of each `leasehold driver` of the cluster, such as `http://10.0.0.1:7117`.
     pub drivers: Vec<String>,
+    /// The id of the cluster. Without it, the node stays with the cluster that it finds at its start.
+    pub cluster_id: Option<ClusterId>,
     /// A token with the role `node`, if the drivers require one.
     pub token: Option<BearerTokens>,
     /// The certificates for `https` URLs.
@@ -66,6 +69,7 @@ impl NodeOptions {
         Self {
             name: name.into(),
             drivers: drivers.into_iter().map(Into::into).collect(),
+            cluster_id: None,
             token: None,
             tls: Tls::default(),
             advertise: None,
@@ -170,6 +174,9 @@ impl EmbeddedNode {
             batching: BatchingConfig::default(),
             sample_every: 1,
             drivers: drivers.len(),
+            cluster: options
+                .cluster_id
+                .map(|id| ClusterIdentity { id, generation: 0 }),
             host: options.host,
             versions: options.versions,
         };
@@ -270,7 +277,7 @@ impl EmbeddedNode {
     /// Waits until the node has ended. It serves nothing from then on.
     ///
     /// # Errors
-    /// If it has not ended by [`leave`](Self::leave): it was removed from the cluster, or another process has its name.
+    /// If it has not ended by [`leave`](Self::leave) or by `leasehold nodes remove`: for example, another process has its name.
     pub async fn ended(&self) -> Result<(), NodeError> {
         let mut result = self.0.result.clone();
         let result = result.wait_for(Option::is_some).await;

@@ -177,6 +177,7 @@ mod tests {
             id: NodeId::from_halves(1, 1),
         };
         let config = NodeConfig {
+            cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),

@@ -13,9 +13,10 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::exchange::connection::CloseReason;
+use crate::model::identity::ClusterId;
 use crate::model::ids::{Incarnation, NodeId, NodeName};
 use crate::model::lease::GrantDecision;
-use crate::node::{Node, NodeConfig, NodeOutput};
+use crate::node::{Node, NodeConfig, NodeEnd, NodeOutput};
 use crate::runtime::clock::{uptime, wall_clock};
 use crate::runtime::http_client::{HttpClient, HttpError, ServerUrl};
 use crate::runtime::node::address::reachable_address;
@@ -48,6 +49,11 @@ pub enum NodeError {
     /// A driver refuses the node.
     #[error("the driver at {0} refuses this node: {1}")]
     Refused(String, String),
+    /// The drivers are of two clusters, and the options name none.
+    #[error(
+        "the drivers are of two clusters, {0} and {1}: check their --store, or choose one with --cluster-id"
+    )]
+    TwoClusters(ClusterId, ClusterId),
 }
 
 /// A node that is connected to its drivers, or tries to connect.
@@ -163,7 +169,8 @@ impl NodeRuntime {
     /// Runs until the node has left the cluster. It serves nothing afterwards.
     ///
     /// # Errors
-    /// If all drivers refuse the node before one has accepted it, if another process replaces it, or if it is removed.
+    /// If all drivers refuse the node before one has accepted it, if another process replaces it, or if it was removed
+    /// before its start.
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub async fn run(mut self) -> Result<(), NodeError> {
         let (result, handle) = (self.run_until_left().await, self.handle.clone());
@@ -181,6 +188,19 @@ impl NodeRuntime {
         loop {
             let wait = {
                 let node = &mut *handle.lock();
+                match node.end().cloned() {
+                    Some(NodeEnd::Removed) => {
+                        info!("this node was removed from the cluster");
+                        return Ok(());
+                    }
+                    Some(NodeEnd::Refused(driver, why)) => {
+                        return Err(NodeError::Refused(self.links[driver].url.to_string(), why));
+                    }
+                    Some(NodeEnd::TwoClusters(one, other)) => {
+                        return Err(NodeError::TwoClusters(one, other));
+                    }
+                    None => {}
+                }
                 let wait = self.turn(node)?;
                 if node.has_left(uptime()) {
                     return Ok(());
@@ -203,6 +223,7 @@ impl NodeRuntime {
         if let Some(why) = node.failure().filter(|_| !node.is_leaving()) {
             warn!("{why}: the node restarts without leases");
             (0..self.links.len()).for_each(|driver| self.close(node, driver));
+            self.config.cluster = node.cluster();
             *node = new_incarnation(node.incarnation().name.clone(), &self.config);
         }
         let mut next_at = now + POLL_INTERVAL;
@@ -371,19 +392,19 @@ impl NodeRuntime {
         driver: usize,
         reason: CloseReason,
     ) -> Result<(), NodeError> {
-        let is_replaced =
-            self.links[driver].had_time_at.is_some() || node.version(driver).is_some();
         self.close(node, driver);
-        self.links[driver].is_refused = matches!(reason, CloseReason::ByPeer(_));
+        self.links[driver].is_refused =
+            matches!(reason, CloseReason::ByPeer(_) | CloseReason::Refused(_));
         let is_refused_by_all =
             self.totals.connections == 0 && self.links.iter().all(|link| link.is_refused);
         let link = &mut self.links[driver];
         let why = match reason {
             CloseReason::Done => return Ok(()),
-            CloseReason::ByPeer(why) if is_replaced || is_refused_by_all => {
+            CloseReason::ByPeer(why) | CloseReason::Refused(why) if is_refused_by_all => {
                 return Err(NodeError::Refused(link.url.to_string(), why));
             }
             CloseReason::ByPeer(why) => format!("it refuses this node: {why}"),
+            CloseReason::Refused(why) => why,
             reason => reason.to_string(),
         };
         // The numbers in a reason differ each time.
@@ -399,7 +420,8 @@ impl NodeRuntime {
             return;
         };
         let had_time_at = link.had_time_at.get_or_insert_with(|| {
-            info!(driver = %link.url, version, id = %node.incarnation().id, "connected");
+            let cluster = node.cluster().unwrap_or_default().id;
+            info!(driver = %link.url, version, id = %node.incarnation().id, %cluster, "connected");
             self.totals.connections += 1;
             now
         });

@@ -170,3 +170,16 @@ pub async fn update_store_settings(
         .filter_map(|(name, value)| Some((name.to_owned(), value?)));
     accept(&app, change(RecordChange::Configure(values.collect()))).await
 }
+
+/// `POST /v1/init` in a cluster that runs.
+pub async fn refuse_init(State(app): State<App>) -> ApiError {
+    ApiError::conflict(match app.view.status().cluster {
+        Some(it) => format!(
+            "the driver runs cluster {} already; nothing was changed. To change its size, give --change-cluster and its --store, or stop the driver and give its --data",
+            it.id
+        ),
+        None => {
+            "this is a simulated cluster of `leasehold run`: stop it, or choose another".to_owned()
+        }
+    })
+}

@@ -245,9 +245,10 @@ impl AvailabilityCheck {
         let (now, scenario, budgets) = (cluster.now(), cluster.first_scenario(), self.budgets);
         self.has_begun_faults |= operation.action.is_fault();
         match operation.action {
-            Action::RestoreStore | Action::DeleteKeys | Action::DamageKey => {
-                self.allow(now, None, budgets.recovery, true)
-            }
+            Action::RestoreStore
+            | Action::DeleteKeys
+            | Action::DamageKey
+            | Action::RecreateCluster => self.allow(now, None, budgets.recovery, true),
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_lost_write(cluster),
             // A renewal has to wait for the write of the denial.

@@ -10,7 +10,7 @@ use crate::catalog::record::{ClusterRecord, RecordVersion};
 use crate::catalog::tables::{Objects, Tables};
 use crate::metastorage::store::Metastorage;
 use crate::model::ids::{GroupKind, NodeName};
-use crate::records::cluster::RECORD_KEY;
+use crate::records::cluster::read_catalog;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::sim::check::availability::AvailabilityCheck;
 use crate::sim::check::faults::Health;
@@ -31,6 +31,8 @@ pub(crate) struct CommandCheck {
     stored: Option<RecordVersion>,
     /// The newest version that each generation of a driver has followed.
     known: BTreeMap<usize, (u64, RecordVersion)>,
+    /// The generation of the stored record.
+    generation: u64,
     /// The last table id of the stored record.
     last_table: i32,
     /// Whether the store is executing a swap of the record.
@@ -70,7 +72,7 @@ impl Effects {
         use MemberState::{Draining, Joining, Member, Removed, Removing};
         let has_state = |(name, command): (&NodeName, &NodeCommand)| {
             matches!(
-                (command, record.members.get(name)),
+                (command, record.members.state_when_up(name)),
                 (NodeCommand::Drain, Some(Draining))
                     | (
                         NodeCommand::Resume | NodeCommand::Add,
@@ -108,6 +110,7 @@ impl CommandCheck {
             )]
             .into(),
             stored: Some(version),
+            generation: cluster.catalog().record().identity.generation,
             ..Self::default()
         }
     }
@@ -213,6 +216,9 @@ impl CommandCheck {
             return failed("a record was stored", "it can't be read");
         };
         let version = record.version();
+        if std::mem::replace(&mut self.generation, record.identity.generation) < self.generation {
+            (self.stored, self.last_table) = (None, 0);
+        }
         let previous = self.stored.replace(version);
         let replaced = format!(
             "version {} of the record was stored",
@@ -257,6 +263,7 @@ impl CommandCheck {
     pub fn on_writes_lost(&mut self, store: &dyn Metastorage) {
         let record = read(store);
         self.stored = record.as_ref().map(ClusterRecord::version);
+        self.generation = record.as_ref().map_or(0, |it| it.identity.generation);
         self.last_table = record.map_or(0, |it| it.tables.last_id);
     }
 
@@ -278,7 +285,7 @@ impl CommandCheck {
 }
 
 fn read(store: &dyn Metastorage) -> Option<ClusterRecord> {
-    serde_json::from_slice(&store.get(RECORD_KEY, None).ok()??.value).ok()
+    Some(read_catalog(store).ok()??.record().clone())
 }
 
 fn failed(first: impl Into<String>, second: impl Into<String>) -> CheckResult {

@@ -8,6 +8,7 @@
 //! | `clients` | the guards that nodes give, and writes with their tokens |
 //! | `availability` | each time in which a partition is not served, against the injected `faults` and their `budgets` |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
+//! | `replicas` | which nodes have replicas in a cluster without faults |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
@@ -23,6 +24,7 @@ mod faults;
 mod leadership;
 mod messages;
 mod quiet;
+mod replicas;
 mod stored;
 mod tracker;
 mod transitions;
@@ -39,6 +41,7 @@ use crate::sim::check::commands::CommandCheck;
 use crate::sim::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::sim::check::messages::MessageLog;
 use crate::sim::check::quiet::QuietCheck;
+use crate::sim::check::replicas::ReplicaCheck;
 use crate::sim::check::stored::StoreModel;
 use crate::sim::check::tracker::TrackerLog;
 use crate::sim::check::violation::{CheckCounts, CheckResult, check_failed};
@@ -46,6 +49,7 @@ use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::Micros;
 use crate::sim::cluster::event::{ClusterEvent, Event, StoreCall};
 use crate::sim::observer::Observer;
+use crate::sim::scenario::{Action, Process};
 
 pub use crate::sim::check::availability::PartitionTime;
 pub use crate::sim::check::budgets::Budgets;
@@ -92,6 +96,7 @@ pub struct Checker {
     /// The request that the store is executing, and its driver.
     request: Option<(usize, DriverRequest)>,
     quiet: QuietCheck,
+    replicas: ReplicaCheck,
     commands: CommandCheck,
     availability: AvailabilityCheck,
     counts: CheckCounts,
@@ -295,12 +300,19 @@ impl Observer for Checker {
             .on_cluster_event(cluster, event, self.availability.faults.has_old_release);
         match event {
             ClusterEvent::OperationExecuted(operation) => {
+                if operation.action == Action::WrongStore {
+                    self.counts.count(Invariant::OneCluster);
+                }
+                self.replicas.on_operation(cluster.now(), operation);
                 self.quiet.on_operation(cluster.now(), operation)
             }
             ClusterEvent::NodeDown(name) => {
                 self.quiet.on_node_down(cluster, name, &self.availability)
             }
-            ClusterEvent::DriverUp(_) => self.quiet.on_driver_up(),
+            ClusterEvent::DriverUp(_) => {
+                self.replicas.on_driver_up(cluster.now());
+                self.quiet.on_driver_up()
+            }
             ClusterEvent::MemberState(..)
             | ClusterEvent::ReplicasMoved
             | ClusterEvent::TablesCreated(_)
@@ -332,6 +344,12 @@ impl Observer for Checker {
 
                 (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
             }
+            ClusterEvent::StrayDriverFollowed(node) => check_failed(
+                Invariant::OneCluster,
+                None,
+                "a driver has the wrong store",
+                format!("{} follows it", cluster.name_of(Process::Node(*node))),
+            ),
             ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
             ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
@@ -353,6 +371,10 @@ impl Observer for Checker {
     fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
         let result = self.availability.after_step(cluster, &self.counts);
+        self.record(cluster, result);
+        let result = self
+            .replicas
+            .check(cluster, &self.availability, &self.counts);
         self.record(cluster, result);
         let result = self
             .quiet

@@ -50,6 +50,11 @@ invariants! {
     ServedInTime "served-in-time"
         "a partition is unserved only while faults leave no working driver, store and replica for it, \
          plus their budget",
+    OneCluster "one-cluster"
+        "a node follows no driver of another cluster, or of an earlier generation",
+    ReplicasKept "replicas-kept"
+        "without faults, each running member has replicas, no node has any after it is down for replace-after, and a stopped \
+         node is not the last replica of a partition",
     DrainsEnd "drains-end"
         "without faults, a draining or stopping node gives up all leases that another node can take",
     EvenShares "even-shares"
@@ -117,6 +122,9 @@ impl Invariant {
                 if !rules.hands_over_leases =>
             {
                 Some("there is no handover")
+            }
+            Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
+                Some("the members are fixed")
             }
             _ => None,
         }

@@ -62,6 +62,12 @@ impl Connections {
         self.last_id
     }
 
+    /// An id for a connection that is not on the network.
+    pub fn unused_id(&mut self) -> ConnectionId {
+        self.last_id += 1;
+        self.last_id
+    }
+
     /// The connection that a node has to a driver.
     pub fn at_node(&self, node: usize, driver: usize) -> Option<ConnectionId> {
         self.at_nodes.get(&(node, driver)).copied()

@@ -554,6 +554,8 @@ pub enum ClusterEvent {
     OperationRefused(String),
     /// Some groups have other replicas.
     ReplicasMoved,
+    /// The node with this index has accepted a driver with the wrong store.
+    StrayDriverFollowed(usize),
     /// These settings have changed, to these values.
     SettingsChanged(Map<String, Value>),
     /// A command was answered.

@@ -23,7 +23,7 @@ impl Cluster {
         }
         let id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
-        let incarnation = node.start(&self.ctx, id);
+        let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
         if !node.uses_push() {
             node.join(&mut self.ctx, id);
         }

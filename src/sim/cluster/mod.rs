@@ -18,8 +18,8 @@
 //! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
-//! here and in five more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
-//! [`operations`] (faults), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
+//! here and in six more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
+//! [`operations`] (faults), `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
 //! and its operations.
 
 mod clients;
@@ -29,6 +29,7 @@ pub mod context;
 pub mod event;
 mod leaders;
 mod lifecycle;
+mod mistakes;
 pub mod network;
 pub mod operations;
 mod packets;
@@ -206,7 +207,7 @@ impl Cluster {
             let node = &mut self.nodes[index];
             let drawn = self.ctx.draw_node_id();
             let id = ids.get(&node.name).copied().unwrap_or(drawn);
-            let incarnation = node.start(&self.ctx, id);
+            let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
             if !node.uses_push() {
                 self.topology.add_node(incarnation);
             }

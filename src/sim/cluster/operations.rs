@@ -221,6 +221,17 @@ impl Cluster {
                     self.send_operation(operation, change);
                 }
             }
+            Action::ZombieNode => {
+                let node = self.select_node(operation);
+                self.wake_zombie(node);
+            }
+            Action::WrongStore => {
+                if let Some(index) = self.select_driver(operation) {
+                    self.restart_driver(index, duration);
+                    self.drivers[index].wrong_store_until = end;
+                }
+            }
+            Action::RecreateCluster => self.recreate_cluster(downtime),
             Action::LongRequests => {
                 let node = self.select_node(operation);
                 self.begin_requests(node, end);
@@ -249,7 +260,9 @@ impl Cluster {
         named.unwrap_or_else(|| {
             self.next_node_index += 1;
             let members = self.member_indexes();
-            members[(self.next_node_index - 1) % members.len()]
+            (self.next_node_index - 1)
+                .checked_rem(members.len())
+                .map_or(0, |it| members[it])
         })
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::sim::cluster::Cluster;
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{ClusterEvent, ConnectionEvent, Event};
+use crate::sim::cluster::mistakes::follows_stray_driver;
 
 use crate::driver::DriverInput;
 use crate::exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
@@ -119,6 +120,12 @@ impl Cluster {
         let mut opened = Vec::new();
         while let Some(driver) = node.poll_connect(now) {
             let to = Process::Driver(driver);
+            if self.drivers[driver].running.is_none()
+                && self.ctx.now < self.drivers[driver].wrong_store_until
+                && follows_stray_driver(&self.ctx, &self.first_catalog, node, now, driver)
+            {
+                self.ctx.emit(ClusterEvent::StrayDriverFollowed(index));
+            }
             if self.drivers[driver].running.is_none()
                 || self.network.is_cut(at, to)
                 || self.network.is_cut(to, at)

@@ -94,6 +94,7 @@ impl Scenario {
             },
             sample_every: self.load.sample_every,
             drivers: self.cluster.drivers as usize,
+            cluster: None,
         }
     }
 }

@@ -50,6 +50,9 @@ impl Scenario {
             | Action::FreezeNode
             | Action::FailService
             | Action::ScaleTimings
+            | Action::ZombieNode
+            | Action::WrongStore
+            | Action::RecreateCluster
             | Action::CorruptPackets
                 if rules.nodes_watch_store =>
             {

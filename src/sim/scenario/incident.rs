@@ -137,6 +137,47 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// A mistake or a repair of an operator.
+    pub fn operator_work(&mut self) {
+        let (nodes, down, later) = (self.nodes.clone(), self.time(1..=20), self.time(20..=600));
+        let (first, new) = (nodes.first().cloned(), |index| {
+            Some(format!("node{}", nodes.len() + 1 + index))
+        });
+        match self.generator.rng.random_range(0..4) {
+            // A node is replaced while it hangs. A driver restarts before the old process continues.
+            0 => {
+                self.add(RestartNode, BEGIN, down).node = first.clone();
+                self.add(CrashDriver, later / 2, down).target =
+                    Some(self.one_of(&[ACTIVE, STANDBY]).to_owned());
+                self.add(Action::ZombieNode, later, BEGIN).node = first;
+            }
+            1 => {
+                self.add(Action::WrongStore, BEGIN, later).target =
+                    Some(self.one_of(&[ACTIVE, STANDBY]).to_owned());
+                self.add(RestartNode, later / 2, down).node = first;
+            }
+            // The cluster is brought back without its newest node. An old driver starts again.
+            2 => {
+                self.add(Action::AddNode, BEGIN, BEGIN).node = new(0);
+                self.add(Action::RecreateCluster, later, down);
+                self.link(Partition, [&nodes[0], "drivers"], later, later / 2);
+                self.add(Action::WrongStore, later + later / 2, down);
+            }
+            // A rolling update in which each process has a new name.
+            _ => {
+                for (index, node) in nodes.iter().enumerate().take(3) {
+                    let (at, action) = (
+                        later / 2 * index as u32,
+                        self.one_of(&[Action::StopNode, Action::StopNode, Action::CrashNode]),
+                    );
+                    self.add(Action::AddNode, at, BEGIN).node = new(index);
+                    self.add(action, at + down, Duration::from_secs(86_400))
+                        .node = Some(node.clone());
+                }
+            }
+        }
+    }
+
     /// Other writes overtake several batches, and acknowledgements are lost.
     fn contended_writes(&mut self) {
         let mut at = BEGIN;

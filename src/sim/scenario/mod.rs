@@ -137,6 +137,7 @@ impl Scenario {
         scenario.store.retain = defaults.retain;
         if !model.rules().hands_over_leases {
             scenario.balance.by = BalancePolicy::Off;
+            scenario.failures.replace_after_ms = None;
         }
         if defaults.storage.snapshot_every == 1 {
             scenario.store.layout = Layout::Full;

@@ -615,6 +615,12 @@ actions! {
     DamageKey "damage-key" ["prefix"],
     /// The service next to a node fails its health checks.
     FailService "fail-service" ["node", "for"],
+    /// The previous process of a node has only hung, and connects again. Without an earlier restart nothing happens.
+    ZombieNode "zombie-node" ["node"],
+    /// A driver runs on the store of another cluster, or of an earlier generation.
+    WrongStore "wrong-store" ["target", "for"],
+    /// The store is lost and all drivers stop. They come back with a new generation of the cluster as it was at the start.
+    RecreateCluster "recreate-cluster" ["down"],
 }
 
 impl Action {
@@ -629,6 +635,7 @@ impl Action {
                 | Self::RestoreStore
                 | Self::DeleteKeys
                 | Self::DamageKey
+                | Self::RecreateCluster
         )
     }
 
@@ -641,7 +648,11 @@ impl Action {
     pub const fn targets_driver(self) -> bool {
         matches!(
             self,
-            Self::CrashDriver | Self::RestartDriver | Self::PauseDriver | Self::BlockBatches
+            Self::CrashDriver
+                | Self::RestartDriver
+                | Self::PauseDriver
+                | Self::BlockBatches
+                | Self::WrongStore
         )
     }
 

@@ -45,12 +45,20 @@ const DAMAGED_PREFIXES: &[&str] = &[
     "lease/waits",
     "outage/",
     "sizes/",
+    "cluster/",
 ];
 
 /// The kinds that [`Generator::draw_around`] adds to a schedule, each with the seed of its own generator.
 const ADDED_KINDS: &[(Action, u64)] = &[
     (Action::DamageKey, 0x4461_6D61_6765_0000),
     (Action::FailService, 0x5365_7276_6963_6500),
+];
+
+/// Only an incident has these operations, unless each seed must have them.
+const MISTAKES: [Action; 3] = [
+    Action::ZombieNode,
+    Action::WrongStore,
+    Action::RecreateCluster,
 ];
 
 /// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
@@ -100,6 +108,7 @@ drawn_settings! {
     "exchange-version": cluster.exchange_version;
     "acceptance-limit": timings.acceptance_limit_ms;
     "detection": failures.detection_ms;
+    "replace-after": failures.replace_after_ms;
     "join": failures.join_ms;
     "election": failures.election_ms;
     "catch-up": failures.catch_up_ms;
@@ -167,6 +176,7 @@ impl Scenario {
             if !Generator::new(seed ^ 0x4C61_7465_6E63_7900).is_one_in(4) {
                 scenario.balance.max_latency_ms = 600_000;
             }
+            Generator::new(seed ^ 0x5265_706C_6163_6500).draw_replacement(&mut scenario);
             shorten_drawn_times(&mut scenario);
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
@@ -183,7 +193,9 @@ impl Scenario {
         for action in Action::ALL
             .iter()
             .filter(|it| ![Action::WrongClock, Action::ScaleTimings].contains(it))
-            .filter(|it| ADDED_KINDS.iter().all(|(added, _)| added != *it))
+            .filter(|it| {
+                ADDED_KINDS.iter().all(|(added, _)| added != *it) && !MISTAKES.contains(it)
+            })
         {
             // Drawn for all kinds, so that leaving one out does not change the others.
             let is_drawn = generator.rng.random_range(0..100) < percent;
@@ -244,6 +256,19 @@ impl Scenario {
                         Incident::racing_commands,
                     ));
                 }
+                let mut generator = Generator::new(seed ^ 0x4F70_6572_6174_6F72);
+                if generator.is_one_in(4) && scenario.rules().hands_over_leases {
+                    let (at, _) = generator.draw_burst(&swarm);
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        whole_millis((swarm.from + at) / 2),
+                        Incident::operator_work,
+                    ));
+                }
+                for action in MISTAKES.into_iter().filter(|it| swarm.always.contains(it)) {
+                    drawn.push(generator.draw_operation(&scenario, &names, &swarm, action));
+                }
             }
             if drawn
                 .iter()
@@ -253,7 +278,10 @@ impl Scenario {
                 drawn.retain(|it| {
                     !matches!(
                         it.action,
-                        Action::RestoreStore | Action::DeleteKeys | Action::ConcurrentWrite
+                        Action::RestoreStore
+                            | Action::DeleteKeys
+                            | Action::ConcurrentWrite
+                            | Action::RecreateCluster
                     )
                 });
             }
@@ -337,9 +365,15 @@ impl Generator {
         };
         // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
         // by more than the first lease interval.
-        let is_beyond_assumptions = has(&[WrongClock])
+        let is_beyond_assumptions = has(&[WrongClock, RecreateCluster])
             || (has(&[RestoreStore, DeleteKeys])
-                && has(&[CrashDriver, RestartDriver, Upgrade, CorruptReads]));
+                && has(&[
+                    CrashDriver,
+                    RestartDriver,
+                    Upgrade,
+                    CorruptReads,
+                    WrongStore,
+                ]));
         let is_drawn = swarm.always.contains(&ScaleTimings)
             || (swarm.draws("lease-interval") && self.is_one_in(4));
         if !is_drawn
@@ -453,6 +487,16 @@ impl Generator {
         network.timeout_ms = self.log_uniform(20..=4_000);
         if self.rng.random_range(0..3) == 0 {
             network.store_us = self.log_uniform(50_000..=1_400_000);
+        }
+    }
+
+    /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a single replica.
+    fn draw_replacement(&mut self, scenario: &mut Scenario) {
+        if self.is_one_in(4) && scenario.rules().hands_over_leases {
+            scenario.failures.replace_after_ms = Some(self.log_uniform(1_000..=60_000));
+            if self.is_one_in(4) {
+                scenario.cluster.replicas = 1;
+            }
         }
     }
 

@@ -60,6 +60,14 @@ impl Settings {
             .retain(|name, _| !key_named(name).is_some_and(&is_selected));
     }
 
+    /// The values, by the names of their keys.
+    pub fn values(&self) -> serde_json::Map<String, Value> {
+        self.0
+            .iter()
+            .map(|(name, (value, _))| ((*name).to_owned(), value.clone()))
+            .collect()
+    }
+
     /// The origin of a setting.
     pub fn origin(&self, name: &str) -> Origin {
         debug_assert!(key_named(name).is_some(), "there is no setting {name}");

@@ -58,11 +58,12 @@ pub fn to_layer(record: &ClusterRecord) -> Result<Settings, ScenarioError> {
         }
     }
     let mut names = record.members.names();
-    // A simulated node starts when it is added.
+    // A simulated node starts when it is added, and when the simulation continues.
     names.extend(
         record
             .members
             .with_state(MemberState::Joining)
+            .chain(record.members.with_state(MemberState::Forgotten))
             .filter(|_| record.kind != ClusterKind::Real)
             .cloned(),
     );

@@ -9,7 +9,16 @@ use crate::support::processes::{Instance, Node};
 #[test]
 fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
     // With one partition in each table, the tables of the forecast identify the partitions.
-    let driver = Instance::start(&["--nodes", "6", "--tables", "200", "--partitions", "1"]);
+    let driver = Instance::start(&[
+        "--nodes",
+        "6",
+        "--tables",
+        "200",
+        "--partitions",
+        "1",
+        "--replace-after",
+        "never",
+    ]);
     let mut nodes: Vec<_> = ["a", "b", "c", "d", "e", "f"]
         .map(|name| Node::start(&driver, name, &[]))
         .into();

@@ -40,7 +40,12 @@ fn nodes_are_drained_resumed_removed_and_added_again() {
     assert_eq!(text(&nodes(&["remove", "b/1"])), "b/1 is removed\n");
     let (code, log) = b.wait();
     assert!(
-        code == Some(1) && log.contains("was removed from the cluster"),
+        code == Some(0) && log.contains("was removed from the cluster"),
+        "{log}"
+    );
+    let (code, log) = Node::start(&instance, "b/1", &[]).wait();
+    assert!(
+        code == Some(1) && log.contains("`leasehold nodes add b/1`"),
         "{log}"
     );
     assert!(failure(&nodes(&["remove", "a"]), 1).contains("a is the last node"));

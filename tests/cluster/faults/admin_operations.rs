@@ -71,3 +71,20 @@ fn cluster_recovers_when_one_node_runs_any_other_release() {
         run.assert_recovered(8.0);
     }
 }
+
+#[test]
+fn old_process_of_a_node_takes_no_lease_from_its_successor() {
+    let run = run_with_operation(
+        "do = 'zombie-node'\nnode = 'node1'\n[[operation]]\nat = '10s'\ndo = 'stop-node'\nnode = 'node1'\ndown = '1s'",
+    );
+    assert_eq!(
+        run.count(|event| matches!(event, ClusterEvent::NodeDown(_))),
+        1
+    );
+}
+
+#[test]
+fn cluster_recovers_from_a_wrong_store_and_in_a_new_generation() {
+    run_with_operation("do = 'wrong-store'\nfor = '5s'").assert_recovered(10.0);
+    run_with_operation("do = 'recreate-cluster'\ndown = '1s'").assert_recovered(10.0);
+}

@@ -152,13 +152,11 @@ fn replicas_follow_added_and_removed_nodes_even_if_each_group_has_one() {
     assert_eq!((removed, second + third), (0, 300));
     assert_eq!(
         run.count(|it| matches!(it, ClusterEvent::MemberState(_, MemberState::Removed))),
-        1
+        2
     );
+    assert_eq!(shares(&run, 89.0), [0, 0, 300]);
     let refusal = run.result.measures.first_refusal.as_deref().unwrap();
-    assert!(
-        refusal.contains(&format!("without node2, {second} partitions")),
-        "{refusal}"
-    );
+    assert!(refusal.contains("node3 is the last node"), "{refusal}");
 }
 
 #[test]

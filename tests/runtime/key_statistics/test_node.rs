@@ -35,6 +35,7 @@ impl TestNode {
     pub async fn with_token(number: u64, supports_binary: bool, token: Option<&str>) -> Self {
         let incarnation = incarnation(number);
         let config = NodeConfig {
+            cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),

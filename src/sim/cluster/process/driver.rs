@@ -31,6 +31,8 @@ pub(crate) struct SimulatedDriver {
     pub crash_trigger: Option<CrashTrigger>,
     /// Batch writes don't reach the store until this time. Other requests do.
     pub blocked_until: Micros,
+    /// While the driver is down, one with another store answers at its address until this time.
+    pub wrong_store_until: Micros,
     /// Newest exchange version of the driver's release.
     pub exchange_version: Version,
     /// Time of the next tick. A tick that was queued for an earlier time is dropped.
@@ -67,6 +69,7 @@ impl SimulatedDriver {
             mailbox: Mailbox::default(),
             crash_trigger: None,
             blocked_until: 0,
+            wrong_store_until: 0,
             exchange_version,
             next_tick_at: 0,
             last_write: None,

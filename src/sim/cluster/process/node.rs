@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::catalog::Catalog;
 use crate::exchange::packet::Version;
 use crate::model::diff::{LeaseChanges, LeaseUpdate};
+use crate::model::identity::{ClusterId, ClusterIdentity};
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use crate::model::lease::{NodeReport, Request};
-use crate::node::Node;
 use crate::node::load_meter::LoadMeter;
 use crate::node::pause::PauseDetector;
 use crate::node::replica::Replica;
+use crate::node::{Node, NodeConfig};
 use crate::sim::cluster::context::{Context, MICROS_PER_MILLI, Micros};
 use crate::sim::cluster::event::{ClusterEvent, Event, WatchedBatch};
 use crate::sim::cluster::network::Network;
@@ -40,6 +41,8 @@ pub struct NodeProcess {
     /// Until when its service fails the health checks, and for how long after that its leases can still end for this reason.
     pub(crate) service_fault: Option<(Micros, Micros)>,
     running: Option<RunningNode>,
+    /// The process that has stopped last. `zombie-node` lets it continue.
+    pub(crate) previous: Option<Box<Node>>,
     /// Time at which the node's timer is due.
     pub(crate) timer_at: Micros,
     pub(crate) mailbox: Mailbox,
@@ -98,6 +101,7 @@ impl NodeProcess {
             name,
             clock,
             running: None,
+            previous: None,
             monotonic: MonotonicClock {
                 drift_ppm: sign * scenario.clocks.drift_ppm.cast_signed(),
                 ..MonotonicClock::default()
@@ -235,15 +239,21 @@ impl NodeProcess {
         })
     }
 
-    /// Starts the node under an id.
-    pub(crate) fn start(&mut self, ctx: &Context, id: NodeId) -> Incarnation {
+    /// Starts the node under an id, as with `--cluster-id`.
+    pub(crate) fn start(&mut self, ctx: &Context, id: NodeId, cluster: ClusterId) -> Incarnation {
         let (scenario, now) = (&ctx.scenario, ctx.now);
         let incarnation = Incarnation {
             name: self.name.clone(),
             id,
         };
         self.running = Some(if self.uses_push {
-            let config = scenario.node_config(self.index, self.exchange_version);
+            let config = NodeConfig {
+                cluster: Some(ClusterIdentity {
+                    id: cluster,
+                    generation: 0,
+                }),
+                ..scenario.node_config(self.index, self.exchange_version)
+            };
             RunningNode::Connected(Box::new(Node::new(
                 self.monotonic.read(now),
                 incarnation.clone(),
@@ -266,7 +276,9 @@ impl NodeProcess {
 
     /// Stops the node. Events that it has not handled are lost.
     pub(crate) fn stop(&mut self, ctx: &mut Context, id: NodeId) {
-        self.running = None;
+        if let Some(RunningNode::Connected(node)) = self.running.take() {
+            self.previous = Some(node);
+        }
         self.timer_at = 0;
         self.monotonic.resume(ctx.now);
         self.mailbox = Mailbox::default();

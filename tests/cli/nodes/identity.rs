@@ -1,0 +1,114 @@
+//! `leasehold init`, the id of a cluster, and its generations.
+
+use std::process::Command;
+
+use crate::queries::{failure, json, run, text};
+use crate::support::processes::{Instance, Node, start_run};
+
+#[test]
+fn driver_waits_until_its_cluster_is_created_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    assert!(
+        failure(&run(&["driver", "--tables", "1", "--data", data]), 2)
+            .contains("`leasehold init --tables 1`")
+    );
+    // What `run` has stored is no cluster for a driver.
+    assert!(
+        run(&[
+            "run",
+            "--tables",
+            "1",
+            "--for",
+            "1ms",
+            "--listen",
+            "127.0.0.1:0",
+            "--data",
+            data
+        ])
+        .status
+        .success()
+    );
+    let (_driver, url, _) = start_run(Command::new(env!("CARGO_BIN_EXE_leasehold")).args([
+        "driver",
+        "--listen",
+        "127.0.0.1:0",
+        "--data",
+        data,
+    ]));
+    let node = Node::start_at(&url, "a", &[]);
+    node.until("it logs the reason", |line| {
+        line.to_string().contains("leasehold init")
+    });
+    let is_ok = |path| ureq::get(format!("{url}{path}")).call().is_ok();
+    assert_eq!(
+        ["/livez", "/readyz", "/healthz"].map(is_ok),
+        [true, false, false]
+    );
+    for body in [
+        r#"{"settings": {"replicas": 0}}"#,
+        r#"{"settings": {"x": 1}}"#,
+        r#"{"cluster_id": "11111111-1111-1111-1111-111111111111"}"#,
+    ] {
+        let result = ureq::post(format!("{url}/v1/init")).send(body);
+        assert!(
+            matches!(result, Err(ureq::Error::StatusCode(400))),
+            "{body}: {result:?}"
+        );
+    }
+
+    let cluster = json(&run(&["init", "--nodes", "1", "--json", "--url", &url]));
+    node.until("it follows", |line| {
+        line["cluster"] == cluster["cluster_id"]
+    });
+    node.until("it serves", |line| line["groups"] == 25);
+    assert!(failure(&run(&["init", "--data", data]), 1).contains("already"));
+}
+
+#[test]
+fn node_follows_only_the_cluster_of_its_flag() {
+    let drivers = [0, 1].map(|_| Instance::start(&["--nodes", "1"]));
+    let id = drivers[1]
+        .until("it has started", |it| it.cluster.is_some())
+        .cluster
+        .unwrap()
+        .id
+        .to_string();
+    let (code, log) = Node::start(&drivers[0], "a", &["--cluster-id", &id]).wait();
+    assert!(
+        code == Some(1) && log.contains(&format!("the node of cluster {id}")),
+        "{log}"
+    );
+    let _node = Node::start(
+        &drivers[0],
+        "a",
+        &["--cluster-id", &id, "--driver", &drivers[1].url],
+    );
+    drivers[1].until_held();
+    assert!(drivers[0].status().nodes.is_empty());
+}
+
+#[test]
+fn lost_cluster_is_brought_back_only_after_a_confirmation() {
+    let folder = tempfile::tempdir().unwrap();
+    let [first, second, third, backup] =
+        ["1", "2", "3", "backup"].map(|it| folder.path().join(it).display().to_string());
+    let mut driver = Instance::start(&["--store", "sled", "--data", &first, "--nodes", "1"]);
+    let _node = Node::start(&driver, "a", &[]);
+    let mut last = driver.until_held().cluster.unwrap();
+    text(&run(&["backup", &backup, "--url", &driver.url]));
+    let id = last.id.to_string();
+    for (data, command) in [
+        (&second, &["restore", &backup][..]),
+        (&third, &["init", "--tables", "1", "--cluster-id", &id]),
+    ] {
+        driver.kill();
+        assert!(failure(&run(&[command, &["--data", data]].concat()), 2).contains("--yes"));
+        assert!(!std::path::Path::new(data).exists());
+        assert!(text(&run(&[command, &["--data", data, "--yes"]].concat())).contains(&id));
+        driver = Instance::start_at(&driver.url, &["--store", "sled", "--data", data]);
+        let cluster = driver.until_held().cluster.unwrap();
+        assert!(cluster.id == last.id && cluster.generation > last.generation);
+        last = cluster;
+    }
+}
