@@ -46,7 +46,7 @@ pub enum MemberState {
     Removing,
     /// It is not part of the cluster. A process with its name is refused.
     Removed,
-    /// It is down or stopping, and its replicas are on other nodes until it returns. It may still hold leases.
+    /// It is down or stopping, or its service is down. Its replicas are on other nodes until it can serve again. It may still hold leases.
     Replaced,
     /// It was down for `replace-after`, and holds no lease. It joins again if it returns.
     Forgotten,

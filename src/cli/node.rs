@@ -46,7 +46,7 @@ pub(crate) struct Node {
     #[arg(long, value_name = "ADDRESS")]
     advertise: Option<String>,
     /// URL of that service's health check, which gets a GET request every second. Until it has answered with 2xx, and after two
-    /// failures in a row, the node holds only the leases that no other replica can take
+    /// failures in a row, the node holds only the leases that no other node can take
     #[arg(long, value_name = "URL")]
     service_health: Option<HealthCheck>,
     /// Follow only drivers of the cluster with this id, as `leasehold init` has printed it [default: the cluster that the node finds at

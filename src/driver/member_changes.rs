@@ -4,7 +4,7 @@
 //! |---|---|
 //! | is up, and has no replicas | it joins |
 //! | is down for `replace-after` | it is *replaced*: its replicas go to other nodes |
-//! | stops, and no other replica of some group is up | it is replaced at once |
+//! | stops or its service is down, and no other replica of some group can serve | it is replaced at once |
 //! | is replaced, is down for `replace-after`, and no lease names it | it is *forgotten* |
 //! | is being removed, and no lease names it | it is removed |
 //!
@@ -32,9 +32,9 @@ const RECONNECT_MS: u64 = 10_000;
 pub(super) struct MemberChanges {
     /// The members that are not up.
     down_since: BTreeMap<NodeName, u64>,
-    /// Those of them that have announced their end.
+    /// The nodes with replicas that have announced their end, or whose service is down.
     stopping: Vec<NodeName>,
-    /// Since when some node with replicas is up.
+    /// Since when some node with replicas can serve.
     has_node_since: Option<u64>,
     /// The nodes that are replaced because of a stop. Finding them reads all groups.
     replaced_at_once: OnceCell<Vec<NodeName>>,
@@ -43,8 +43,19 @@ pub(super) struct MemberChanges {
 }
 
 impl MemberChanges {
-    /// Call it after each change of the record or the topology.
-    pub fn update(&mut self, now: u64, catalog: &Arc<Catalog>, topology: &Topology) {
+    /// Call it after each change of the record, the topology, or the health of a service.
+    pub fn update(
+        &mut self,
+        now: u64,
+        catalog: &Arc<Catalog>,
+        topology: &Topology,
+        placement: &PlacementDriver,
+    ) {
+        let is_service_down = |name: &NodeName| {
+            topology
+                .id_of(name)
+                .is_some_and(|id| placement.is_service_down(id))
+        };
         let is_up = |name: &NodeName| topology.id_of(name).is_some();
         let down = catalog
             .members()
@@ -56,12 +67,13 @@ impl MemberChanges {
             stopping: topology
                 .leaving()
                 .filter(|it| catalog.nodes().binary_search(it).is_ok())
+                .chain(catalog.nodes().iter().filter(|it| is_service_down(it)))
                 .cloned()
                 .collect(),
             has_node_since: catalog
                 .nodes()
                 .iter()
-                .any(is_up)
+                .any(|it| is_up(it) && !is_service_down(it))
                 .then(|| self.has_node_since.unwrap_or(now)),
             replaced_at_once: OnceCell::new(),
             catalog: Some(catalog.clone()),
@@ -81,6 +93,7 @@ impl MemberChanges {
         for node in topology.nodes() {
             match old.get(&node.name) {
                 None | Some(Joining) => members.to_mut().join(&node.name),
+                Some(Replaced) if placement.is_service_down(node.id) => {}
                 Some(Replaced | Forgotten)
                     if is_active && !bug_enabled(Bug::ReplacedNodeNotRestored) =>
                 {
@@ -142,7 +155,8 @@ impl MemberChanges {
 
     /// The stopping nodes, if a group of theirs has no replica that is up. If it would then get only nodes that are down, these too.
     fn to_replace_for_stops(&self, catalog: &Catalog) -> Vec<NodeName> {
-        let is_down = |name: &NodeName| self.down_since.contains_key(name);
+        let is_down =
+            |name: &NodeName| self.down_since.contains_key(name) || self.stopping.contains(name);
         let down: Vec<_> = catalog
             .nodes()
             .iter()

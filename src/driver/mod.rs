@@ -310,8 +310,7 @@ impl Driver {
         let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
         match input {
             DriverInput::Placement(Input::Start) => {
-                self.member_changes
-                    .update(now_ms, &self.catalog, &self.topology);
+                self.review_members(clocks);
                 self.step_placement(
                     clocks,
                     Input::Draining(self.catalog.members().draining()),
@@ -407,6 +406,15 @@ impl Driver {
         );
     }
 
+    fn review_members(&mut self, clocks: DriverClocks) {
+        self.member_changes.update(
+            clocks.monotonic / MICROS_PER_MILLI,
+            &self.catalog,
+            &self.topology,
+            &self.placement,
+        );
+    }
+
     fn poll_record(&mut self, now_ms: u64) {
         let interval =
             match self
@@ -430,8 +438,7 @@ impl Driver {
             let new = self.record.catalog.clone();
             let old = std::mem::replace(&mut self.catalog, new.clone());
             out.push(DriverOutput::Catalog);
-            self.member_changes
-                .update(clocks.monotonic / MICROS_PER_MILLI, &new, &self.topology);
+            self.review_members(clocks);
             if new.record().identity != old.record().identity {
                 self.config.known_joins = 0;
             }
@@ -698,6 +705,7 @@ impl Driver {
                 Input::ServiceDown(node.id, status.is_service_down),
                 out,
             );
+            self.review_members(clocks);
         }
         // With a wrong clock, the driver would blame the nodes for the difference.
         let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
@@ -789,13 +797,9 @@ impl Driver {
             }
         }
         out.push(DriverOutput::Topology(self.topology.clone()));
-        self.member_changes.update(
-            clocks.monotonic / MICROS_PER_MILLI,
-            &self.catalog,
-            &self.topology,
-        );
         self.check_clock(clocks, out);
         self.step_placement(clocks, Input::Topology(self.topology.clone().into()), out);
+        self.review_members(clocks);
     }
 
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::catalog::Catalog;
 use crate::codec::delta::DeltaFrame;
 use crate::codec::naive_size;
 use crate::codec::record::decode_record;
 use crate::metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use crate::model::batch::LeaseBatch;
+use crate::records::cluster::RECORD_KEY;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
@@ -113,7 +115,7 @@ impl Verifier<'_> {
         self.check_values(first, 0..=compacted, None)
     }
 
-    /// Reads epoch, heartbeat, snapshot and deltas as they were at a revision. Checks those that
+    /// Reads cluster record, epoch, heartbeat, snapshot and deltas as they were at a revision. Checks those that
     /// were written in the range `written`, and returns the valid batches among them. `damaged` is
     /// the revision of unreadable values, if known.
     fn check_values(
@@ -124,6 +126,7 @@ impl Verifier<'_> {
     ) -> Result<Vec<CheckedBatch>, StoreError> {
         let mut batches = Vec::new();
         for key in [
+            RECORD_KEY,
             EPOCH_KEY,
             HEARTBEAT_KEY,
             REACH_KEY,
@@ -245,6 +248,14 @@ impl Verifier<'_> {
                 && let Err(error) = outages::check(entry)
             {
                 self.add_finding(revision, Some(key), error.to_string());
+            }
+            if key == RECORD_KEY
+                && let Err(reason) = Catalog::decode(entry.value.clone())
+            {
+                self.add_invalid(
+                    entry,
+                    RecordError::invalid("cluster record", entry.mod_revision, reason).to_string(),
+                );
             }
             if let Some(error) = find_damage(entry) {
                 self.add_finding(revision, Some(key), error.to_string());

@@ -8,7 +8,6 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use thiserror::Error;
 
-use crate::codec::delta::DeltaLog;
 use crate::codec::naive_size;
 use crate::metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use crate::metastorage::store::{

@@ -130,11 +130,12 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     );
 
     // The remains of a restore that was killed.
-    for key in [COPY_KEY, b"lease/batch"] {
+    for key in [COPY_KEY, b"remains"] {
         store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
     }
     assert!(failure(&run(&["init", "--store", &new]), 1).contains("unfinished restore"));
     text(&run(&["restore", file, "--store", &new, "--yes"]));
+    assert!(store.get(b"remains", None).unwrap().is_none());
     assert!(text(&run(&["verify", "--store", &new])).contains("no damage found"));
     assert!(text(&run(&["leases", "table/1/0", "--store", &new])).contains("accepted"));
     let mut driver = Instance::start_at(&driver.url, &["--store", &new]);

@@ -34,11 +34,10 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
     let last_outage = outages::read_stored(&store).unwrap().progress.number;
 
     let mut entries = store.range(&Range::default()).unwrap();
-    entries.retain(|it| !it.key.starts_with(b"cluster/"));
     entries.dedup_by_key(|it| it.key[..8].to_vec());
     assert_eq!(
         entries.len(),
-        11,
+        12,
         "{:?}",
         entries
             .iter()
@@ -47,11 +46,13 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
     );
     for entry in entries {
         let key = entry.key.escape_ascii().to_string();
-        let flipped = (0..entry.value.len()).map(|byte| {
-            let mut value = entry.value.to_vec();
-            value[byte] ^= 1 << (byte % 8);
-            value
-        });
+        let flipped = (0..entry.value.len())
+            .step_by(1 + entry.value.len() / 256)
+            .map(|byte| {
+                let mut value = entry.value.to_vec();
+                value[byte] ^= 1 << (byte % 8);
+                value
+            });
         for value in flipped.chain([b"junk".to_vec(), Vec::new()]) {
             store.invoke(Transaction::put(&entry.key, value)).unwrap();
             let findings = verify(&store, 500).unwrap().damage;

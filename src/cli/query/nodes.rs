@@ -276,7 +276,7 @@ impl Wait<'_> {
             (
                 NodeCommand::Drain | NodeCommand::Resume,
                 MemberState::Replaced | MemberState::Forgotten,
-            ) if node.state == "down" => {
+            ) if node.state.ends_with("down") => {
                 Progress::Complete(format!("{name} is down: the change applies if it returns"))
             }
             (NodeCommand::Drain | NodeCommand::Add, MemberState::Replaced) => {

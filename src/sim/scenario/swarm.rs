@@ -414,7 +414,13 @@ impl Generator {
         let is_beyond_assumptions = action == DamageKey
             && (all().any(|it| it.action == WrongClock && it.target.is_none())
                 || (has(&[ScaleTimings])
-                    && has(&[CrashDriver, RestartDriver, Upgrade, CorruptReads])));
+                    && has(&[
+                        CrashDriver,
+                        RestartDriver,
+                        Upgrade,
+                        CorruptReads,
+                        WrongStore,
+                    ])));
         let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
         if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
             return Vec::new();

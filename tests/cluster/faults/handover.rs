@@ -141,6 +141,7 @@ fn replicas_follow_added_and_removed_nodes_even_if_each_group_has_one() {
         "at = '40s', do = 'remove-node', node = 'node1'",
         "at = '60s', do = 'crash-node', node = 'node2'",
         "at = '70s', do = 'remove-node', node = 'node2'",
+        "at = '90s', do = 'remove-node', node = 'node3'",
     ];
     let run = simulate(2, "replicas = 1", &operations);
     assert!(

@@ -113,3 +113,15 @@ fn last_replica_is_handed_on_at_a_stop_also_past_dead_nodes() {
         [(Member, true)]
     );
 }
+
+#[test]
+fn only_replica_moves_while_its_service_is_down() {
+    assert_eq!(
+        states(
+            "replicas = 1",
+            &["fail-service node1 at 20s for 10m"],
+            [28, 500, 640]
+        ),
+        [(Replaced, true), (Replaced, true), (Member, true)]
+    );
+}
