@@ -240,7 +240,8 @@ impl Write for BackupOutput {
 /// etcd they get new ones, and the sizes of batches are merged into buckets of 10 minutes.
 ///
 /// A cluster of real processes comes back with its id, in a new generation. Its old drivers must be
-/// stopped. Its nodes may continue to run: the drivers wait until their leases have expired.
+/// stopped. Its nodes may continue to run: the drivers wait for the lease interval of the backup,
+/// or for that of their flags if it is longer.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold restore leasehold.backup --data leasehold-again
@@ -304,7 +305,13 @@ impl Restore {
             .unwrap_or_default();
         let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
         if is_real {
-            confirm_drivers_stopped(record.identity.id, self.yes)?;
+            confirm_drivers_stopped(
+                record.identity.id,
+                &old.as_ref()
+                    .map(|it| it.settings().timings)
+                    .unwrap_or_default(),
+                self.yes,
+            )?;
             record.begin_generation(wall_clock() / MICROS_PER_MILLI);
         }
         let (identity, catalog) = (record.identity, Catalog::new(record));

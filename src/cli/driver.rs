@@ -86,7 +86,10 @@ impl Driver {
                     || (context.store.is_shared && matches!(error, DaemonError::Record(_))) =>
             {
                 print_message(&format!("listening on {}", context.url));
-                warn(format!("the driver waits, because {error}"));
+                warn(format!(
+                    "the driver waits, because {error}. Its store is {}",
+                    context.store_kind
+                ));
                 if !context.wait_for_cluster(error.to_string(), self.run_for)? {
                     return Ok(());
                 }

@@ -9,7 +9,9 @@ use crate::cli::live;
 use crate::cli::output::{self, CommandError, Context, counted};
 use crate::cli::query::SourceArgs;
 use crate::cli::service::{check_new_cluster, check_real_settings};
+use crate::model::duration::millis_text;
 use crate::model::identity::ClusterId;
+use crate::model::timings::Timings;
 use crate::runtime::clock::Speed;
 use crate::runtime::init::{InitRequest, Initialized};
 use crate::runtime::recovery;
@@ -60,7 +62,7 @@ impl Init {
             check_new_cluster(given)?;
         }
         if let Some(id) = self.cluster_id {
-            confirm_drivers_stopped(id, self.yes)?;
+            confirm_drivers_stopped(id, &given.settings.to_scenario()?.timings, self.yes)?;
         }
         let request = InitRequest {
             settings: given.settings.values(),
@@ -68,13 +70,26 @@ impl Init {
             old_drivers_stopped: true,
             change_cluster: self.change_cluster,
         };
-        let cluster: Initialized = match self.target.running_instance()? {
-            Some(driver) => driver.post("/v1/init", &request)?,
-            None => request.execute(&recovery::open(
-                &self.target.store_kind()?,
-                Speed::Times(1.0),
-            )?)?,
+        let (cluster, place): (Initialized, _) = match self.target.running_instance()? {
+            Some(driver) => (
+                driver.post("/v1/init", &request)?,
+                format!("the store of {}", driver.url()),
+            ),
+            None => {
+                let kind = self.target.store_kind()?;
+                (
+                    request.execute(&recovery::open(&kind, Speed::Times(1.0))?)?,
+                    kind.to_string(),
+                )
+            }
         };
+        if std::env::var("LEASEHOLD_CLUSTER_ID")
+            .is_ok_and(|it| !it.is_empty() && it.parse() != Ok(cluster.cluster_id))
+        {
+            output::warn(
+                "LEASEHOLD_CLUSTER_ID has another id than this cluster: change it for drivers and nodes",
+            );
+        }
         if self.json {
             return output::print_json(&serde_json::json!(cluster));
         }
@@ -83,7 +98,7 @@ impl Init {
             .iter()
             .for_each(|note| output::print_message(note));
         output::print(&format!(
-            "cluster {}, generation {}\n{} with {} each, for {}\n",
+            "cluster {}, generation {}\n{} with {} each, for {}\nstored in {place}\n",
             cluster.cluster_id,
             cluster.generation,
             counted(cluster.groups, "partition"),
@@ -96,8 +111,14 @@ impl Init {
 /// Asks on the terminal whether the drivers of a cluster are stopped, unless `--yes` has confirmed it.
 pub(crate) fn confirm_drivers_stopped(
     id: ClusterId,
+    timings: &Timings,
     is_confirmed: bool,
 ) -> Result<(), CommandError> {
+    let [interval, skew] = [timings.lease_interval_ms, timings.max_skew_ms].map(millis_text);
+    let _ = writeln!(
+        io::stderr(),
+        "The drivers will wait for old leases of {interval}, with a clock skew of {skew}.\nIf these were longer last, start them with that --lease-interval and --max-skew."
+    );
     if is_confirmed {
         return Ok(());
     }

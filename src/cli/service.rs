@@ -94,6 +94,7 @@ impl ServiceArgs {
             url,
             access,
             store,
+            store_kind: kind,
             command_queue,
             commands,
             live,
@@ -225,6 +226,7 @@ pub(crate) struct ServiceContext {
     pub url: String,
     pub access: Access,
     pub store: OpenStore,
+    pub store_kind: StoreKind,
     pub command_queue: CommandQueue,
     commands: Receiver<Command>,
     /// Whether to show a status line.

@@ -33,9 +33,9 @@ pub(super) struct MemberChanges {
     /// The members that are not up.
     down_since: BTreeMap<NodeName, u64>,
     /// The nodes with replicas that have announced their end, or whose service is down.
-    stopping: Vec<NodeName>,
+    handing_over: Vec<NodeName>,
     /// Since when some node with replicas can serve.
-    has_node_since: Option<u64>,
+    can_replace_since: Option<u64>,
     /// The nodes that are replaced because of a stop. Finding them reads all groups.
     replaced_at_once: OnceCell<Vec<NodeName>>,
     /// The catalog that these fields and the placement driver have.
@@ -64,24 +64,24 @@ impl MemberChanges {
         let since = |name: &NodeName| self.down_since.get(name).copied().unwrap_or(now);
         *self = Self {
             down_since: down.map(|(name, _)| (name.clone(), since(name))).collect(),
-            stopping: topology
+            handing_over: topology
                 .leaving()
                 .filter(|it| catalog.nodes().binary_search(it).is_ok())
                 .chain(catalog.nodes().iter().filter(|it| is_service_down(it)))
                 .cloned()
                 .collect(),
-            has_node_since: catalog
+            can_replace_since: catalog
                 .nodes()
                 .iter()
                 .any(|it| is_up(it) && !is_service_down(it))
-                .then(|| self.has_node_since.unwrap_or(now)),
+                .then(|| self.can_replace_since.unwrap_or(now)),
             replaced_at_once: OnceCell::new(),
             catalog: Some(catalog.clone()),
         };
     }
 
     /// The members of a catalog after the changes that are due. `None` if there are none.
-    pub fn next(
+    pub fn apply_due(
         &self,
         now: u64,
         catalog: &Catalog,
@@ -144,7 +144,7 @@ impl MemberChanges {
             .failures
             .replace_after_ms
             .filter(|limit| {
-                self.has_node_since
+                self.can_replace_since
                     .is_some_and(|since| now >= since + RECONNECT_MS.min(*limit))
                     && !bug_enabled(Bug::DeadNodeKept)
             });
@@ -155,8 +155,9 @@ impl MemberChanges {
 
     /// The stopping nodes, if a group of theirs has no replica that is up. If it would then get only nodes that are down, these too.
     fn to_replace_for_stops(&self, catalog: &Catalog) -> Vec<NodeName> {
-        let is_down =
-            |name: &NodeName| self.down_since.contains_key(name) || self.stopping.contains(name);
+        let is_down = |name: &NodeName| {
+            self.down_since.contains_key(name) || self.handing_over.contains(name)
+        };
         let down: Vec<_> = catalog
             .nodes()
             .iter()
@@ -164,8 +165,8 @@ impl MemberChanges {
             .cloned()
             .collect();
         let record = catalog.record();
-        if self.stopping.is_empty()
-            || self.has_node_since.is_none()
+        if self.handing_over.is_empty()
+            || self.can_replace_since.is_none()
             || (down.len() < record.replicas as usize && record.pinned.is_empty())
         {
             return Vec::new();
@@ -182,7 +183,7 @@ impl MemberChanges {
             .filter(|group| {
                 is_lost(catalog, *group)
                     && self
-                        .stopping
+                        .handing_over
                         .iter()
                         .any(|it| catalog.has_replica_on(*group, it))
             })
@@ -191,11 +192,11 @@ impl MemberChanges {
             return Vec::new();
         }
         let mut members = catalog.members().clone();
-        self.stopping.iter().for_each(|it| members.replace(it));
+        self.handing_over.iter().for_each(|it| members.replace(it));
         let after = catalog.with_record(catalog.with_members(members));
         match lost.iter().any(|group| is_lost(&after, *group)) {
             true => down,
-            false => self.stopping.clone(),
+            false => self.handing_over.clone(),
         }
     }
 }

@@ -126,6 +126,8 @@ pub enum DriverEvent {
     WriteFailed(String),
     /// This number of leases begins to move, for balance or because their holders are draining.
     Rebalancing(usize),
+    /// For a minute the store has been too slow for leases to move for balance.
+    BalancingPaused,
     /// A node declined a lease and named the group's leader.
     Redirected(GroupId),
     /// A node's clock differs from the driver's by more than the maximum skew.

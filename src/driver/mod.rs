@@ -321,7 +321,7 @@ impl Driver {
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
                 let members = |it: &Catalog| {
                     self.member_changes
-                        .next(now_ms, it, &self.topology, &self.placement)
+                        .apply_due(now_ms, it, &self.topology, &self.placement)
                 };
                 self.record
                     .on_reply(now_ms, id, reply, &self.topology, members);
@@ -416,15 +416,16 @@ impl Driver {
     }
 
     fn poll_record(&mut self, now_ms: u64) {
-        let interval =
-            match self
-                .member_changes
-                .next(now_ms, &self.catalog, &self.topology, &self.placement)
-            {
-                Some(_) => 0,
-                None if self.config.has_other_drivers => SHARED_POLL_MS,
-                None => SINGLE_POLL_MS,
-            };
+        let interval = match self.member_changes.apply_due(
+            now_ms,
+            &self.catalog,
+            &self.topology,
+            &self.placement,
+        ) {
+            Some(_) => 0,
+            None if self.config.has_other_drivers => SHARED_POLL_MS,
+            None => SINGLE_POLL_MS,
+        };
         // A tick can be slightly less than its interval after the last request.
         self.record.poll(
             now_ms,
@@ -458,6 +459,7 @@ impl Driver {
             for input in inputs.into_iter().flatten() {
                 self.step_placement(clocks, input, out);
             }
+            self.drop_former_members(clocks.monotonic);
         }
         out.extend(self.record.outputs.drain(..).map(|output| match output {
             SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),

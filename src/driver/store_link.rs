@@ -117,10 +117,16 @@ impl StoreLink {
             StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
             _ => {}
         }
-        let is_success = matches!(
-            reply,
-            StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
-        );
+        let is_success = match (&pending.request, reply) {
+            // The reply to a repeated write has overtaken that to the copy which was committed.
+            (StoreRequest::Write(write), StoreReply::Conflict(stored)) => {
+                stored.batch_time == Some(write.time)
+            }
+            (_, reply) => matches!(
+                reply,
+                StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
+            ),
+        };
         let success_sent_at = is_success.then_some(pending.timer.started_at);
         self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
         Some(Finished {

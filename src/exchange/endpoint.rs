@@ -21,6 +21,8 @@ pub(crate) const FULL_POLL_INTERVAL: u64 = 250_000;
 const MAX_PROCESSES: usize = 4;
 /// Time in which a running node opens a lost connection again, microseconds.
 const RECONNECT_TIME: u64 = 1_000_000;
+/// For this time after a node of a later generation has tried to connect, all nodes are refused. Microseconds.
+const LATER_GENERATION_TIME: u64 = 10_000_000;
 /// The traffic of nodes without a handshake, and of forgotten ones, counts under this name.
 const UNKNOWN_PEER: &str = "unknown";
 
@@ -44,8 +46,8 @@ pub struct Endpoint {
     peers: BTreeMap<NodeName, Peer>,
     /// The latest processes of each node, ordered by their start.
     processes: BTreeMap<NodeName, Vec<NodeProcess>>,
-    /// The latest generation of the cluster that a node follows.
-    generation: u64,
+    /// A later generation of the cluster, a node that follows it, and when that node has last connected.
+    later_generation: Option<(u64, NodeName, u64)>,
 }
 
 /// A process that has connected. Times are on the driver's monotonic clock, microseconds.
@@ -55,7 +57,7 @@ struct NodeProcess {
     /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives late does not make it younger.
     started_at: i64,
     /// When its last connection was lost, plus the time in which it connects again if it runs.
-    expected_until: u64,
+    reconnects_by: u64,
 }
 
 impl Endpoint {
@@ -69,7 +71,7 @@ impl Endpoint {
             closed_counts: TrafficCounts::default(),
             peers: BTreeMap::new(),
             processes: BTreeMap::new(),
-            generation: 0,
+            later_generation: None,
         }
     }
 
@@ -192,11 +194,16 @@ impl Endpoint {
     /// # Errors
     /// With the message for the operator.
     pub fn check_generation(&self) -> Result<(), String> {
-        ClusterIdentity {
-            generation: self.generation,
+        let Some((generation, node, _)) = &self.later_generation else {
+            return Ok(());
+        };
+        let later = ClusterIdentity {
+            generation: *generation,
             ..self.config.cluster
-        }
-        .check_driver(self.config.cluster)
+        };
+        later
+            .check_driver(self.config.cluster)
+            .map_err(|why| format!("all nodes are refused because of `{node}`: {why}"))
     }
 
     /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
@@ -219,7 +226,11 @@ impl Endpoint {
                 .opened_at
                 .cast_signed()
                 .saturating_sub_unsigned(age);
-            self.generation = self.generation.max(connection.generation);
+            self.later_generation
+                .take_if(|(.., at)| now >= *at + LATER_GENERATION_TIME);
+            if connection.generation > self.config.cluster.generation {
+                self.later_generation = Some((connection.generation, peer.name.clone(), now));
+            }
             match self.check_generation() {
                 Ok(()) => self.register(now, id, peer, started_at),
                 Err(reason) => self.connections.values_mut().for_each(|it| {
@@ -241,7 +252,7 @@ impl Endpoint {
             processes.push(NodeProcess {
                 id: peer.id,
                 started_at,
-                expected_until: 0,
+                reconnects_by: 0,
             });
             processes.sort_by_key(|it| it.started_at);
         }
@@ -251,16 +262,16 @@ impl Endpoint {
                 .rev()
                 .take_while(|it| it.id != peer.id && !bug_enabled(Bug::ZombieEndsSuccessor))
         };
-        let is_connected = successors().any(|process| {
+        let has_connected_successor = successors().any(|process| {
             self.connections
                 .values()
                 .any(|it| it.is_node(process.id) && it.inner.is_open())
         });
-        if is_connected || successors().any(|it| now < it.expected_until) {
+        if has_connected_successor || successors().any(|it| now < it.reconnects_by) {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.inner.close_with(
                     &message,
-                    dismissal.filter(|_| is_connected),
+                    dismissal.filter(|_| has_connected_successor),
                     CloseReason::Replaced,
                 );
                 // It tries again until it is dismissed. That is not a disconnection of the node.
@@ -349,7 +360,7 @@ impl Endpoint {
             peer.state = PeerState::Disconnected(reason.to_string());
             let mut processes = self.processes.get_mut(&peer.name).into_iter().flatten();
             if let Some(process) = processes.find(|it| connection.is_node(it.id)) {
-                process.expected_until = connection.inner.last_received_at + RECONNECT_TIME;
+                process.reconnects_by = connection.inner.last_received_at + RECONNECT_TIME;
             }
         }
         Some((connection.peer, reason))

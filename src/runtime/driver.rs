@@ -42,6 +42,8 @@ pub struct DriverRuntime {
     next_tick_at: Micros,
     /// The machine's clock minus the event loop's. It changes only while the nodes find the clock wrong.
     clock_offset: i64,
+    /// Whether the log has said that the cluster has a later generation.
+    is_outdated: bool,
     served: ServedGroups,
     outputs: Vec<ClusterOutput>,
 }
@@ -65,6 +67,7 @@ impl DriverRuntime {
             started_at: now,
             now,
             clock_offset: 0,
+            is_outdated: false,
             served: ServedGroups::default(),
             outputs: Vec::new(),
         };
@@ -154,6 +157,12 @@ impl DriverRuntime {
     }
 
     fn tick(&mut self) {
+        let generation = self.driver.endpoint().check_generation();
+        if !std::mem::replace(&mut self.is_outdated, generation.is_err())
+            && let Err(reason) = generation
+        {
+            warn!("{reason}");
+        }
         self.next_tick_at = self.now + self.driver.placement().timings().tick_ms * MICROS_PER_MILLI;
         if self.driver.must_read_wall_clock() {
             self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();

@@ -52,6 +52,16 @@ impl StoreKind {
     }
 }
 
+impl std::fmt::Display for StoreKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Sled(data) => write!(f, "the directory {}", data.display()),
+            Self::Memory => f.write_str("memory"),
+            Self::Etcd(options) => write!(f, "{}", options.address),
+        }
+    }
+}
+
 /// Cluster time between two cleanups of sled. Each one syncs its file.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -759,7 +759,7 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         DriverEvent::RecordUnreadable(reason) => warn!(driver, "{reason}"),
         DriverEvent::RecordRestored => warn!(
             driver,
-            "the stored cluster record was incomplete: it is stored again"
+            "the stored cluster record was incomplete or damaged: it is stored again"
         ),
         DriverEvent::Damaged(damage) => warn!(
             driver,
@@ -788,6 +788,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
                 "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
             );
         }
+        DriverEvent::BalancingPaused => warn!(
+            driver,
+            "no lease moves for balance while store calls take longer than balance-max-latency"
+        ),
         DriverEvent::StoreSlow(false) => info!(driver, "the store answers in time again"),
         DriverEvent::ReachesMoreNodes { own, active } => {
             warn!(

@@ -201,6 +201,11 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
         let bytes = bytes.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
         let text = match bytes.trim_ascii() {
             [] => b"{}",
+            [b'[', ..] => {
+                return Err(ApiError::bad_request(
+                    "request body: expected an object, not an array",
+                ));
+            }
             text => text,
         };
         let value = serde_json::from_slice(text).map(Self);

@@ -611,6 +611,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             nodes.join(", ")
         ),
         DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
+        DriverEvent::BalancingPaused => "the store is too slow for balancing".to_owned(),
         DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),
         DriverEvent::ReachesMoreNodes { own, active } => {
             format!("takes over: it reaches {own} nodes, the active driver {active}")

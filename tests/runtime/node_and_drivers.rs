@@ -478,3 +478,21 @@ fn new_process_does_not_confirm_for_an_old_one_that_is_cut_off() {
     harness.run_until(|it| it.served() > 0);
     assert_eq!(old.served_count(harness.now), 0);
 }
+
+#[test]
+fn driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects() {
+    let mut harness = Harness::serving();
+    let own = std::mem::replace(&mut harness.store, MemoryStore::new());
+    let old = harness.drivers[0].take();
+    harness.cluster.generation = 7;
+    harness.start_driver(1, START);
+    harness.run_for(SECOND);
+    (harness.drivers, harness.store) = ([old, None], own);
+    harness.node.on_closed(harness.now, 0);
+    harness.run_for(20 * SECOND);
+    assert_eq!(harness.served(), 0);
+    harness.node = new_node(harness.now);
+    harness.run_for(9 * SECOND);
+    assert_eq!(harness.served(), 0);
+    harness.run_until(|it| it.served() == GROUPS);
+}

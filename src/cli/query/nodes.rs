@@ -349,7 +349,7 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
     if nodes.is_empty() {
         return writeln!(
             out,
-            "No node has connected yet: start one with `leasehold node`."
+            "No node has connected yet, or all are removed: start `leasehold node`."
         );
     }
     let average = average(nodes);

@@ -21,7 +21,8 @@ mod rows;
 #[cfg(feature = "internals")]
 pub use crate::codec::delta::columns::Grant;
 pub use crate::codec::delta::columns::{DeltaLease, OwnExpiration};
-#[cfg(feature = "internals")]
-pub use crate::codec::delta::frame::{DeltaError, MAGIC, update_checksum};
+pub use crate::codec::delta::frame::DeltaError;
 pub use crate::codec::delta::frame::{DeltaFrame, is_delta};
+#[cfg(feature = "internals")]
+pub use crate::codec::delta::frame::{MAGIC, update_checksum};
 pub use crate::codec::delta::log::DeltaLog;

@@ -4,6 +4,7 @@ pub mod balance;
 mod handover;
 mod shares;
 
+use crate::catalog::settings::BalancePolicy;
 use crate::driver::leases::LeaseTable;
 use crate::driver::messages::DriverEvent;
 use crate::driver::moves::balance::Balancer;
@@ -15,6 +16,9 @@ use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::lease::StopProlongation;
 
+/// Time after which it is reported that a slow store prevents balancing, milliseconds.
+const REPORT_AFTER_MS: u64 = 60_000;
+
 /// The moves of one term.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
@@ -25,12 +29,17 @@ pub(crate) struct Moves {
     pub by_share: ShareBalancer,
     /// No lease moves for balance before this time on the monotonic clock, because the store was slow.
     balances_from: u64,
+    /// When that is reported, if it lasts.
+    report_at: Option<u64>,
 }
 
 impl Moves {
     /// Records a call that has lasted until now. A handover interrupts its group for the time of one or two calls.
     pub fn record_store_call(&mut self, sent_at: u64, step: &Step<'_>) {
         if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency_ms {
+            if step.now >= self.balances_from {
+                self.report_at = Some(step.now + REPORT_AFTER_MS);
+            }
             self.balances_from = step.now + step.timings.lease_interval_ms;
         }
     }
@@ -48,6 +57,12 @@ impl Moves {
         let (now, timings, rules) = (step.now, step.timings, step.rules);
         for node in self.handovers.remove_obsolete(now, leases, roster) {
             roster.health.record_interruption(node, now);
+        }
+        if self.report_at.take_if(|at| now >= *at).is_some()
+            && now < self.balances_from
+            && step.balance.by != BalancePolicy::Off
+        {
+            step.emit(DriverEvent::BalancingPaused);
         }
         let mut moves = match now >= self.balances_from {
             true => (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster),

@@ -75,7 +75,7 @@ settings! {
         duration: Option<Duration> = None => key("duration", Time, World);
         /// Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows
         /// ignite-3,leasehold side by side.
-        model: Model = Model::default() => key("model", Plain, Cluster).flag("MODEL", SIMULATED);
+        model: Model = Model::default() => key("model", Plain, Cluster).flag("MODEL", COMMANDS);
         /// Seed of the random numbers.
         seed: u64 = 1 => key("seed", Number, World).flag("SEED", RUN);
         /// Time at which all faults end. The cluster must then recover within a bound.
@@ -299,7 +299,7 @@ impl Scenario {
         match self.rules() == Rules::default() {
             true => Ok(()),
             false => Err(ScenarioError(format!(
-                "the model {} needs all nodes and drivers in one process: run the cluster with --model leasehold",
+                "the model {} needs all nodes and drivers in one process: for real processes, add --model leasehold",
                 self.model.name()
             ))),
         }

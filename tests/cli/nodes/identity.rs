@@ -112,3 +112,29 @@ fn lost_cluster_is_brought_back_only_after_a_confirmation() {
         last = cluster;
     }
 }
+
+#[test]
+fn imported_cluster_needs_no_init() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let dump = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/data/metastorage/head-tables.ldb.txt"
+    );
+    assert!(run(&["import", dump, "--data", data]).status.success());
+    let driver = [
+        "driver",
+        "--data",
+        data,
+        "--listen",
+        "127.0.0.1:0",
+        "--for",
+        "1ms",
+    ];
+    assert!(failure(&run(&driver), 2).contains("add --model leasehold"));
+    let output = run(&[&driver[..], &["--model", "leasehold"]].concat());
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("driver for 240 leases"),
+        "{output:?}"
+    );
+}
