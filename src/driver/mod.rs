@@ -460,6 +460,7 @@ impl Driver {
                 self.step_placement(clocks, input, out);
             }
             self.drop_former_members(clocks.monotonic);
+            self.report_membership(clocks, out);
         }
         out.extend(self.record.outputs.drain(..).map(|output| match output {
             SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),

@@ -134,7 +134,7 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
         store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
     }
     assert!(failure(&run(&["init", "--store", &new]), 1).contains("unfinished restore"));
-    text(&run(&["restore", file, "--store", &new, "--yes"]));
+    failure(&run(&["restore", file, "--store", &new, "--yes"]), 0);
     assert!(store.get(b"remains", None).unwrap().is_none());
     assert!(text(&run(&["verify", "--store", &new])).contains("no damage found"));
     assert!(text(&run(&["leases", "table/1/0", "--store", &new])).contains("accepted"));

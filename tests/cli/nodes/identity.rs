@@ -105,7 +105,10 @@ fn lost_cluster_is_brought_back_only_after_a_confirmation() {
         driver.kill();
         assert!(failure(&run(&[command, &["--data", data]].concat()), 2).contains("--yes"));
         assert!(!std::path::Path::new(data).exists());
-        assert!(text(&run(&[command, &["--data", data, "--yes"]].concat())).contains(&id));
+        assert!(
+            failure(&run(&[command, &["--data", data, "--yes"]].concat()), 0)
+                .contains("will wait for old leases")
+        );
         driver = Instance::start_at(&driver.url, &["--store", "sled", "--data", data]);
         let cluster = driver.until_held().cluster.unwrap();
         assert!(cluster.id == last.id && cluster.generation > last.generation);
