@@ -75,7 +75,7 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
-/// The cluster is brought back without a node that is cut off and holds leases.
+/// The cluster is brought back without a node that is cut off and holds leases. The others restart, and so know no old lease.
 const UNKNOWN_NODE: &str = "
 duration = '1m'
 cluster = { tables = 4, partitions = 5 }
@@ -83,6 +83,9 @@ operation = [
     { at = '5s', do = 'add-node', node = 'late' },
     { at = '30s', on = 'write', after = '100ms', do = 'partition', from = 'late', to = 'drivers', for = '20s' },
     { at = '30s', on = 'write', after = '100ms', do = 'recreate-cluster', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node1', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node2', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node3', down = '100ms' },
 ]
 ";
 
@@ -121,8 +124,11 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
-    if matches!(bug, Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored) {
-        // One has no effect with more than 8 nodes. For the other, each node must be restarted or cut off.
+    if matches!(
+        bug,
+        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::UnknownNodesIgnored
+    ) {
+        // One has no effect with more than 8 nodes. For the others, each node must be restarted or cut off.
         return Some(0);
     }
     let swarm = parse(scenario_of(bug));
