@@ -128,6 +128,7 @@ fn body(mut stream: TcpStream, status: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn the_example_loses_no_acknowledged_write() {
     assert!(EXAMPLE.lines().count() < 100);
     let mut cluster = Cluster::start(EXAMPLE);
@@ -145,6 +146,7 @@ fn the_example_loses_no_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn without_the_token_check_it_loses_one() {
     let mut cluster = Cluster::start(&replace_once(
         EXAMPLE,
