@@ -383,7 +383,7 @@ impl Term {
     ) {
         if let Some(waits) = write.waits {
             step.in_force.on_committed(waits, step.now);
-            // The settings have changed during the write. The stored takeover time may now be too long for the leases.
+            // New timings take several writes, and the settings can change during one.
             self.writer.is_next_due |= step.in_force.is_write_due();
         }
         self.writer.on_stored(write, self.leases.ledger.stored());

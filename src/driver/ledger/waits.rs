@@ -3,6 +3,7 @@
 //! 1. **A driver uses new timings only after the active one has stored waits that cover them.**
 //! 2. **Each driver waits for the larger of its own and the stored values.**
 //! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
+//! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
 
 use crate::injected_bugs::{Bug, bug_enabled};
 use crate::model::timings::{Timings, Waits};
@@ -16,6 +17,8 @@ pub(crate) struct TimingsInForce {
     stored: Option<Waits>,
     /// The waits of leases that may still be valid, and when these have expired.
     earlier: Option<(Waits, u64)>,
+    /// The lease interval of the last batch that this driver has stored with its waits.
+    renewed_for_ms: u64,
 }
 
 impl TimingsInForce {
@@ -50,7 +53,19 @@ impl TimingsInForce {
     }
 
     pub fn to_store(&self) -> Waits {
-        (Waits::of(self.current).max(self.next.map(Waits::of))).max(self.earlier.map(|it| it.0))
+        (Waits::of(self.current).max(self.next_stage().map(Waits::of)))
+            .max(self.earlier.map(|it| it.0))
+    }
+
+    /// The timings that the active driver takes next.
+    fn next_stage(&self) -> Option<Timings> {
+        let mut next = self.next?;
+        if self.renewed_for_ms < next.lease_interval_ms {
+            next.takeover_ms = next.takeover_ms.min(self.current.takeover_ms);
+            next.heartbeat_ms = next.heartbeat_ms.min(self.current.heartbeat_ms);
+            next.tick_ms = next.tick_ms.min(self.current.tick_ms);
+        }
+        Some(next)
     }
 
     /// Whether the active driver must write a batch, in order to store its waits.
@@ -62,14 +77,14 @@ impl TimingsInForce {
     pub fn advance(&mut self, now: u64, stores_waits: bool) {
         self.earlier.take_if(|(_, until)| now >= *until);
         if !stores_waits {
-            self.switch(now);
+            self.switch(self.next, now);
         }
     }
 
     /// This driver has stored these waits.
     pub fn on_committed(&mut self, waits: Waits, now: u64) {
-        self.stored = Some(waits);
-        self.switch(now);
+        (self.stored, self.renewed_for_ms) = (Some(waits), self.current.lease_interval_ms);
+        self.switch(self.next_stage(), now);
     }
 
     /// The active driver, which is another one, has stored these waits.
@@ -83,9 +98,10 @@ impl TimingsInForce {
         self.stored = waits.or(self.stored);
     }
 
-    fn switch(&mut self, now: u64) {
+    fn switch(&mut self, next: Option<Timings>, now: u64) {
         let is_covered = |next| (self.stored).is_none_or(|it| it.max(Some(next)) == it);
-        if let Some(next) = self.next.take_if(|it| is_covered(Waits::of(*it))) {
+        if let Some(next) = next.filter(|it| is_covered(Waits::of(*it))) {
+            self.next.take_if(|it| *it == next);
             let old = std::mem::replace(&mut self.current, next);
             self.keep(Waits::of(old), now);
         }
@@ -122,6 +138,15 @@ mod tests {
         driver.on_committed(Waits::of(short), 0);
         assert_eq!(driver.timings(true).lease_interval_ms, 1_000);
         assert!(driver.is_write_due());
+        // The first write announces the longer leases, and the second has them.
+        for _ in 0..2 {
+            assert_eq!(driver.to_store().takeover_ms, short.takeover_ms);
+            driver.on_committed(driver.to_store(), 0);
+            assert_eq!(
+                driver.timings(true).lease_interval_ms,
+                long.lease_interval_ms
+            );
+        }
         driver.on_committed(driver.to_store(), 0);
         assert_eq!((driver.timings(true), driver.is_write_due()), (long, false));
     }
