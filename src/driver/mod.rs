@@ -88,7 +88,7 @@ pub struct DriverConfig {
     pub has_other_drivers: bool,
     /// A number in which the drivers differ, so that their epochs do.
     pub nonce: u16,
-    /// A lower bound of [`MemberStates::joins`], in case the store has lost nodes.
+    /// A lower bound of `MemberStates::joins`, in case the store has lost nodes.
     pub known_joins: usize,
 }
 
