@@ -61,6 +61,15 @@ const MISTAKES: [Action; 3] = [
     Action::RecreateCluster,
 ];
 
+/// The operations after which a driver may start without its memory.
+const DRIVER_RESTARTS: &[Action] = &[
+    Action::CrashDriver,
+    Action::RestartDriver,
+    Action::Upgrade,
+    Action::CorruptReads,
+    Action::WrongStore,
+];
+
 /// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
 const TIMINGS: [(u64, u64); 5] = [
     (1_000, 50),
@@ -366,14 +375,7 @@ impl Generator {
         // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
         // by more than the first lease interval.
         let is_beyond_assumptions = has(&[WrongClock, RecreateCluster])
-            || (has(&[RestoreStore, DeleteKeys])
-                && has(&[
-                    CrashDriver,
-                    RestartDriver,
-                    Upgrade,
-                    CorruptReads,
-                    WrongStore,
-                ]));
+            || (has(&[RestoreStore, DeleteKeys]) && has(DRIVER_RESTARTS));
         let is_drawn = swarm.always.contains(&ScaleTimings)
             || (swarm.draws("lease-interval") && self.is_one_in(4));
         if !is_drawn
@@ -413,14 +415,7 @@ impl Generator {
         // As for other losses: the store may be the only source of the time, or of longer timings.
         let is_beyond_assumptions = action == DamageKey
             && (all().any(|it| it.action == WrongClock && it.target.is_none())
-                || (has(&[ScaleTimings])
-                    && has(&[
-                        CrashDriver,
-                        RestartDriver,
-                        Upgrade,
-                        CorruptReads,
-                        WrongStore,
-                    ])));
+                || (has(&[ScaleTimings]) && has(DRIVER_RESTARTS)));
         let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
         if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
             return Vec::new();
