@@ -245,6 +245,8 @@ impl AvailabilityCheck {
         let (now, scenario, budgets) = (cluster.now(), cluster.first_scenario(), self.budgets);
         self.has_begun_faults |= operation.action.is_fault();
         match operation.action {
+            // No lease depends on the record of outages.
+            Action::DeleteKeys | Action::DamageKey if operation.prefix() == "outage/" => {}
             Action::RestoreStore
             | Action::DeleteKeys
             | Action::DamageKey
