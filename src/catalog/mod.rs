@@ -4,6 +4,7 @@
 //! Only drivers store that, by compare-and-set (`driver/record_sync.rs`), in the simulator as in a process.
 
 pub mod command;
+pub mod ignite;
 pub mod members;
 mod placement;
 pub mod record;

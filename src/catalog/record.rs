@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::catalog::command::CommandId;
+use crate::catalog::ignite::IgniteCluster;
 use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
 use crate::catalog::rules::Model;
@@ -35,6 +36,9 @@ pub struct ClusterRecord {
     pub replicas: u32,
     /// Whether the replicas are a guess, because a dump has none.
     pub has_assumed_replicas: bool,
+    /// What else an import knows of the cluster.
+    #[serde(default, skip_serializing_if = "IgniteCluster::is_unknown")]
+    pub ignite: IgniteCluster,
     /// The tables and zones.
     pub tables: Tables,
     /// The nodes.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::ignite::IgniteTimers;
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::codec::Format;
 use crate::model::hlc::HybridTimestamp;
@@ -277,7 +278,7 @@ impl Model {
                 quota_bytes: Some(2 << 30),
             },
             Self::Ignite3 => Defaults {
-                detection_ms: ignite_detection_ms(nodes),
+                detection_ms: IgniteTimers::default().detection_ms(nodes),
                 election_ms: 1_500,
                 drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
                 storage: StorageFormat {
@@ -292,15 +293,6 @@ impl Model {
             },
         }
     }
-}
-
-/// The median time in which Ignite's membership protocol removes a dead node: the wait for the next ping, its
-/// time-out, and the time for which the node is suspected.
-fn ignite_detection_ms(nodes: u32) -> u64 {
-    const PING_INTERVAL_MS: u64 = 2_000;
-    const SUSPICION_MULTIPLIER: u64 = 5;
-    let bits = u64::from(u32::BITS - nodes.leading_zeros());
-    PING_INTERVAL_MS / 2 + PING_INTERVAL_MS * (1 + SUSPICION_MULTIPLIER * bits)
 }
 
 #[cfg(test)]
