@@ -13,6 +13,7 @@ pub mod settings;
 pub mod storage_policy;
 pub mod tables;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,6 +154,25 @@ impl Catalog {
     /// Whether a node has a replica of a group, or is getting one.
     pub fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
         self.assignment(group).has_replica_on(name)
+    }
+
+    /// A table or zone as reports name it: `table 7`, or `zone Default` if its name is known.
+    pub fn object_name(&self, (kind, id): (GroupKind, i32)) -> String {
+        match (kind, self.record.ignite.zone_names.get(&id)) {
+            (GroupKind::Zone, Some(name)) => format!("{kind} {name}"),
+            _ => format!("{kind} {id}"),
+        }
+    }
+
+    /// The tables and zones by their number of voting replicas, which is that of their first partition.
+    pub fn objects_by_replicas(&self) -> BTreeMap<usize, Vec<(GroupKind, i32)>> {
+        let mut objects = BTreeMap::<_, Vec<_>>::new();
+        for ((kind, id), _) in self.tables().iter() {
+            let replicas = self.assignment(GroupId::first_of(kind, id)).stable;
+            let voters = replicas.iter().filter(|it| it.is_voter).count();
+            objects.entry(voters).or_default().push((kind, id));
+        }
+        objects
     }
 
     /// Whether the groups that both have also have the same replicas.

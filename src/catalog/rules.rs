@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::ignite::IgniteTimers;
+use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION_MS};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::codec::Format;
 use crate::model::hlc::HybridTimestamp;
@@ -58,11 +58,16 @@ pub struct Rules {
     /// leaves the topology at once, and each new lease is negotiated, in messages of its own.
     pub hands_over_leases: bool,
     /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
-    /// store's latency, a single driver does not wait for it, and the new driver ticks at once. A driver that is only
-    /// paused is not replaced.
+    /// store's latency, a single driver does not wait for it, and the new driver ticks at once.
     pub store_elects_driver: bool,
-    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`].
+    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
+    /// pauses with its node. Until the store has a leader again, all requests wait.
     pub store_runs_on_nodes: bool,
+    /// Detection and elections take random times. Simulations use their medians, and forecasts their
+    /// [ranges](IgniteTimers::detection_range_ms).
+    pub has_random_timers: bool,
+    /// A group without a majority of its voters is not served. Only forecasts apply this.
+    pub needs_group_majority: bool,
     /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no time for
     /// a takeover are refused.
     pub restricts_timings: bool,
@@ -88,6 +93,8 @@ impl Rules {
         hands_over_leases: true,
         store_elects_driver: false,
         store_runs_on_nodes: false,
+        has_random_timers: false,
+        needs_group_majority: false,
         restricts_timings: true,
         sends_previous_batch: false,
         stores_size_rows: true,
@@ -107,6 +114,8 @@ impl Rules {
         hands_over_leases: false,
         store_elects_driver: true,
         store_runs_on_nodes: true,
+        has_random_timers: true,
+        needs_group_majority: true,
         restricts_timings: false,
         sends_previous_batch: true,
         stores_size_rows: false,
@@ -160,7 +169,7 @@ impl Rules {
 pub enum StoreMajority {
     /// It is up.
     Kept,
-    /// That depends on which nodes are the voters. Neither a dump nor a scenario names them.
+    /// That depends on which nodes are the voters. Only Ignite's REST API names them.
     Uncertain,
     /// It is not.
     Lost,
@@ -185,6 +194,8 @@ pub struct ConfigurationKeys {
     pub negotiation: &'static [&'static str],
     /// The further time if an offer is lost.
     pub lost_offer: &'static [&'static str],
+    /// Time until a request to a failed node ends.
+    pub hung_request: Option<&'static str>,
 }
 
 /// The settings whose defaults depend on the model.
@@ -237,6 +248,7 @@ impl Model {
                 skew: &["max-skew"],
                 negotiation: &["tick"],
                 lost_offer: &[],
+                hung_request: None,
             },
             Self::Ignite3 => ConfigurationKeys {
                 detection: &[
@@ -247,6 +259,7 @@ impl Model {
                 skew: &["schemaSync.maxClockSkewMillis"],
                 negotiation: &[],
                 lost_offer: &["replication.leaseAgreementAcceptanceTimeLimitMillis"],
+                hung_request: Some("replication.rpcTimeoutMillis"),
             },
         }
     }
@@ -256,10 +269,23 @@ impl Model {
         match self {
             Self::Leasehold => None,
             Self::Ignite3 => Some(
-                "Ignite's default times for detection, election and takeover are medians, derived\n\
-                 from its source, not measured. Not simulated: 2 % of its renewals come one tick\n\
+                "Detection, election and takeover are medians of Ignite's timers. The outages of\n\
+                 `plan` cover their ranges. Not simulated: 2 % of Ignite's renewals come one tick\n\
                  later, so a margin below 0.5 s is sometimes used up.",
             ),
+        }
+    }
+
+    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
+    /// `tests/data/ignite/cluster`.
+    pub const fn not_simulated(self) -> &'static [&'static str] {
+        match self {
+            Self::Leasehold => &[],
+            Self::Ignite3 => &[
+                "In 15 of 31 trials a request hung 50 to 60 s: clients need their own time-out.",
+                "A node that was paused beyond the detection had not joined again 70 s later.",
+                "Leases are not balanced: after restarts, one node held all 12 of a zone.",
+            ],
         }
     }
 
@@ -279,7 +305,7 @@ impl Model {
             },
             Self::Ignite3 => Defaults {
                 detection_ms: IgniteTimers::default().detection_ms(nodes),
-                election_ms: 1_500,
+                election_ms: MEDIAN_ELECTION_MS,
                 drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
                 storage: StorageFormat {
                     format: Format::CompactV1,

@@ -9,7 +9,9 @@ use crate::catalog::Catalog;
 use crate::catalog::record::ClusterRecord;
 use crate::cli::args::tls::TlsFileArgs;
 use crate::cli::live;
-use crate::cli::output::{CommandError, Context, warn, wrapped_list};
+use crate::cli::output::{
+    CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
+};
 use crate::cli::query::{Client, LOCK_TIMEOUT, open_directory};
 use crate::metastorage::backup::Reader;
 use crate::model::setting::Key;
@@ -171,7 +173,7 @@ impl Basis {
         let items = self
             .values(names)
             .map(|(name, value)| format!("{name} {value}"));
-        let notes: String = self.notes(names).flat_map(|note| [note, "\n"]).collect();
+        let notes: String = self.notes(names).map(|note| note + "\n").collect();
         format!("settings (* assumed):\n{}\n{notes}\n", wrapped_list(items))
     }
 
@@ -180,6 +182,9 @@ impl Basis {
         self.keys(names).map(|(key, is_drawn)| {
             let value = match key.text(&self.scenario) {
                 _ if is_drawn => "random".to_owned(),
+                _ if key.name == "replicas" && !self.different_replicas().is_empty() => {
+                    "mixed".to_owned()
+                }
                 text if self.settings.is_assumed(key.name) => text + "*",
                 text => text,
             };
@@ -187,8 +192,28 @@ impl Basis {
         })
     }
 
-    /// What else the model assumes for an answer with these settings.
-    pub fn notes(&self, names: &[&str]) -> impl Iterator<Item = &'static str> {
+    /// The names of the tables and zones for each number of replicas. Empty if all have the same number.
+    fn different_replicas(&self) -> Vec<(usize, Vec<String>)> {
+        let Some(state) = &self.scenario.initial_state else {
+            return Vec::new();
+        };
+        let by_replicas = Some(state.catalog.objects_by_replicas()).filter(|it| it.len() > 1);
+        let names = |objects: Vec<_>| {
+            objects
+                .into_iter()
+                .map(|it| state.catalog.object_name(it))
+                .collect()
+        };
+        by_replicas
+            .into_iter()
+            .flatten()
+            .rev()
+            .map(|(replicas, objects)| (replicas, names(objects)))
+            .collect()
+    }
+
+    /// The replicas if they differ, and what else is assumed for an answer with these settings.
+    pub fn notes(&self, names: &[&str]) -> impl Iterator<Item = String> {
         let scenario = &self.scenario;
         let caveat = scenario
             .model
@@ -199,9 +224,29 @@ impl Basis {
             && scenario.initial_state.is_none();
         let tables =
             "Assumed: each table has leases. In new Ignite clusters only zones do (--zones).";
-        caveat
+        let assumes_holders = scenario
+            .initial_state
+            .as_ref()
+            .is_some_and(|it| it.catalog.record().ignite.has_assumed_holders);
+        let holders =
+            "Assumed: the leases are spread evenly. Ignite's REST API shows no leaseholders.";
+        let replicas = self
+            .different_replicas()
             .into_iter()
-            .chain(assumes_table_leases.then_some(tables))
+            .filter(|_| names.contains(&"replicas"))
+            .map(|(replicas, objects)| {
+                wrapped_text(&format!(
+                    "{}: {}",
+                    counted(replicas as u64, "replica"),
+                    first_names(&objects)
+                ))
+            });
+        let assumptions = [
+            caveat,
+            assumes_table_leases.then_some(tables),
+            assumes_holders.then_some(holders),
+        ];
+        replicas.chain(assumptions.into_iter().flatten().map(str::to_owned))
     }
 
     /// Adds the same to an answer in JSON, as `values`, `assumed` and `notes` in its `settings`.
@@ -211,6 +256,14 @@ impl Basis {
             answer["settings"]["values"][key.name] =
                 key.value(&self.scenario).filter(|_| !is_drawn).into();
             assumed.extend((self.settings.is_assumed(key.name) && !is_drawn).then_some(key.name));
+        }
+        for (replicas, objects) in self
+            .different_replicas()
+            .into_iter()
+            .filter(|_| names.contains(&"replicas"))
+        {
+            answer["settings"]["values"]["replicas"] = Value::Null;
+            answer["settings"]["by_replicas"][replicas.to_string()] = objects.into();
         }
         answer["settings"]["assumed"] = assumed.into();
         answer["settings"]["notes"] = self.notes(names).map(|it| it.replace('\n', " ")).collect();

@@ -408,6 +408,18 @@ pub(crate) fn wrapped_list(items: impl Iterator<Item = String>) -> String {
     wrap(items, "  ")
 }
 
+/// The first names of a list, and the number of the others: `a, b, c, d and 7 more`.
+pub(crate) fn first_names(names: &[String]) -> String {
+    match names.split_at_checked(4) {
+        Some((first, others @ [_, ..])) => format!(
+            "{} and {} more",
+            first.join(", "),
+            count(others.len() as u64)
+        ),
+        _ => names.join(", "),
+    }
+}
+
 /// A paragraph in lines of less than 80 columns.
 pub(crate) fn wrapped_text(text: &str) -> String {
     wrap(text.split(' ').map(str::to_owned), " ")

@@ -127,6 +127,11 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether one of the current voters is up.
+    pub fn has_voter(&self, is_up: impl Fn(&NodeName) -> bool) -> bool {
+        self.stable.iter().any(|it| it.is_voter && is_up(&it.name))
+    }
+
     /// Whether some of the current voters are up, but not more than half.
     pub fn has_only_minority(&self, is_up: impl Fn(&NodeName) -> bool) -> bool {
         let voters = self.stable.iter().filter(|replica| replica.is_voter);

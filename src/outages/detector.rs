@@ -623,9 +623,14 @@ impl OutageDetector {
         if self.open.is_empty() {
             return;
         }
+        let mut split = Vec::new();
         for mut outage in std::mem::take(&mut self.open) {
             outage.revise_cause(&self.evidence, now);
             if !outage.is_idle {
+                if let Some(mut stranded) = outage.split_without_replica(groups) {
+                    self.update_waiting(&mut stranded, now, groups);
+                    split.push(stranded);
+                }
                 self.update_waiting(&mut outage, now, groups);
             }
             match outage.waiting.is_empty() {
@@ -633,6 +638,7 @@ impl OutageDetector {
                 false => self.open.push(outage),
             }
         }
+        self.open.append(&mut split);
         self.publish_changes(now);
     }
 
@@ -861,6 +867,47 @@ impl OpenOutage {
         self.waiting.extend(groups);
         self.record.outage.unserved = self.waiting.len() as u64;
         (self.is_idle, self.is_changed) = (false, true);
+    }
+
+    /// Moves the groups without a replica to an outage of their own, if the failed node also had groups that can fail over.
+    fn split_without_replica(&mut self, groups: Groups<'_>) -> Option<Self> {
+        use OutageCause::{NodeLost, NodeRestarted, NodeStopped};
+        if !matches!(
+            self.record.outage.cause,
+            NodeLost | NodeRestarted | NodeStopped
+        ) {
+            return None;
+        }
+        let waiting = self.waiting.iter().copied();
+        let stranded: Vec<_> = waiting
+            .filter(|it| (groups.state)(*it) == GroupState::WithoutReplica)
+            .collect();
+        if stranded.is_empty() || stranded.len() == self.record.groups.len() {
+            return None;
+        }
+        for group in &stranded {
+            self.waiting.remove(group);
+            Arc::make_mut(&mut self.record.groups).remove(group);
+        }
+        (self.record.outage.partitions, self.is_changed) = (self.record.groups.len() as u64, true);
+
+        let mut record = OutageRecord {
+            groups: Arc::default(),
+            ..self.record.clone()
+        };
+        (record.outage.number, record.outage.cause) = (0, OutageCause::NoReplica);
+        record.timeline.retain(|it| {
+            !matches!(
+                it.step,
+                StepKind::Offered | StepKind::Accepted | StepKind::FirstServed
+            )
+        });
+        let mut split = Self {
+            holders: self.holders.clone(),
+            ..Self::from_record(record)
+        };
+        split.add_groups(stranded);
+        Some(split)
     }
 
     /// Changes the cause if something else has made the outage long.

@@ -96,7 +96,7 @@ causes! {
     NoDriver "no-driver",
     /// A new lease was offered, and its node did not answer.
     OfferUnanswered "offer-unanswered",
-    /// No node with a replica was up.
+    /// No node with a replica was up, so the partitions could not fail over.
     NoReplica "no-replica",
     /// Leases moved as planned, but that took more than a second.
     LeaseMoved "lease-moved",

@@ -93,7 +93,10 @@ impl Cause {
                 trial = trial.without_clock_skew();
                 faults.push(step_clocks("node1", trial.steady_from(), value));
             }
-            Self::DriverPause => return lapses_with_pause(&trial, time),
+            Self::DriverPause => {
+                let [_, slowest] = trial.with_extreme_elections();
+                return lapses_with_pause(&slowest, time);
+            }
             Self::MessageLoss => return lapses_with_loss(trial, value as u32),
         }
         trial.lapses(faults, RENEWALS * trial.renewal_interval())

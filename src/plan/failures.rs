@@ -1,73 +1,44 @@
-//! [`Failure`]: a crash or a planned stop, and for how long partitions are not served after it.
+//! [`Failure`]: a crash, a pause or a planned stop, and for how long partitions are not served after it.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use crate::catalog::rules::StoreMajority;
-use crate::model::ids::{GroupId, GroupKind, NodeName};
-use crate::model::topology::Assignment;
-use crate::plan::trial::{EndedOutages, Trial, operation};
+use crate::model::ids::NodeName;
+use crate::plan::experiment::{Counted, Experiment, Impact};
+use crate::plan::trial::Trial;
 use crate::sim::SimulationError;
-use crate::sim::check::Budgets;
-use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
-use crate::sim::scenario::{Action, Operation};
+use crate::sim::scenario::Action;
 
 /// Time until a crashed driver runs again.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
 
-/// A stopped node or store stays down for longer than any simulated failure.
-const STOP_DOWNTIME: Duration = Duration::from_secs(86_400);
-
-/// Each round of the search for the worst moment divides its time into this many steps.
-const STEPS_PER_ROUND: u64 = 16;
-
-/// What crashes or stops.
+/// What crashes, pauses or stops.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-#[serde(tag = "failure", content = "nodes", rename_all = "kebab-case")]
+#[serde(tag = "failure", rename_all = "kebab-case")]
+#[allow(missing_docs)] // The variants describe their fields.
 pub enum Failure {
-    /// These nodes at once. They stay down.
-    Nodes(Vec<NodeName>),
-    /// The active driver, while another one is on standby.
+    /// These nodes crash at once. They stay down.
+    Nodes { nodes: Vec<NodeName> },
+    /// The active driver, while another one is on standby. If it runs on a node, only the partitions of other nodes count.
     DriverWithStandby,
-    /// The only driver. It runs again after [`DRIVER_DOWNTIME`].
+    /// The only driver, with its node if it runs on one. It runs again after [`DRIVER_DOWNTIME`].
     OnlyDriver,
     /// These nodes are stopped in an orderly way. They stay down.
-    PlannedStop(Vec<NodeName>),
+    PlannedStop { nodes: Vec<NodeName> },
+    /// These nodes do not run for this time.
+    Pause { nodes: Vec<NodeName>, pause_ms: u64 },
 }
 
-/// The parts of one partition's time without a server, in their order, microseconds. They add up to that time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
-pub struct OutageTerms {
-    /// Until the node has left the topology, or until a driver is active again. Without another replica, until the node is replaced.
-    pub detection: Micros,
-    /// Until the lease has expired.
-    pub rest_of_lease: Micros,
-    /// Until it has expired on every clock. Includes the time by which a running holder stops too early.
-    pub skew: Micros,
-    /// Until a node serves the partition: ticks, offers and writes.
-    pub negotiation: Micros,
-}
-
-/// The result of a failure at one moment. Times are microseconds, and do not include `lost` partitions.
+/// The shortest and the longest outage of some partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Impact {
-    /// Time from the last renewal until the failure.
-    pub after_renewal_us: Micros,
-    /// Number of partitions that were not served for some time.
-    pub affected: usize,
-    /// Number of those that were not served again.
-    pub lost: usize,
-    /// The longest time without a server of one partition.
-    pub unserved_us: Micros,
-    /// The parts of that time.
-    pub terms_us: OutageTerms,
-    /// Time from the failure until all partitions were served again. `None` if some are lost.
-    pub all_back_us: Option<Micros>,
-    /// The same for the partitions of the [`largest_object`].
-    pub largest_back_us: Option<Micros>,
+pub struct OutageRange {
+    /// At the best moment, with the shortest timers.
+    pub best: Impact,
+    /// At the worst moment, with the longest timers.
+    pub worst: Impact,
 }
 
 /// The range of results of a failure.
@@ -76,244 +47,142 @@ pub struct FailureCost {
     /// The failure.
     #[serde(flatten)]
     pub failure: Failure,
-    /// At the moment with the shortest outage.
-    pub best: Impact,
-    /// At the moment with the longest one.
-    pub worst: Impact,
-    /// Number of partitions that keep a voter, but no majority. The simulation has no consensus and serves them.
+    /// The outage of the partitions that can fail over. If none of these is affected, that of the others.
+    #[serde(flatten)]
+    pub outage: OutageRange,
+    /// The outage of those that can't fail over, if both kinds are affected.
+    pub without_failover: Option<OutageRange>,
+    /// The names of the tables and zones with partitions that can't fail over.
+    pub objects_without_failover: Vec<String>,
+    /// Number of partitions that keep a voter, but no majority. It depends on the model whether they can fail over.
     pub without_majority: usize,
-    /// Number of partitions whose replicas are all down.
+    /// Number of partitions whose voters are all down.
     pub without_replica: usize,
     /// Whether the store can still write. The simulation stops it only if the majority is certainly lost.
     pub store_majority: StoreMajority,
 }
 
 impl Failure {
-    /// The nodes that stay down.
-    fn nodes(&self) -> &[NodeName] {
-        match self {
-            Self::Nodes(nodes) | Self::PlannedStop(nodes) => nodes,
-            Self::DriverWithStandby | Self::OnlyDriver => &[],
-        }
-    }
-
-    /// Simulates the failure in the whole cluster, at its best and at its worst moment.
+    /// Simulates the failure in the whole cluster, at its best and at its worst.
     ///
     /// # Errors
     /// If a simulation fails.
     pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
-        let (best, worst) = self.find_moments(trial)?;
-        let is_up = |name: &NodeName| !self.nodes().contains(name);
-        let assignments = trial.state.catalog.assignments();
-        let assignments = || assignments.values();
-        let has_replica = |it: &Assignment| it.stable.iter().any(|replica| is_up(&replica.name));
+        let [fast, slow] = self.experiments(trial);
+        let (mut best, worst) = slow.find_moments()?;
+        if trial.scenario.rules().has_random_timers {
+            best = fast.find_moments()?.0;
+        }
+        let (best, worst) = (fast.impacts(best)?, slow.impacts(worst)?);
+        let (catalog, is_up) = (&trial.state.catalog, |name: &NodeName| {
+            !slow.nodes.contains(name)
+        });
+        let assignments = || catalog.groups().map(|it| catalog.assignment(it));
+        let stranded = catalog
+            .groups()
+            .filter(|it| !trial.can_fail_over(*it, &slow.nodes));
+        let objects: BTreeSet<_> = stranded.map(|it| (it.kind(), it.object())).collect();
         Ok(FailureCost {
             failure: self.clone(),
-            best: self.whole_impact(trial, best)?,
-            worst: self.whole_impact(trial, worst)?,
+            outage: OutageRange {
+                best: best.main,
+                worst: worst.main,
+            },
+            without_failover: worst.without_failover.map(|worst| OutageRange {
+                best: best.without_failover.unwrap_or(worst),
+                worst,
+            }),
+            objects_without_failover: objects
+                .into_iter()
+                .map(|it| catalog.object_name(it))
+                .collect(),
             without_majority: assignments()
                 .filter(|it| it.has_only_minority(is_up))
                 .count(),
-            without_replica: assignments().filter(|it| !has_replica(it)).count(),
-            store_majority: trial.scenario.store_majority(self.nodes().len()),
+            without_replica: assignments().filter(|it| !it.has_voter(is_up)).count(),
+            store_majority: slow.store_majority,
         })
     }
 
-    /// Only the worst case of [`cost`](Self::cost).
+    /// Only the worst `outage` of [`cost`](Self::cost).
     pub(super) fn worst_impact(&self, trial: &Trial) -> Result<Impact, SimulationError> {
-        self.whole_impact(trial, self.find_moments(trial)?.1)
+        let [_, slow] = self.experiments(trial);
+        Ok(slow.impacts(slow.find_moments()?.1)?.main)
     }
 
-    /// The impact on the whole cluster. If the failure of a driver costs a reduced cluster no lease, it costs none at all.
-    fn whole_impact(&self, trial: &Trial, moment: Micros) -> Result<Impact, SimulationError> {
-        if self.nodes().is_empty() {
-            let impact = self.impact(&trial.reduced(), moment)?;
-            if impact.affected == 0 {
-                return Ok(impact);
-            }
+    /// The experiments with the shortest and with the longest timers of the model.
+    fn experiments(&self, trial: &Trial) -> [Experiment; 2] {
+        let mut both = trial.with_extreme_elections().map(|it| self.experiment(it));
+        if trial.scenario.rules().has_random_timers {
+            self.vary_detection(trial, &mut both);
         }
-        self.impact(trial, moment)
+        both
     }
 
-    /// The best and the worst time after a renewal, to the millisecond.
-    ///
-    /// The outage is a sawtooth function of this time: it jumps up where the failure begins to affect another renewal.
-    /// So both moments are next to the worst one of a coarse grid.
-    fn find_moments(&self, trial: &Trial) -> Result<(Micros, Micros), SimulationError> {
-        let (mut reduced, interval) = (trial.reduced(), trial.renewal_interval());
-        // A replacement does not depend on the moment, and takes long to simulate.
-        reduced.scenario.failures.replace_after_ms = None;
-        let failure = match self {
-            Self::Nodes(_) => Self::Nodes(busiest_node(&reduced)),
-            Self::PlannedStop(_) => Self::PlannedStop(busiest_node(&reduced)),
-            driver => driver.clone(),
-        };
-        // Each is the time without a server, the time until all is back, and the moment.
-        let (mut best, mut worst) = ((Micros::MAX, None, 0), (0, None, 0));
-        let (mut from, mut step) = (0, interval / STEPS_PER_ROUND);
-        loop {
-            for moment in (0..=STEPS_PER_ROUND).map(|index| (from + index * step) % interval) {
-                let impact = failure.impact(&reduced, moment)?;
-                let result = (impact.unserved_us, impact.all_back_us, moment);
-                (best, worst) = (best.min(result), worst.max(result));
+    fn experiment(&self, mut trial: Trial) -> Experiment {
+        let (action, nodes, duration) = match self {
+            Self::Nodes { nodes } => (Action::CrashNode, &nodes[..], None),
+            Self::PlannedStop { nodes } => (Action::StopNode, &nodes[..], None),
+            Self::Pause { nodes, pause_ms } => (
+                Action::PauseNode,
+                &nodes[..],
+                Some(Duration::from_millis(*pause_ms)),
+            ),
+            Self::DriverWithStandby | Self::OnlyDriver => {
+                (Action::CrashDriver, &[][..], Some(DRIVER_DOWNTIME))
             }
-            if step <= MICROS_PER_MILLI {
-                return Ok((best.2, worst.2));
-            }
-            (from, step) = (worst.2 + interval - step, 2 * step / STEPS_PER_ROUND);
-        }
-    }
-
-    /// Splits the longest outage of a run in which this failure happened `at` microseconds after the start.
-    fn split_outage(&self, trial: &Trial, at: Micros, outages: &EndedOutages) -> OutageTerms {
-        let Some((group, from)) = outages.longest_from else {
-            return OutageTerms::default();
         };
-        let scenario = &trial.scenario;
-        // A driver allows a heartbeat to be late by its interval.
-        let late_ms = u64::from(!scenario.rules().nodes_watch_store)
-            * scenario.cluster_settings().connection_heartbeat_ms();
-        let has_replica = trial
-            .state
-            .catalog
-            .assignment(group)
-            .stable
-            .iter()
-            .any(|it| !self.nodes().contains(&it.name));
-        let replaced_ms = scenario
-            .failures
-            .replace_after_ms
-            .filter(|_| !has_replica)
-            .unwrap_or(0);
-        let detected = match self {
-            Self::Nodes(_) => {
-                at + (scenario.failures.detection_ms + late_ms + replaced_ms) * MICROS_PER_MILLI
-            }
-            Self::PlannedStop(_) => at,
-            Self::DriverWithStandby | Self::OnlyDriver => outages.driver_active_at,
-        };
-        let (mut counted_until, end) = (from, from + outages.longest);
-        let mut until = |time: Micros| {
-            let term = time.min(end).saturating_sub(counted_until);
-            counted_until += term;
-            term
-        };
-        // A lease that was prolonged too late has no expiration to wait for.
-        let replaced = outages.expirations.iter().rfind(|(it, _)| *it == group);
-        let expiration = replaced.map(|(_, expiration)| *expiration);
-        let skew = scenario.timings.max_skew_ms * MICROS_PER_MILLI;
-        let is_holder_down = from <= at;
-        // A handover does not wait for the skew.
-        let skew_over = expiration
-            .map(|time| time + skew)
-            .filter(|time| *time <= end);
-        OutageTerms {
-            detection: until(detected),
-            rest_of_lease: until(expiration.filter(|_| is_holder_down).unwrap_or(0)),
-            skew: until(skew_over.unwrap_or(0)),
-            negotiation: until(end),
-        }
-    }
-
-    /// Simulates the failure at a time after a renewal.
-    ///
-    /// # Errors
-    /// If the simulation fails.
-    pub fn impact(
-        &self,
-        trial: &Trial,
-        after_renewal_us: Micros,
-    ) -> Result<Impact, SimulationError> {
-        let mut trial = trial.clone().with_constant_delays();
-        let at = trial.steady_from() + after_renewal_us;
-        let crash_node = |name: &NodeName| Operation {
-            node: Some(name.to_string()),
-            ..operation(at, Action::CrashNode)
-        };
-        let stop_node = |name| Operation {
-            action: Action::StopNode,
-            down: Some(STOP_DOWNTIME),
-            ..crash_node(name)
-        };
-        let crash_driver = Operation {
-            down: Some(DRIVER_DOWNTIME),
-            ..operation(at, Action::CrashDriver)
-        };
-        let (drivers, faults) = (trial.scenario.cluster.drivers, vec![crash_driver]);
-        let (drivers, mut faults) = match self {
-            Self::Nodes(names) => (drivers, names.iter().map(crash_node).collect()),
-            Self::DriverWithStandby => (drivers.max(2), faults),
-            Self::OnlyDriver => (1, faults),
-            Self::PlannedStop(names) => (drivers, names.iter().map(stop_node).collect()),
+        let (scenario, drivers) = (trial.whole_scenario(), trial.scenario.cluster.drivers);
+        let (drivers, counted) = match self {
+            Self::DriverWithStandby => (drivers.max(2), Counted::OfOtherNodes),
+            Self::OnlyDriver => (1, Counted::All),
+            _ => (drivers, Counted::All),
         };
         trial.scenario.cluster.drivers = drivers;
-        if trial.scenario.store_majority(self.nodes().len()) == StoreMajority::Lost {
-            faults.push(Operation {
-                duration: Some(STOP_DOWNTIME),
-                ..operation(at, Action::StallStore)
-            });
+        // The busiest node may hold all leases.
+        let hosts = scenario
+            .driver_hosts()
+            .into_iter()
+            .filter(|_| nodes.is_empty());
+        let busiest = trial.busiest_node();
+        Experiment {
+            driver_host: hosts.min_by_key(|it| busiest.contains(it)),
+            store_majority: scenario.store_majority_without(nodes),
+            nodes: nodes.to_vec(),
+            trial,
+            action,
+            duration,
+            counted,
         }
+    }
 
-        let (mut simulation, mut outages) = (trial.start(faults)?, EndedOutages::default());
-        let recovery = Duration::from_micros(Budgets::of(&trial.scenario).recovery);
-        simulation.run_for(
-            Duration::from_micros(at) + DRIVER_DOWNTIME + recovery,
-            &mut outages,
-        )?;
-        if let Some(after_ms) = trial.scenario.failures.replace_after_ms
-            && simulation.cluster().groups_without_candidate() > 0
-        {
-            simulation.run_for(Duration::from_millis(after_ms), &mut outages)?;
-        }
-        // The driver grants very many leases in several batches.
-        let mut recovered = None;
-        while simulation.cluster().unserved_count() > 0 && recovered != Some(outages.groups.len()) {
-            recovered = Some(outages.groups.len());
-            simulation.run_for(recovery, &mut outages)?;
-        }
-
-        let unserved = simulation.cluster().serving().unserved();
-        let lost: Vec<_> = unserved.filter(|(_, it)| it.was_served).collect();
-        for (group, _) in &lost {
-            outages.groups.remove(group);
-        }
-        let last_back = |is_selected: &dyn Fn(GroupId) -> bool| {
-            let back = outages.groups.iter().filter(|(it, _)| is_selected(**it));
-            let last = back.map(|(_, time)| time.saturating_sub(at)).max();
-            (!lost.iter().any(|(it, _)| is_selected(*it))).then_some(last.unwrap_or(0))
+    /// Sets the shortest and the longest time until the nodes have left Ignite's topology.
+    fn vary_detection(&self, trial: &Trial, [fast, slow]: &mut [Experiment; 2]) {
+        let (scenario, timers) = (&trial.scenario, trial.state.catalog.record().ignite.timers);
+        let [shortest, longest] = match self {
+            Self::DriverWithStandby | Self::OnlyDriver => return,
+            Self::PlannedStop { .. } => timers.stop_range_ms(),
+            Self::Nodes { .. } | Self::Pause { .. } => {
+                timers.detection_range_ms(scenario.cluster.nodes, scenario.failures.detection_ms)
+            }
         };
-        let largest = largest_object(&trial);
-        Ok(Impact {
-            after_renewal_us,
-            affected: outages.groups.len() + lost.len(),
-            lost: lost.len(),
-            unserved_us: outages.longest,
-            terms_us: self.split_outage(&trial, at, &outages),
-            all_back_us: last_back(&|_| true),
-            largest_back_us: last_back(&|group| Some((group.kind(), group.object())) == largest),
-        })
+        let Self::Pause { nodes, pause_ms } = self else {
+            fast.leave_after(shortest);
+            return slow.leave_after(longest);
+        };
+        // A node that has left does not join again. Without a majority of the voters, none leaves.
+        let can_leave = slow.store_majority != StoreMajority::Lost;
+        match can_leave && *pause_ms >= longest {
+            true => fast.leave_after(shortest),
+            false => fast.resume_after(*pause_ms),
+        }
+        if can_leave && *pause_ms >= shortest {
+            return slow.leave_after(longest.min(*pause_ms));
+        }
+        slow.resume_after(pause_ms + timers.resume_ms());
+        // At worst the node has the driver, and its leases expire during the election.
+        if slow.store_majority == StoreMajority::Kept && scenario.cluster.drivers > 1 {
+            (slow.driver_host, slow.counted) = (nodes.first().cloned(), Counted::OfDriverHost);
+        }
     }
-}
-
-/// The node with the most leases, as a list for a [`Failure`].
-pub fn busiest_node(trial: &Trial) -> Vec<NodeName> {
-    let (leases, mut counts) = (&trial.state.leases, BTreeMap::<_, usize>::new());
-    for (node, count) in leases.lease_counts() {
-        *counts
-            .entry(leases.dictionary().name(node.name))
-            .or_default() += count;
-    }
-    let busiest = counts.into_iter().min_by_key(|(_, count)| Reverse(*count));
-    busiest.map(|(name, _)| name.clone()).into_iter().collect()
-}
-
-/// The table or zone with the most partitions. Of equal ones the last, which gets its leases last.
-pub fn largest_object(trial: &Trial) -> Option<(GroupKind, i32)> {
-    let largest = trial
-        .state
-        .catalog
-        .tables()
-        .iter()
-        .max_by_key(|(_, partitions)| *partitions);
-    largest.map(|(object, _)| object)
 }

@@ -5,13 +5,15 @@
 //! | [`trial`] | what happens in one simulated run of the cluster? |
 //! | [`margin`] | how much later could a renewal be stored? |
 //! | [`cliffs`] | at which latency, pause, skew or loss does the first lease lapse? |
-//! | [`failures`] | for how long are partitions not served after a crash? |
+//! | [`experiment`] | what does one fault cost at its best and at its worst moment? |
+//! | [`failures`] | for how long are partitions not served after a crash, a pause or a stop? |
 //! | [`storage`] | how many bytes are stored, and when is a limit of the store reached? |
 //! | [`sweep`] | how do these figures change with one or two settings? |
 //!
 //! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in time.
 
 pub mod cliffs;
+pub mod experiment;
 pub mod failures;
 pub mod margin;
 pub mod storage;

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::model::timings::Timings;
 use crate::plan::cliffs::lapses_without_fault;
-use crate::plan::failures::{Failure, busiest_node};
+use crate::plan::failures::Failure;
 use crate::plan::margin::Margin;
 use crate::plan::storage::bytes_per_day;
 use crate::plan::trial::Trial;
@@ -219,8 +219,8 @@ pub struct Cell {
     pub margin_us: Option<i64>,
     /// See [`Margin::unserved_percent`].
     pub unserved_percent: Option<f64>,
-    /// Longest outage after a crash of the node with the most leases. `None` if leases lapse without a crash, or
-    /// if some partitions have no other replica.
+    /// Longest outage after a crash of the node with the most leases, of the partitions that can fail over.
+    /// `None` if leases lapse without a crash, or if the outage has no end.
     pub node_outage_us: Option<Micros>,
     /// Size of a day's records.
     pub bytes_per_day: Option<u64>,
@@ -262,7 +262,10 @@ impl Cell {
             Verdict::Safe
         };
         if cell.verdict != Verdict::Lapses {
-            let impact = Failure::Nodes(busiest_node(&trial)).worst_impact(&trial)?;
+            let impact = Failure::Nodes {
+                nodes: trial.busiest_node(),
+            }
+            .worst_impact(&trial)?;
             cell.node_outage_us = (impact.lost == 0).then_some(impact.unserved_us);
         }
         cell.margin_us = Some(margin.left_us);

@@ -1,9 +1,12 @@
 //! [`Trial`]: a cluster in its steady state, and simulated runs of it with faults.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::catalog::ignite::election_range_ms;
+use crate::catalog::rules::StoreMajority;
 use crate::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use crate::driver::messages::DriverEvent;
 use crate::driver::offers::negotiation::hash;
@@ -12,7 +15,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, LeaseUpdate};
 use crate::model::group_map::GroupMap;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::model::topology::Assignments;
 use crate::model::workload::SplitMix64;
@@ -37,7 +40,7 @@ const REDUCED_PARTITIONS: u32 = 24;
 /// A cluster in which each partition has an accepted lease, with its store, network and clocks.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The settings. They have no operations or clients.
+    /// The settings. They have no operations or clients. Drivers run alone, unless a failure puts one on a node.
     pub scenario: Scenario,
     /// Tables, replicas and leases. The batch is in the form that is stored.
     pub state: Arc<InitialState>,
@@ -59,6 +62,7 @@ impl Trial {
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
                 model: scenario.model,
+                chosen_driver_hosts: Some(Vec::new()),
                 seed: scenario.seed,
                 cluster: scenario.cluster,
                 timings: scenario.timings,
@@ -129,6 +133,85 @@ impl Trial {
             clock_skew_ms: Some(0),
             ..self
         }
+    }
+
+    /// The same cluster with the shortest and with the longest elections of its model.
+    pub(super) fn with_extreme_elections(&self) -> [Self; 2] {
+        [0, 1].map(|end| {
+            let mut trial = self.clone();
+            let Scenario {
+                timings, failures, ..
+            } = &mut trial.scenario;
+            if self.scenario.rules().has_random_timers {
+                timings.takeover_ms = election_range_ms(timings.takeover_ms)[end];
+                failures.election_ms = election_range_ms(failures.election_ms)[end];
+            }
+            trial
+        })
+    }
+
+    /// The settings with the state, and with the drivers where the model has them.
+    pub(super) fn whole_scenario(&self) -> Scenario {
+        Scenario {
+            initial_state: Some(self.state.clone()),
+            chosen_driver_hosts: None,
+            ..self.scenario.clone()
+        }
+    }
+
+    /// The node that holds the lease of a group.
+    pub(super) fn holder(&self, group: GroupId) -> Option<&NodeName> {
+        let leases = &self.state.leases;
+        Some(leases.dictionary().node(leases.get(group)?.holder()).1)
+    }
+
+    /// Whether a group can be served while these nodes are down, without new replicas.
+    pub(super) fn can_fail_over(&self, group: GroupId, down: &[NodeName]) -> bool {
+        let (assignment, is_up) = (self.state.catalog.assignment(group), |name: &NodeName| {
+            !down.contains(name)
+        });
+        assignment.has_voter(is_up)
+            && !(self.scenario.rules().needs_group_majority && assignment.has_only_minority(is_up))
+    }
+
+    /// The node whose failure moves the most leases, as a list for a failure. One without which the store stops comes last.
+    pub fn busiest_node(&self) -> Vec<NodeName> {
+        let mut counts = BTreeMap::<_, (usize, usize)>::new();
+        for (group, holder) in self
+            .state
+            .catalog
+            .groups()
+            .filter_map(|it| Some((it, self.holder(it)?)))
+        {
+            let node = std::slice::from_ref(holder);
+            let (moved, all) = counts.entry(node).or_default();
+            *moved += usize::from(self.can_fail_over(group, node));
+            *all += 1;
+        }
+        let scenario = self.whole_scenario();
+        let stops_store = |node| scenario.store_majority_without(node) == StoreMajority::Lost;
+        let busiest = counts
+            .into_iter()
+            .min_by_key(|(node, counts)| (stops_store(node), Reverse(*counts)));
+        busiest.map_or(Vec::new(), |(node, _)| node.to_vec())
+    }
+
+    /// The table or zone with the most partitions, if possible one that can fail over. Of equal ones the last, which gets
+    /// its leases last.
+    pub fn largest_object(&self) -> Option<(GroupKind, i32)> {
+        let largest = self
+            .state
+            .catalog
+            .tables()
+            .iter()
+            .max_by_key(|((kind, id), partitions)| {
+                let group = GroupId::first_of(*kind, *id);
+                (
+                    self.can_fail_over(group, self.holder(group).cloned().as_slice()),
+                    *partitions,
+                )
+            });
+        largest.map(|(object, _)| object)
     }
 
     /// Time between two renewals, microseconds.
@@ -211,15 +294,22 @@ pub(super) fn step_clocks(target: &str, at: Micros, step_ms: u64) -> Operation {
     }
 }
 
+/// The times without a server of one group, microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EndedOutage {
+    /// The longest one.
+    pub longest: Micros,
+    /// When that began, since the start.
+    pub longest_from: Micros,
+    /// When the last one ended, since the start.
+    pub back_at: Micros,
+}
+
 /// An observer that records the groups that are served again.
 #[derive(Debug, Default)]
 pub(super) struct EndedOutages {
-    /// When each of them was last served again, microseconds since the start.
-    pub groups: GroupMap<Micros>,
-    /// The longest time without a server of one of them, microseconds.
-    pub longest: Micros,
-    /// The group of that time, and when the time began, microseconds since the start.
-    pub longest_from: Option<(GroupId, Micros)>,
+    /// The outage of each of them.
+    pub groups: GroupMap<EndedOutage>,
     /// Expirations of the accepted leases that were replaced, in that order, microseconds since the start.
     pub expirations: Vec<(GroupId, Micros)>,
     /// When a driver last became active, microseconds since the start.
@@ -247,11 +337,11 @@ impl Observer for EndedOutages {
             ClusterEvent::Driver(_, DriverEvent::Active { .. }) => self.driver_active_at = now,
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts.iter().filter(|start| start.was_served) {
-                    self.groups.insert(start.group, now);
-                    if start.unserved_for > self.longest {
-                        self.longest = start.unserved_for;
-                        self.longest_from =
-                            Some((start.group, now.saturating_sub(start.unserved_for)));
+                    let outage = self.groups.get_or_default(start.group);
+                    outage.back_at = now;
+                    if start.unserved_for > outage.longest {
+                        outage.longest = start.unserved_for;
+                        outage.longest_from = now.saturating_sub(start.unserved_for);
                     }
                 }
             }

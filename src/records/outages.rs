@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::catalog::record::ClusterKind;
 use crate::codec::DecodeError;
 use crate::codec::reader::{Reader, invalid, put};
 use crate::metastorage::store::{
@@ -18,6 +19,7 @@ use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, GroupSelection, NodeName};
 use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
 use crate::records::checksum::with_checksum;
+use crate::records::cluster::read_catalog;
 use crate::records::keys::{RecordError, checked};
 use crate::records::read::ReadError;
 
@@ -324,6 +326,9 @@ pub struct OutageList {
     /// Why the store can't be read. The list then has only the open outages that the instance knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// For an imported cluster: which of its outages the import could not find.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones. May block.
@@ -358,6 +363,18 @@ pub fn list(
         outages,
         deleted,
         error: None,
+        note: describe_import(store).map(str::to_owned),
+    })
+}
+
+/// Which outages an import can't find. `None` for another cluster, or if its record can't be read.
+fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
+    let catalog = read_catalog(store).ok()??;
+    let record = catalog.record();
+    (record.kind == ClusterKind::Imported).then_some(match record.ignite.has_assumed_holders {
+        true => "Ignite's REST API shows no outages. To find them, import a dump too.",
+        false => "A dump shows no pause of a node that is shorter than the detection, and no wait for an election: \
+             the leases are renewed meanwhile.",
     })
 }
 

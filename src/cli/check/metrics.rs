@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
+use crate::catalog::Catalog;
 use crate::cli::output::{Table, count, counted, more_in_json, precise_duration, wrapped_list};
 use crate::model::ids::GroupKind;
 use crate::sim::measure::{Distribution, RunMetrics};
@@ -234,8 +235,33 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
     }
 }
 
+/// The longest outage for each number of replicas. Empty if all tables and zones have the same number.
+pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> String {
+    let by_replicas = catalog.objects_by_replicas();
+    let lines = by_replicas
+        .iter()
+        .rev()
+        .filter(|_| by_replicas.len() > 1)
+        .filter_map(|(replicas, objects)| {
+            let outages = objects
+                .iter()
+                .filter_map(|it| measures.object_outages.get(it));
+            let longest = precise_duration(outages.map(|it| it.longest).max()?);
+            let note = match replicas {
+                1 => ". They can't fail over",
+                2 => ", if they need no majority. In Ignite they do",
+                _ => "",
+            };
+            Some(format!(
+                "With {}: at most {longest}{note}.\n",
+                counted(*replicas as u64, "replica")
+            ))
+        });
+    lines.collect()
+}
+
 /// The ids of all affected tables and zones, and a table of the most affected ones.
-pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
+pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>) -> String {
     let mut objects: Vec<_> = measures.object_outages.iter().collect();
     let mut text = String::new();
     if measures.without_majority > 0 {
@@ -270,7 +296,9 @@ pub(crate) fn describe_objects(measures: &RunMetrics) -> String {
     objects.sort_by_key(|(_, it)| Reverse((it.unserved_at_end, it.affected, it.longest)));
     let (shown, others) = objects.split_at(objects.len().min(MAX_OBJECT_ROWS));
     let table = Table::of(shown)
-        .left("most affected", |((kind, id), _)| format!("{kind} {id}"))
+        .left("most affected", |((kind, id), _)| {
+            catalog.map_or(format!("{kind} {id}"), |it| it.object_name((*kind, *id)))
+        })
         .right("partitions", |(_, it)| match it.partitions {
             0 => "dropped".to_owned(),
             partitions => count(partitions.into()),

@@ -179,8 +179,7 @@ impl Check {
                 operation.at = match scenario.initial_state {
                     // A new cluster has no leases yet.
                     None => Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000)),
-                    Some(_) if scenario.rules().nodes_watch_store => Duration::ZERO,
-                    // The nodes must connect first, and confirm the term of the driver.
+                    // A driver must become active first, and nodes with connections must confirm its term.
                     Some(_) => Duration::from_millis(
                         first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms(),
                     ),
@@ -304,6 +303,12 @@ impl Check {
             model: scenario.model,
             nodes: scenario.cluster.nodes,
             store_majority: scenario.store_majority(summary.measures.most_nodes_down),
+            first_driver_host: scenario
+                .driver_hosts()
+                .into_iter()
+                .next()
+                .filter(|_| scenario.swarm.is_none()),
+            catalog: scenario.initial_state.as_ref().map(|it| it.catalog.clone()),
             show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
             expectations: match summary.seeds > 0 && summary.failed.is_none() {
                 true => evaluate(&scenario.expectations, summary),

@@ -2,16 +2,19 @@
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::catalog::Catalog;
 use crate::catalog::rules::{Model, StoreMajority};
 use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
     wrapped_text,
 };
+use crate::model::ids::NodeName;
 use crate::sim::campaign::{RunResult, Summary};
 use crate::sim::check::{Invariant, Omission, Violation};
 use crate::sim::expectations::ExpectationResult;
@@ -33,6 +36,10 @@ pub(crate) struct CampaignInfo<'a> {
     pub nodes: u32,
     /// Whether the model's store could write while the most nodes were down. The simulated one always can.
     pub store_majority: StoreMajority,
+    /// The node on which the active driver runs at the start, if drivers run on nodes.
+    pub first_driver_host: Option<NodeName>,
+    /// The tables and replicas of a stored cluster.
+    pub catalog: Option<Arc<Catalog>>,
     pub expectations: Vec<ExpectationResult>,
     /// Whether to name the affected tables and zones.
     pub show_objects: bool,
@@ -237,6 +244,17 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
     }
     if summary.seeds > 0 {
         let _ = writeln!(text, "{}", metrics::describe_outages(&summary.measures));
+        text.extend(
+            info.catalog
+                .iter()
+                .map(|it| metrics::describe_by_replicas(&summary.measures, it)),
+        );
+        if let Some(node) = &info.first_driver_host {
+            let _ = writeln!(
+                text,
+                "Assumed: the driver is on {node} at first, and fails with that node."
+            );
+        }
         text.push_str(&describe_store_majority(info, summary));
         if !info.has_random_schedule && has_few_outages(summary) {
             text.push_str(if info.show_objects {
@@ -247,7 +265,10 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
         }
         text.push_str(&outages::to_text(summary));
         if info.show_objects {
-            text.push_str(&metrics::describe_objects(&summary.measures));
+            text.push_str(&metrics::describe_objects(
+                &summary.measures,
+                info.catalog.as_deref(),
+            ));
         }
         let _ = writeln!(text, "\n{}", metrics::to_text(&summary.measures));
     }

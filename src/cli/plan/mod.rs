@@ -20,9 +20,10 @@ use crate::cli::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::cli::live;
 use crate::cli::output::{self, CommandError, Context, StatusLineGuard, count, print_message};
 use crate::cli::plan::report::Report;
+use crate::model::duration::parse_millis;
 use crate::model::setting::parse_bytes;
 use crate::plan::cliffs::{Cause, lapses_without_fault};
-use crate::plan::failures::{Failure, busiest_node};
+use crate::plan::failures::Failure;
 use crate::plan::margin::Margin;
 use crate::plan::storage::{Capacity, StorageForecast};
 use crate::plan::sweep::{Cell, Sweep};
@@ -35,6 +36,8 @@ use crate::sim::settings::Origin;
 
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
+
+const DEFAULT_PAUSE_MS: u64 = 10_000;
 
 /// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
@@ -70,6 +73,9 @@ pub(crate) struct Plan {
     /// Nodes that fail together. Can be repeated [default: every third node, if there are more than 3]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
+    /// Also show a pause of a node that lasts this long [default with ignite-3: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
+    pause: Option<u64>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -160,10 +166,10 @@ impl Plan {
 
     /// Prints the report of one model, or those of several side by side.
     fn print_reports(&self, bases: &[Basis], trials: &[Trial]) -> Result<(), CommandError> {
-        let has_single_driver = trials.iter().any(|it| it.scenario.cluster.drivers == 1);
-        let reports = bases.iter().zip(trials).map(|(basis, trial)| {
-            self.report(basis, trial, self.failures(trial, has_single_driver)?)
-        });
+        let reports = bases
+            .iter()
+            .zip(trials)
+            .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
             ([report], true) => output::print_json(&report.to_json()),
             ([report], false) => output::print(&report.to_text()),
@@ -227,14 +233,13 @@ impl Plan {
         })
     }
 
-    /// The crashes of a node, of availability zones and of the driver, and a planned stop.
-    fn failures(
-        &self,
-        trial: &Trial,
-        has_single_driver: bool,
-    ) -> Result<Vec<Failure>, CommandError> {
-        let (names, node) = (trial.scenario.process_names(), busiest_node(trial));
-        let mut failures = vec![Failure::Nodes(node.clone())];
+    /// The crashes of a node, of availability zones and of the driver, a planned stop and a pause. `all` trials get
+    /// the same kinds.
+    fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
+        let (names, node) = (trial.scenario.process_names(), trial.busiest_node());
+        let mut failures = vec![Failure::Nodes {
+            nodes: node.clone(),
+        }];
         for zone in &self.availability_zone {
             let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
             let indexes = indexes
@@ -244,18 +249,27 @@ impl Plan {
                 .iter()
                 .enumerate()
                 .filter(|(index, _)| indexes.contains(index));
-            failures.push(Failure::Nodes(
-                nodes.map(|(_, name)| name.clone()).collect(),
-            ));
+            failures.push(Failure::Nodes {
+                nodes: nodes.map(|(_, name)| name.clone()).collect(),
+            });
         }
         if self.availability_zone.is_empty() && names.nodes().len() > 3 {
-            failures.push(Failure::Nodes(
-                names.nodes().iter().step_by(3).cloned().collect(),
-            ));
+            failures.push(Failure::Nodes {
+                nodes: names.nodes().iter().step_by(3).cloned().collect(),
+            });
         }
         failures.push(Failure::DriverWithStandby);
+        let has_single_driver = all.iter().any(|it| !it.scenario.can_replace_driver());
         failures.extend(has_single_driver.then_some(Failure::OnlyDriver));
-        failures.push(Failure::PlannedStop(node));
+        failures.push(Failure::PlannedStop {
+            nodes: node.clone(),
+        });
+        let shows_pause = all.iter().any(|it| it.scenario.rules().has_random_timers);
+        let pause_ms = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE_MS));
+        failures.extend(pause_ms.map(|pause_ms| Failure::Pause {
+            nodes: node,
+            pause_ms,
+        }));
         failures.dedup();
         Ok(failures)
     }
@@ -298,7 +312,7 @@ impl Plan {
                 report::describe_cluster(trial),
                 values.join(" · ") + " (* assumed)",
             ];
-            lines.extend(basis.notes(&fixed).map(str::to_owned));
+            lines.extend(basis.notes(&fixed));
             output::write_file(
                 file,
                 page::to_html(&lines, sweep, &cells).as_bytes(),
@@ -369,4 +383,12 @@ fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sy
 fn parse_rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate| (0.1..=1e6).contains(rate));
     rate.ok_or_else(|| "expected a number from 0.1 to 1000000".to_owned())
+}
+
+/// Returns milliseconds.
+fn parse_pause(text: &str) -> Result<u64, String> {
+    let pause = parse_millis(text)
+        .ok()
+        .filter(|it| (1..=600_000).contains(it));
+    pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
 }

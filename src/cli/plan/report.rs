@@ -9,11 +9,14 @@ use crate::catalog::rules::{Model, StoreMajority};
 use crate::catalog::settings::Layout;
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
-    Table, bytes, count, counted, decimal, short_duration, table, utc, wrapped_list,
+    Table, bytes, count, counted, decimal, first_names, short_duration, table, utc, wrapped_list,
+    wrapped_text,
 };
+use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
 use crate::plan::cliffs::{Cause, Cliff};
-use crate::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, Impact, largest_object};
+use crate::plan::experiment::Impact;
+use crate::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
 use crate::plan::margin::{Margin, Term};
 use crate::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
 use crate::plan::trial::Trial;
@@ -24,6 +27,12 @@ const MAX_DAYS: f64 = 36_525.0;
 
 /// Longer node names are printed below the table of failures.
 const MAX_NAME_WIDTH: usize = 14;
+
+/// The header of that table has the id of a zone with a longer name.
+const MAX_OBJECT_WIDTH: usize = 12;
+
+/// Name of the row below a failure for the partitions that can't fail over.
+pub(crate) const WITHOUT_FAILOVER: &str = "  can't fail over";
 
 /// Names of the [`outage_terms`].
 pub(crate) const TERMS: [&str; 4] = ["detection", "rest of the lease", "skew", "negotiation"];
@@ -51,6 +60,7 @@ impl Report<'_> {
             "cliffs": self.cliffs,
             "failures": self.failures,
             "configuration_keys": self.trial.scenario.model.configuration_keys(),
+            "not_simulated": self.trial.scenario.model.not_simulated(),
             "storage": self.storage,
         });
         self.basis.add_to_json(SIMULATED, report)
@@ -144,17 +154,21 @@ impl Report<'_> {
     }
 
     fn failures(&self) -> String {
-        let Some((kind, id)) = largest_object(self.trial).filter(|_| !self.failures.is_empty())
+        let Some((kind, id)) = self
+            .trial
+            .largest_object()
+            .filter(|_| !self.failures.is_empty())
         else {
             return "FAILURES are not simulated: at the store's p99, leases lapse without any.\n"
                 .to_owned();
         };
-        let rows = |cells: &dyn Fn(&FailureCost) -> Vec<String>| -> Vec<_> {
-            let rows = self.named_failures();
-            rows.map(|(name, cost)| [vec![name], cells(cost)].concat())
-                .collect()
+        let name = self.trial.state.catalog.object_name((kind, id));
+        let name = if name.chars().count() <= MAX_OBJECT_WIDTH {
+            name
+        } else {
+            format!("{kind} {id}")
         };
-        let largest = format!("{kind} {id}\nback after");
+        let largest = format!("{name}\nback after");
         let header = [
             "FAILURES",
             "partitions\nnot served",
@@ -163,33 +177,26 @@ impl Report<'_> {
             "all back\nafter",
             &largest,
         ];
-        let outages = table(
-            &header,
-            rows(&|FailureCost { best, worst, .. }| {
-                let outage = |it: &Impact| match it.lost {
-                    0 => outage_time(it.unserved_us),
-                    _ => "no end".to_owned(),
-                };
-                let back = |time: Option<Micros>| time.map_or("never".to_owned(), outage_time);
-                vec![
-                    count(worst.affected as u64),
-                    outage(best),
-                    outage(worst),
-                    back(worst.all_back_us),
-                    back(worst.largest_back_us),
-                ]
-            }),
-        );
-        let terms = table(
-            &[&["TERMS, at worst"][..], &TERMS].concat(),
-            rows(&|cost| outage_terms(&cost.worst).into()),
-        );
+        let outages = self.named_failures().flat_map(|(name, cost)| {
+            let apart = cost
+                .without_failover
+                .map(|it| outage_row(WITHOUT_FAILOVER.to_owned(), it));
+            [outage_row(name, cost.outage)].into_iter().chain(apart)
+        });
+        let terms = self.named_failures().map(|(name, cost)| {
+            [name]
+                .into_iter()
+                .chain(outage_terms(&cost.outage.worst))
+                .collect()
+        });
         format!(
-            "{outages}Shown are the node with the most leases and the largest {kind}.\n{}{}\n{terms}{}\n{}",
+            "{}Shown are the node and the {kind} with the most leases that can fail over.\n{}{}\n{}{}\n{}",
+            table(&header, outages),
             self.store_notes(),
             self.failure_notes(),
-            driver_notes(std::slice::from_ref(self)),
-            configuration_keys(self.trial.scenario.model)
+            table(&[&["TERMS, at worst"][..], &TERMS].concat(), terms),
+            model_notes(std::slice::from_ref(self)),
+            configuration_keys(self.trial)
         )
     }
 
@@ -199,8 +206,11 @@ impl Report<'_> {
             let name = match &cost.failure {
                 Failure::DriverWithStandby => "driver, with a standby".to_owned(),
                 Failure::OnlyDriver => format!("only driver, for {} s", DRIVER_DOWNTIME.as_secs()),
-                Failure::PlannedStop(_) => "planned stop of a node".to_owned(),
-                Failure::Nodes(nodes) => match short_name(nodes) {
+                Failure::Pause { pause_ms, .. } => {
+                    format!("node paused, {} s", *pause_ms as f64 / 1e3)
+                }
+                Failure::PlannedStop { .. } => "planned stop of a node".to_owned(),
+                Failure::Nodes { nodes } => match short_name(nodes) {
                     Some(node) => format!("crash of {node}"),
                     None if index == 0 => "crash of a node".to_owned(),
                     None => format!("availability zone {index}"),
@@ -233,9 +243,11 @@ impl Report<'_> {
     pub fn failure_notes(&self) -> String {
         let mut notes = String::new();
         for (name, cost) in self.named_failures() {
-            if let Failure::Nodes(nodes) = &cost.failure
-                && short_name(nodes).is_none()
-            {
+            // A stop and a pause have the node of the first crash.
+            let Failure::Nodes { nodes } = &cost.failure else {
+                continue;
+            };
+            if short_name(nodes).is_none() {
                 let items = [format!("{name}:")]
                     .into_iter()
                     .chain(nodes.iter().map(|it| it.to_string()));
@@ -253,6 +265,21 @@ impl Report<'_> {
                     );
                 }
             }
+            if !cost.objects_without_failover.is_empty() {
+                let objects = first_names(&cost.objects_without_failover);
+                let _ = writeln!(
+                    notes,
+                    "{}",
+                    wrapped_text(&format!("Those that can't fail over are in {objects}."))
+                );
+            }
+        }
+        let mut ranges = self
+            .failures
+            .iter()
+            .flat_map(|it| it.without_failover.into_iter().chain([it.outage]));
+        if ranges.any(|it| it.worst.lost > 0) {
+            notes.push_str("An outage with no end lasts until the restart of the failed nodes.\n");
         }
         if self.failures.iter().any(|it| it.without_majority > 0) {
             notes.push_str(
@@ -412,20 +439,60 @@ pub(crate) fn describe_cliff(cliff: &Cliff) -> (String, String) {
     (name.to_owned(), limit)
 }
 
-/// How to read the failures of a driver in these reports.
-pub(crate) fn driver_notes(reports: &[Report<'_>]) -> String {
+/// How to read the failures of the models in these reports, and what they leave out.
+pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
     let mut notes =
         "If a driver crashes, detection lasts until a driver is active again.\n".to_owned();
-    let models = reports.iter().map(|it| it.trial.scenario.model);
-    for model in models.filter(|model| model.rules().store_elects_driver) {
-        let _ = writeln!(
-            notes,
-            "A driver of {} runs on a node, whose own leases are lost as in a crash.\n\
-             An election that takes longer than the margin interrupts all partitions.",
-            model.name()
-        );
+    for scenario in reports.iter().map(|it| &it.trial.scenario) {
+        let (model, rules) = (scenario.model.name(), scenario.rules());
+        if rules.store_runs_on_nodes {
+            let _ = writeln!(
+                notes,
+                "The driver of {model} is a node. If that node crashes, stops or pauses, the\n\
+                 partitions of all other nodes wait as in `driver, with a standby`. So does a\n\
+                 partition whose Raft leader has failed."
+            );
+        }
+        if rules.store_runs_on_nodes && !scenario.can_replace_driver() {
+            notes.push_str(
+                "A standby needs 3 voters. In this cluster, each voter is like the only driver.\n",
+            );
+        }
+        if rules.has_random_timers {
+            notes.push_str(
+                "A planned stop is at its worst if the node leads the membership group.\n\
+                 Pings go to random nodes: up to 5 % of crashes are detected later than shown.\n",
+            );
+        }
+    }
+    for model in reports.iter().map(|it| it.trial.scenario.model) {
+        if let lines @ [_, ..] = model.not_simulated() {
+            let _ = writeln!(
+                notes,
+                "\nNOT SIMULATED, but seen in real clusters of {}:\n- {}",
+                model.name(),
+                lines.join("\n- ")
+            );
+        }
     }
     notes
+}
+
+/// A row of the table of failures.
+fn outage_row(name: String, OutageRange { best, worst }: OutageRange) -> Vec<String> {
+    let outage = |it: Impact| match it.lost {
+        0 => outage_time(it.unserved_us),
+        _ => "no end".to_owned(),
+    };
+    let back = |time: Option<Micros>| time.map_or("restart".to_owned(), outage_time);
+    vec![
+        name,
+        count(worst.affected as u64),
+        outage(best),
+        outage(worst),
+        back(worst.all_back_us),
+        back(worst.largest_back_us),
+    ]
 }
 
 /// The name of a single node, if it fits into a table.
@@ -455,7 +522,8 @@ pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
 }
 
 /// The table of the settings that change each term.
-pub(crate) fn configuration_keys(model: Model) -> String {
+pub(crate) fn configuration_keys(trial: &Trial) -> String {
+    let model = trial.scenario.model;
     let keys = model.configuration_keys();
     let mut rows = Vec::new();
     for (term, keys) in TERMS.into_iter().zip([
@@ -477,6 +545,11 @@ pub(crate) fn configuration_keys(model: Model) -> String {
             .iter()
             .map(|key| ("  of a lost offer", *key)),
     );
+    let rpc_timeout = millis_text(trial.state.catalog.record().ignite.timers.rpc_timeout_ms);
+    let hung_request = keys
+        .hung_request
+        .map(|key| format!("{key} ({rpc_timeout})"));
+    rows.extend(hung_request.as_deref().map(|key| ("a hung request", key)));
     let header = format!("setting of {}", model.name());
     Table::of(&rows)
         .left("TO CHANGE", |(term, _)| (*term).to_owned())

@@ -1,24 +1,30 @@
 //! The reports of several models as one table, with a column for each.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use crate::cli::basis::SIMULATED;
 use crate::cli::output::{bytes, count, table};
 use crate::cli::plan::report::{
-    Report, TERMS, configuration_keys, describe_cliff, driver_notes, outage_terms, outage_time,
-    percent,
+    Report, TERMS, WITHOUT_FAILOVER, configuration_keys, describe_cliff, model_notes, outage_terms,
+    outage_time, percent,
 };
+use crate::plan::failures::OutageRange;
 
 /// The name of a row, and its value for one model.
 type Row = (String, String);
 
 pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let mut text = section(reports, "settings (* assumed)", settings);
+    let mut seen = BTreeSet::new();
     for note in reports.iter().flat_map(|it| it.basis.notes(SIMULATED)) {
-        let _ = writeln!(text, "{note}");
+        if seen.insert(note.clone()) {
+            let _ = writeln!(text, "{note}");
+        }
     }
-    let mut outages =
-        section(reports, "OUTAGE, with its terms at worst", outages) + &driver_notes(reports);
+    let mut outages = section(reports, "OUTAGE, with its terms at worst", |it| {
+        outages(it, reports)
+    });
     let (lapsing, simulated): (Vec<_>, Vec<_>) =
         reports.iter().partition(|it| it.failures.is_empty());
     outages.extend(simulated.iter().map(|it| it.store_notes()));
@@ -37,13 +43,9 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
         section(reports, "CLIFFS: first lease lapses at", |it| {
             it.cliffs.iter().map(describe_cliff).collect()
         }),
-        outages,
+        outages + &model_notes(reports),
     ];
-    sections.extend(
-        reports
-            .iter()
-            .map(|it| configuration_keys(it.trial.scenario.model)),
-    );
+    sections.extend(reports.iter().map(|it| configuration_keys(it.trial)));
     sections.push(section(reports, "BYTES of batches", sizes));
     sections.extend(
         reports
@@ -58,7 +60,7 @@ fn name(report: &Report<'_>) -> &'static str {
 }
 
 /// One table. Each report has the same rows, or none. All sections have the same widths if their values fit.
-fn section(reports: &[Report<'_>], title: &str, rows: fn(&Report<'_>) -> Vec<Row>) -> String {
+fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Vec<Row>) -> String {
     let columns: Vec<_> = reports.iter().map(rows).collect();
     let labels = columns
         .iter()
@@ -120,26 +122,38 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
     ]
 }
 
-fn outages(report: &Report<'_>) -> Vec<Row> {
+/// The rows of the failures. Partitions that can't fail over get one if they do in any of `all` reports.
+fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
     let mut rows = Vec::new();
-    for (name, cost) in report.named_failures() {
-        let range = match (cost.worst.lost, cost.worst.unserved_us) {
-            (1.., _) => "does not end".to_owned(),
-            (0, 0) => "none".to_owned(),
-            (_, worst) if outage_time(worst) == outage_time(cost.best.unserved_us) => {
-                outage_time(worst)
-            }
-            (_, worst) => format!(
-                "{:.2} to {}",
-                cost.best.unserved_us as f64 / 1e6,
-                outage_time(worst)
-            ),
-        };
-        rows.push((name, range));
+    for (index, (name, cost)) in report.named_failures().enumerate() {
+        rows.push((name, range(cost.outage)));
         let terms = TERMS.map(|term| format!("  {term}"));
-        rows.extend(terms.into_iter().zip(outage_terms(&cost.worst)));
+        rows.extend(terms.into_iter().zip(outage_terms(&cost.outage.worst)));
+        if all
+            .iter()
+            .filter_map(|it| it.failures.get(index))
+            .any(|it| it.without_failover.is_some())
+        {
+            rows.push((
+                WITHOUT_FAILOVER.to_owned(),
+                cost.without_failover.map_or("-".to_owned(), range),
+            ));
+        }
     }
     rows
+}
+
+fn range(OutageRange { best, worst }: OutageRange) -> String {
+    let (shortest, longest) = (
+        best.unserved_us as f64 / 1e6,
+        outage_time(worst.unserved_us),
+    );
+    match (worst.lost, worst.unserved_us) {
+        (1.., _) => "no end".to_owned(),
+        (0, 0) => "none".to_owned(),
+        _ if longest == outage_time(best.unserved_us) => longest,
+        _ => format!("{shortest:.2} to {longest}"),
+    }
 }
 
 fn sizes(report: &Report<'_>) -> Vec<Row> {

@@ -74,6 +74,7 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
         "\n{sizes}\n* sensible: {}\n! tight: {TIGHT}",
         recommendation(sweep)
     );
+    text.push_str("If only some partitions can fail over, the outage is theirs.\n");
     for error in errors(cells) {
         let _ = writeln!(text, "- invalid: {error}");
     }

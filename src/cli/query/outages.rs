@@ -103,6 +103,7 @@ impl Outages {
                 format!("{table}\n{}", summarize(outages, now))
             }
         };
+        text.extend(list.note.map(|note| wrapped_text(&note) + "\n"));
         if list.deleted > 0 {
             let deleted = counted(list.deleted, "older outage");
             let _ = writeln!(text, "No longer stored: {deleted}.");

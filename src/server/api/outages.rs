@@ -71,6 +71,7 @@ pub async fn list(
                     outages: selected.map(|record| record.outage.clone()).collect(),
                     deleted: 0,
                     error: Some(error.to_string()),
+                    note: None,
                 })
             }
             list => Ok(list?),

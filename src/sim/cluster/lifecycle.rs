@@ -32,6 +32,9 @@ impl Cluster {
             self.stream_to_node(index, batch);
         }
         self.step_connected_node(index, |_, _| {});
+        if let Some(driver) = self.voters.driver_on(index) {
+            self.start_driver(driver);
+        }
     }
 
     /// Stops a node as an injected fault.
@@ -50,6 +53,19 @@ impl Cluster {
         self.network.reset_stream(node);
         self.nodes[index].stop(&mut self.ctx, id);
         self.changed_nodes.push(index);
+        if let Some(driver) = self.voters.driver_on(index) {
+            self.stop_driver(driver);
+            self.drivers[driver].has_failed = false;
+        }
+    }
+
+    /// Pauses a node as an injected fault, with the driver that runs on it.
+    pub(super) fn pause_node(&mut self, index: usize, duration: Micros) {
+        self.nodes[index].stops += 1;
+        self.pause(Process::Node(index), duration);
+        if let Some(driver) = self.voters.driver_on(index) {
+            self.pause(Process::Driver(driver), duration);
+        }
     }
 
     /// Adds a node to the topology, if it can be reached.
@@ -179,11 +195,21 @@ impl Cluster {
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
     }
 
+    /// Starts a driver, unless it is up or its node is down.
     pub(super) fn start_driver(&mut self, index: usize) {
+        let host = self.voters.host_of(index);
+        if self.drivers[index].running.is_some()
+            || host.is_some_and(|it| self.nodes[it].id().is_none())
+        {
+            return;
+        }
+        // The first voter wins the first election with every seed.
+        let is_later = index > 0 && !self.had_active_driver && self.voters.host_of(0).is_some();
+        let delay = u64::from(is_later) * 2 * self.ctx.scenario.network.max_request_us();
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
         driver.start(&self.ctx, self.first_catalog.clone(), self.known_joins);
-        driver.schedule_first_inputs(&mut self.ctx, &self.topology);
+        driver.schedule_first_inputs(&mut self.ctx, &self.topology, delay);
     }
 
     pub(super) fn stop_driver(&mut self, index: usize) {
@@ -202,6 +228,14 @@ impl Cluster {
         self.stop_driver(index);
         let up_at = self.ctx.now + downtime;
         self.ctx.schedule(up_at, Event::DriverUp(index));
+    }
+
+    /// The same with the node that it runs on, if it does.
+    pub(super) fn restart_driver_with_host(&mut self, index: usize, downtime: Micros) {
+        match self.voters.host_of(index) {
+            Some(node) => self.restart_node(node, 0, downtime),
+            None => self.restart_driver(index, downtime),
+        }
     }
 
     /// Schedules a restart of the nodes and then of the drivers, one after the other, with another release.

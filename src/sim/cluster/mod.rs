@@ -15,6 +15,7 @@
 //! * [`network`]: link faults, delays of messages, ordered streams from the store;
 //! * `connections`: connections between drivers and nodes that get their leases from a driver, not from the store;
 //! * `leaders`: the leaders of the groups;
+//! * `voters`: the nodes that run the store and the drivers, as in Ignite;
 //! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
@@ -37,6 +38,7 @@ pub mod process;
 pub mod queue;
 mod routing;
 pub mod serving;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,6 +75,7 @@ use crate::sim::cluster::process::{
     Mailbox, NodeProcess, ProcessClock, SimulatedDriver, StoreProcess, node_index,
 };
 use crate::sim::cluster::serving::{Guard, ServingState};
+use crate::sim::cluster::voters::Voters;
 use crate::sim::scenario::holder_ids;
 use crate::sim::scenario::{Process, ProcessNames, ProcessSelector, Scenario, Trigger};
 
@@ -101,6 +104,7 @@ pub struct Cluster {
     /// The highest number of joins in any record. It stands for `--nodes` of a starting driver.
     known_joins: usize,
     leaders: Leaders,
+    voters: Voters,
     command_ids: SplitMix64,
     /// The driver of each command without an answer.
     unanswered: BTreeMap<CommandId, usize>,
@@ -170,6 +174,7 @@ impl Cluster {
             poll_rng: ChaCha8Rng::seed_from_u64(!scenario.seed),
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
+            voters: Voters::new(scenario, &names),
             names,
             nodes,
             drivers,
@@ -367,9 +372,7 @@ impl Cluster {
             Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
                 self.drivers[index].schedule_tick(&mut self.ctx);
-                if !self.is_takeover_prevented(index) {
-                    self.step_driver(index, DriverInput::Placement(Input::Tick));
-                }
+                self.step_driver(index, DriverInput::Placement(Input::Tick));
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
@@ -420,11 +423,7 @@ impl Cluster {
             }
             Event::Joined { index, id } => self.on_node_joined(index, id),
             Event::Left { index, id } => self.on_node_left(index, id),
-            Event::DriverUp(index) => {
-                if self.drivers[index].running.is_none() {
-                    self.start_driver(index);
-                }
-            }
+            Event::DriverUp(index) => self.start_driver(index),
             Event::Upgraded {
                 process,
                 exchange_version,
@@ -444,23 +443,34 @@ impl Cluster {
         }
         self.trigger_operations(first_output);
         let has_changes = !self.changed_nodes.is_empty();
-        if may_change_serving || (has_changes && self.serving.may_have_expired(self.now())) {
+        if self.update_wait_for_store()
+            || may_change_serving
+            || (has_changes && self.serving.may_have_expired(self.now()))
+        {
             self.update_serving();
         } else if has_changes {
             self.update_serving_of_changed_nodes();
         }
     }
 
-    /// Whether a standby must not act: if the store elects the driver, a pause of that driver causes no election.
-    fn is_takeover_prevented(&self, index: usize) -> bool {
-        let is_paused_leader = |it: &SimulatedDriver| it.is_active() && it.mailbox.is_paused();
-        self.ctx.scenario.rules().store_elects_driver
-            && !self.drivers[index].is_active()
-            && self.drivers.iter().any(is_paused_leader)
+    /// Lets requests wait while the store has no leader. Returns whether that has begun or ended.
+    fn update_wait_for_store(&mut self) -> bool {
+        let must_wait = self.voters.is_leader_away(&self.drivers);
+        let has_changed = self
+            .nodes
+            .first()
+            .is_some_and(|it| it.waits_for_store != must_wait);
+        if has_changed {
+            self.nodes
+                .iter_mut()
+                .for_each(|it| it.waits_for_store = must_wait);
+        }
+        has_changed
     }
 
     /// Reports which groups are served again.
     fn update_serving(&mut self) {
+        self.update_wait_for_store();
         self.changed_nodes.clear();
         self.changed_nodes.extend(0..self.nodes.len());
         self.update_serving_of_changed_nodes();

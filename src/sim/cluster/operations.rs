@@ -112,8 +112,7 @@ impl Cluster {
                 if operation.action == Action::FreezeNode {
                     self.nodes[node].monotonic.freeze(self.ctx.now);
                 }
-                self.nodes[node].stops += 1;
-                self.pause(Process::Node(node), duration);
+                self.pause_node(node, duration);
             }
             Action::FailService => {
                 let node = self.select_node(operation);
@@ -184,13 +183,16 @@ impl Cluster {
             Action::CrashDriver => self.crash_driver(operation),
             Action::RestartDriver => {
                 if let Some(index) = self.drivers.iter().position(SimulatedDriver::is_active) {
-                    self.restart_driver(index, downtime);
+                    self.restart_driver_with_host(index, downtime);
                 }
             }
             Action::Upgrade => self.rolling_upgrade(operation, self.select(&operation.target)),
             Action::PauseDriver => {
                 if let Some(index) = self.select_driver(operation) {
-                    self.pause(Process::Driver(index), duration);
+                    match self.voters.host_of(index) {
+                        Some(node) => self.pause_node(node, duration),
+                        None => self.pause(Process::Driver(index), duration),
+                    }
                 }
             }
             Action::BlockBatches => {
@@ -318,7 +320,7 @@ impl Cluster {
             return;
         };
         match operation.point.unwrap_or_default() {
-            CrashPoint::Now => self.restart_driver(index, downtime),
+            CrashPoint::Now => self.restart_driver_with_host(index, downtime),
             point => self.drivers[index].crash_trigger = Some(CrashTrigger { point, downtime }),
         }
     }
@@ -441,6 +443,7 @@ impl Cluster {
     fn heal_nodes(&mut self) {
         let members = self.member_indexes();
         let lost = self.draw_lost(members.len(), 3).map(|drawn| members[drawn]);
+        let lost = lost.filter(|it| self.drivers.len() > 1 || self.voters.driver_on(*it).is_none());
         for index in members {
             let node = &mut self.nodes[index];
             (node.silent_until, node.restart) = (0, None);
@@ -460,10 +463,12 @@ impl Cluster {
         }
     }
 
-    /// Ends the faults of the drivers, and starts those that are down. One may stay down.
+    /// Ends the faults of the drivers, and starts those that are down. One may stay down, or does so with its node.
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
-        let lost = self.draw_lost(count, 4);
+        let lost = self
+            .draw_lost(count, 4)
+            .filter(|_| self.voters.host_of(0).is_none());
         for index in 0..count {
             let driver = &mut self.drivers[index];
             driver.crash_trigger = None;
@@ -471,8 +476,7 @@ impl Cluster {
             driver.clock.set_wrong(0, 0);
             if lost == Some(index) {
                 self.stop_driver(index);
-            }
-            if lost != Some(index) && self.drivers[index].running.is_none() {
+            } else {
                 self.start_driver(index);
             }
         }

@@ -60,7 +60,7 @@ impl Cluster {
             }
         }
         if let Some(downtime) = step.crash {
-            self.restart_driver(index, downtime);
+            self.restart_driver_with_host(index, downtime);
         } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {
             self.restart_driver(index, RESTART_DELAY);
             self.drivers[index].has_failed = true;
@@ -95,7 +95,9 @@ impl Cluster {
                     self.writing_driver = index;
                     self.adopt_catalog(index);
                 }
-                if matches!(event, DriverEvent::Active { .. }) {
+                if let DriverEvent::Active { epoch } = event {
+                    self.voters
+                        .on_active(epoch, index, self.drivers[index].generation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
                         self.drivers[index].schedule_tick_after(&mut self.ctx, 0);

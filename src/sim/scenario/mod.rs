@@ -117,6 +117,9 @@ settings! {
         /// The tables and leases that a simulation begins with. By default the cluster is new.
         #[serde(skip)]
         initial_state: Option<Arc<InitialState>> = None;
+        /// Replaces the [nodes that drivers run on](Self::driver_hosts). Drivers beyond the list run alone.
+        #[serde(skip)]
+        chosen_driver_hosts: Option<Vec<NodeName>> = None;
     }
 }
 
@@ -161,6 +164,47 @@ impl Scenario {
     /// Whether the store can write while this number of nodes is down.
     pub fn store_majority(&self, down: usize) -> StoreMajority {
         (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+    }
+
+    /// The same for these nodes, which is certain if the voters are known.
+    pub fn store_majority_without(&self, down: &[NodeName]) -> StoreMajority {
+        let Some(voters) = self.known_voters() else {
+            return self.store_majority(down.len());
+        };
+        let down = voters.iter().filter(|it| down.contains(it)).count();
+        self.rules()
+            .store_majority(self.cluster.drivers, self.cluster.drivers, down)
+    }
+
+    /// Whether another driver can become active while one is down.
+    pub fn can_replace_driver(&self) -> bool {
+        let drivers = self.cluster.drivers;
+        drivers > 1 && self.rules().store_majority(drivers, drivers, 1) == StoreMajority::Kept
+    }
+
+    /// The voters of an imported cluster, unless its number of drivers was changed.
+    fn known_voters(&self) -> Option<&[NodeName]> {
+        let voters = &self.initial_state.as_ref()?.catalog.record().ignite.voters;
+        (voters.len() == self.cluster.drivers as usize).then_some(voters)
+    }
+
+    /// The node that each driver runs on: the voters if they are known, otherwise the first nodes. The first of these
+    /// drivers is active at the start. Empty if the drivers are processes of their own.
+    pub fn driver_hosts(&self) -> Vec<NodeName> {
+        if !self.rules().store_runs_on_nodes {
+            return Vec::new();
+        }
+        let names = self.process_names();
+        let hosts = self
+            .chosen_driver_hosts
+            .as_deref()
+            .or(self.known_voters())
+            .unwrap_or(names.nodes());
+        hosts
+            .iter()
+            .take(self.cluster.drivers as usize)
+            .cloned()
+            .collect()
     }
 
     /// The number of partitions of each table and zone at the start.

@@ -118,11 +118,13 @@ impl SimulatedDriver {
         self.generation += 1;
     }
 
-    /// Queues the first inputs of a generation.
-    pub fn schedule_first_inputs(&mut self, ctx: &mut Context, topology: &Topology) {
-        for input in [Input::Topology(topology.clone().into()), Input::Start] {
-            ctx.schedule(ctx.now, self.event(input));
-        }
+    /// Queues the first inputs of a generation. The driver reads the store after `delay`, or at its first tick.
+    pub fn schedule_first_inputs(&mut self, ctx: &mut Context, topology: &Topology, delay: Micros) {
+        ctx.schedule(
+            ctx.now,
+            self.event(Input::Topology(topology.clone().into())),
+        );
+        ctx.schedule(ctx.now + delay, self.event(Input::Start));
         self.schedule_tick(ctx);
         ctx.emit(ClusterEvent::DriverUp(self.index));
     }

@@ -46,6 +46,8 @@ pub struct NodeProcess {
     /// Time at which the node's timer is due.
     pub(crate) timer_at: Micros,
     pub(crate) mailbox: Mailbox,
+    /// Whether requests wait, because the store has no leader. Ignite needs its safe time to look up a schema.
+    pub(crate) waits_for_store: bool,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
     /// Time before the expiration of a lease from which requests wait for its renewal, milliseconds.
@@ -111,6 +113,7 @@ impl NodeProcess {
             service_fault: None,
             timer_at: 0,
             mailbox: Mailbox::default(),
+            waits_for_store: false,
             uses_push: !scenario.rules().nodes_watch_store,
             report_interval: report_interval(scenario),
             restart: None,
@@ -162,11 +165,8 @@ impl NodeProcess {
 
     /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
     pub(crate) fn request(&mut self, now: Micros, group: GroupId, is_long: bool) -> Option<Guard> {
-        let (lease, deadline) = match self
-            .running
-            .as_mut()
-            .filter(|_| !self.mailbox.is_paused())?
-        {
+        let can_answer = self.can_answer();
+        let (lease, deadline) = match self.running.as_mut().filter(|_| can_answer)? {
             RunningNode::Connected(node) => {
                 let local = self.monotonic.read(now);
                 let (lease, deadline) = node.begin_request(local, group)?;
@@ -214,6 +214,10 @@ impl NodeProcess {
         self.mailbox.is_paused()
     }
 
+    fn can_answer(&self) -> bool {
+        !self.is_paused() && !self.waits_for_store
+    }
+
     /// Since when the node leads no groups, because it is down or about to stop.
     pub(crate) fn away_since(&self) -> Option<Micros> {
         self.down_since.or(self.leaving_since)
@@ -230,7 +234,7 @@ impl NodeProcess {
 
     /// The leases from which the node decides what it serves. `None` if it can't serve.
     pub(crate) fn leases(&self, now: Micros) -> Option<NodeLeases<'_>> {
-        let (replica, physical) = self.replica(now).filter(|_| !self.is_paused())?;
+        let (replica, physical) = self.replica(now).filter(|_| self.can_answer())?;
         Some(NodeLeases {
             physical: replica.time(physical).physical() + self.early_stop_ms,
             id: replica.incarnation().id,
@@ -397,7 +401,8 @@ impl NodeProcess {
     /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.
     pub(crate) fn serve_request(&mut self, now: Micros, request: &Request) -> bool {
         let physical = self.physical(now) + self.early_stop_ms;
-        match self.running.as_mut().filter(|_| !self.mailbox.is_paused()) {
+        let can_answer = self.can_answer();
+        match self.running.as_mut().filter(|_| can_answer) {
             Some(RunningNode::Connected(node)) => node.serve(self.monotonic.read(now), request),
             Some(RunningNode::Watching(watcher))
                 if watcher.replica.serves(request.group, physical) =>
