@@ -15,12 +15,12 @@
 //!
 //! | feature | adds | its build needs |
 //! |---|---|---|
-//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `node` and `simulator` | a C compiler |
+//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `node`, `simulator` and `tls` | a C compiler |
 //! | `node` | `EmbeddedNode`, on tokio. Includes `zstd` | a C compiler |
 //! | `simulator` | simulations, forecasts and the store in memory | |
 //! | `zstd` | Zstandard for packets between processes; without it they use LZ4 | a C compiler |
 //! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `node` | a C compiler |
-//! | `etcd` | leases stored in etcd. Includes `program` and `tls` | `protoc` |
+//! | `etcd` | leases stored in etcd. Includes `program` | `protoc` |
 //!
 //! The formats need no feature. In a program of your own, choose only what it uses:
 //!

@@ -61,7 +61,7 @@ pub enum ClusterKind {
     Simulated,
     /// They are processes that have connected.
     Real,
-    /// From a dump.
+    /// From a cluster of Ignite, or its dump.
     Imported,
 }
 

@@ -88,7 +88,7 @@ pub struct StoredSettings {
     pub chosen: Map<String, Value>,
     /// Those that have their default.
     pub defaults: Map<String, Value>,
-    /// Those of an imported cluster that its dump does not show.
+    /// Those of an imported cluster that the import has not found.
     pub assumed: Map<String, Value>,
     /// The lowest `max-skew` so far, milliseconds. Successive leases are at least this far apart.
     pub lowest_max_skew_ms: u64,

@@ -1,11 +1,13 @@
-//! `leasehold import`: creates a data directory from the metastorage of Apache Ignite 3.
+//! `leasehold import`: creates a data directory from a cluster of Apache Ignite 3.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::args::ignite::IgniteArgs;
 use crate::cli::backup::NewDataDirectory;
 use crate::cli::input::{Input, Payload, read_limited};
 use crate::cli::live;
@@ -13,32 +15,40 @@ use crate::cli::output::{
     self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
     utc_seconds,
 };
-use crate::import::{self, ImportError, Importer, MAX_BATCH_BYTES, Summary};
+use crate::import::{
+    self, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
+};
 use crate::metastorage::sled::{SledOptions, SledStore};
+use crate::model::ids::GroupKind;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Create a data directory from the leases of Apache Ignite 3
+/// Maximum number of rows in the list of zones and tables.
+const MAX_ROWS: usize = 12;
+
+/// Create a data directory from a cluster of Apache Ignite 3
 ///
-/// Reads a dump of a node's metastorage, as RocksDB's `ldb --hex scan` prints it. Each batch of
-/// leases keeps its revision, its time and its bytes. Of the other keys only the replicas of the
-/// partitions are kept. Dump a copy of the node's directory, with an ldb that reads table format 6.
+/// With --ignite, reads the nodes, zones, replicas and settings of a running cluster, with GET
+/// requests only. All nodes must be up. The API shows no leaseholders, so they are assumed.
 ///
-/// Finds the outages in the batches: `leasehold outages` lists them.
+/// A dump of a node's metastorage, alone or with --ignite, has the real leases, their history and
+/// its outages. RocksDB's `ldb --hex scan` prints it, or docs/examples/Dump.java in leasehold's
+/// repository. A dump has the passwords of the cluster in clear text; none is imported.
 ///
 /// Also reads files of one batch each, in any format, oldest first.
 ///
 /// After an error or Ctrl-C nothing is left.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  cp -r /var/lib/ignite3db/metastorage/db copy
-  ldb --db=copy --ignore_unknown_options --hex scan |
-      leasehold import --data mine
+  leasehold import --ignite http://127.0.0.1:10300 --data mine
+  leasehold import --ignite https://db1:10400 --trusted-ca-file ca.pem \\
+      --user admin --password-file password.txt --data mine
+  leasehold import --ignite http://127.0.0.1:10300 dump.txt --data mine
   leasehold import dump.txt --data mine --skip-damaged
   leasehold import older.bin newer.bin --data mine")]
 pub(crate) struct Import {
-    /// One dump, or files of single batches. `-` is standard input
-    #[arg(value_name = "FILE", default_value = "-")]
+    /// One dump, or files of single batches. `-` is standard input, the default without --ignite
+    #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Data directory to create. An existing directory must be empty
     #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
@@ -49,16 +59,33 @@ pub(crate) struct Import {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    ignite: IgniteArgs,
 }
 
 impl Import {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) fn run(mut self) -> Result<(), CommandError> {
+        // The message does not show the URL, which can have a password.
+        if (self.files.iter()).any(|it| it.to_string_lossy().contains("://")) {
+            return Err(CommandError::Usage(
+                "a URL is no file: use --ignite URL".to_owned(),
+            ));
+        }
+        let api = self.ignite.api()?;
+        if self.files.is_empty() && api.is_none() {
+            self.files.push("-".into());
+        } else if self.files.is_empty() && is_stdin_redirected() {
+            output::warn("standard input is not read: if it has a dump, add the argument `-`");
+        }
         let directory = NewDataDirectory::prepare(&self.data)?;
         let summary = {
             let store = SledStore::open(directory.store(), SledOptions::create_if_missing())?;
             let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
+            if let Some(api) = &api {
+                importer.read_cluster(api)?;
+            }
             for file in &self.files {
-                self.read(file, &mut importer)?;
+                self.read(file, api.is_some(), &mut importer)?;
             }
             importer.finish()?
         };
@@ -72,13 +99,17 @@ impl Import {
         output::print_json(&document)
     }
 
-    fn read(&self, file: &Path, importer: &mut Importer<'_>) -> Result<(), CommandError> {
+    fn read(
+        &self,
+        file: &Path,
+        must_be_dump: bool,
+        importer: &mut Importer<'_>,
+    ) -> Result<(), CommandError> {
         let input = Input::new(file.to_owned());
         let name = input.name();
         if file.is_dir() {
             return Err(CommandError::Usage(format!(
-                "{name} is a directory: use `ldb --db={name} --ignore_unknown_options --hex scan \
-                 | leasehold import`"
+                "{name} is a directory: import a dump of it, as `leasehold import --help` describes"
             )));
         }
         let size = file.metadata().map_or(0, |file| file.len());
@@ -92,11 +123,14 @@ impl Import {
         let mut start = Vec::new();
         let read = (rest.by_ref().take(import::DETECTION_BYTES)).read_to_end(&mut start);
         if read.context(&name)? == 0 {
-            let why = "it is empty: check that `ldb --hex scan` prints lines and no error";
+            let why = format!("it is empty. {NOT_FLUSHED}");
             return Err(CommandError::with_context(name, why));
         }
         let whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
         match import::is_dump(&start) {
+            false if must_be_dump => Err(CommandError::Usage(format!(
+                "{name} is no dump, which starts with 0x: import single batches without --ignite"
+            ))),
             false => read_batch(name, whole, importer),
             true if self.files.len() == 1 => {
                 Ok(importer.read_dump(name, whole, self.skip_damaged)?)
@@ -106,6 +140,16 @@ impl Import {
             ))),
         }
     }
+}
+
+/// Whether standard input is a pipe, or a file with content.
+fn is_stdin_redirected() -> bool {
+    let input = std::fs::metadata("/dev/stdin");
+    #[cfg(unix)]
+    if (input.iter()).any(|it| std::os::unix::fs::FileTypeExt::is_fifo(&it.file_type())) {
+        return true;
+    }
+    input.is_ok_and(|it| it.is_file() && it.len() > 0)
 }
 
 fn read_batch(
@@ -140,55 +184,121 @@ impl From<ImportError> for CommandError {
 }
 
 fn describe(summary: &Summary, data: &str) -> String {
-    let duration = |ms| short_duration(Duration::from_millis(ms));
-    let replicas = match summary.assignments {
-        0 => "assumed".to_owned(),
-        known => format!("from {}", counted(known, "assignment")),
-    };
-    let interval = match summary.lease_interval_ms {
-        Some(ms) => format!("{} s, estimated from the renewals", ms as f64 / 1e3),
-        None => "unknown".to_owned(),
-    };
-    let (outages, next) = match summary.outages {
-        None => ("unknown".to_owned(), "sizes"),
-        Some(0) => ("none, as far as the batches show them".to_owned(), "sizes"),
-        Some(outages) => (
-            format!("{}, as far as the batches show them", count(outages)),
-            "outages",
-        ),
-    };
-    let origin = match &summary.dump {
-        Some(dump) => format!(
-            "skipped lines   {} with other keys, {} damaged\n\n\
-                 A dump can be stale: Ignite flushes its metastorage about once an hour.",
-            count(dump.other_lines),
-            count(dump.damaged_lines),
-        ),
-        None => "\nSingle batches have no times: these are derived from the leases.".to_owned(),
-    };
-    format!(
-        "imported        {} with {}, written within {}\n\
-             revisions       {} to {}\n\
-             last batch      written {} UTC, {}\n\
-             leases          {} of {} and {}, on {}\n\
-             replicas        {}, {replicas}\n\
-             lease interval  {interval}\n\
-             outages         {outages}\n\
-             {origin}\n\
-             Continue with `leasehold {next} --data {data}`.\n",
-        counted(summary.batches, "batch"),
-        bytes(summary.batch_bytes as f64),
-        duration(summary.last_time.saturating_sub(summary.first_time)),
-        count(summary.first_revision),
-        count(summary.last_revision),
-        utc_seconds(summary.last_time),
-        summary.format,
-        count(summary.leases),
+    let mut text = String::new();
+    let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
+    if !summary.has_assumed_holders {
+        let span = Duration::from_millis(summary.last_time.saturating_sub(summary.first_time));
+        let (batches, size) = (
+            counted(summary.batches, "batch"),
+            bytes(summary.batch_bytes as f64),
+        );
+        line(
+            "imported",
+            format!(
+                "{batches} with {size}, written within {}",
+                short_duration(span)
+            ),
+        );
+        let [first, last] = [summary.first_revision, summary.last_revision].map(count);
+        line("revisions", format!("{first} to {last}"));
+        let time = utc_seconds(summary.last_time);
+        line(
+            "last batch",
+            format!("written {time} UTC, {}", summary.format),
+        );
+    }
+    let (tables, zones) = (
         counted(summary.tables, "table"),
         counted(summary.zones, "zone"),
+    );
+    let (leases, nodes) = (
+        count(summary.leases),
         counted(summary.nodes.len() as u64, "node"),
-        summary.replicas,
-    )
+    );
+    line(
+        "leases",
+        format!("{leases} of {tables} and {zones}, on {nodes}"),
+    );
+    if !summary.voters.is_empty() {
+        line("metastorage", counted(summary.voters.len() as u64, "voter"));
+    }
+    if let unknown @ 1.. = summary.leases.saturating_sub(summary.assignments) {
+        line(
+            "replicas",
+            format!("assumed for {}", counted(unknown, "partition")),
+        );
+    }
+    let estimate = match summary.configured.lease_interval_ms {
+        Some(_) => "",
+        None => ", estimated from the renewals",
+    };
+    for (name, ms, note) in [
+        ("lease interval", summary.lease_interval_ms, estimate),
+        ("max. skew", summary.configured.max_skew_ms, ""),
+        (
+            "detection",
+            summary.detection_ms,
+            ", the median by the timers of this node",
+        ),
+    ] {
+        let value = ms.map(|ms| format!("{} s{note}", ms as f64 / 1e3));
+        line(
+            name,
+            value.unwrap_or_else(|| "unknown: --ignite reads it".to_owned()),
+        );
+    }
+    match summary.outages {
+        None => {}
+        Some(0) => line(
+            "outages",
+            "none, as far as the batches show them".to_owned(),
+        ),
+        Some(number) => line(
+            "outages",
+            format!("{number} that the batches show: see `leasehold outages`"),
+        ),
+    }
+    let note = match &summary.dump {
+        Some(dump) => {
+            let [other, damaged] = [dump.other_lines, dump.damaged_lines].map(count);
+            line(
+                "skipped lines",
+                format!("{other} with other keys, {damaged} damaged"),
+            );
+            "A dump can be stale: Ignite flushes about once an hour, and at a graceful stop."
+        }
+        None if summary.has_assumed_holders => {
+            "Assumed: the leaseholders, spread evenly, and the ids of zones. The REST API\n\
+             shows neither. A dump has them, and the history."
+        }
+        None => "Single batches have no times: these are derived from the leases.",
+    };
+    let objects = list_objects(&summary.objects);
+    format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan --data {data}`.\n")
+}
+
+/// A row for each zone, and one for all tables with the same size.
+fn list_objects(objects: &[ObjectSummary]) -> String {
+    let (mut rows, mut tables) = (Vec::new(), BTreeMap::new());
+    for object in objects {
+        let (id, size) = (object.id, [object.partitions, object.replicas]);
+        match (object.kind, &object.name) {
+            (GroupKind::Table, _) => *tables.entry(size).or_insert(0) += 1,
+            (GroupKind::Zone, Some(name)) => rows.push((format!("zone {id}: {name:.36}"), size)),
+            (GroupKind::Zone, None) => rows.push((format!("zone {id}"), size)),
+        }
+    }
+    rows.extend(
+        tables
+            .into_iter()
+            .map(|(size, it)| (counted(it, "table"), size)),
+    );
+    let more = output::more_in_json(rows.len().saturating_sub(MAX_ROWS));
+    let rows = rows.into_iter().take(MAX_ROWS);
+    let rows = rows.map(|(name, [partitions, replicas])| {
+        vec![name, count(partitions.into()), count(replicas.into())]
+    });
+    output::table(&["", "partitions", "replicas"], rows) + &more
 }
 
 #[cfg(test)]
@@ -209,6 +319,18 @@ mod tests {
                 tables: 100_000,
                 zones: 100_000,
                 nodes: vec!["a".into(); 1000],
+                objects: vec![
+                    ObjectSummary {
+                        kind: GroupKind::Zone,
+                        id: i32::MIN,
+                        name: Some("z".repeat(255)),
+                        partitions: u32::MAX,
+                        replicas: 1000
+                    };
+                    100
+                ],
+                outages: Some(1_000_000),
+                detection_ms: Some(123_456),
                 dump,
                 ..Summary::default()
             };

@@ -11,6 +11,9 @@ use crate::model::topology::Replica;
 /// Ignite's key of the lease batch.
 pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
 
+/// Ignite's key of the id of the cluster, a big-endian UUID.
+pub(crate) const CLUSTER_ID_KEY: &[u8] = b"distributionZones.logicalTopology.clusterId";
+
 /// Prefix of the key that each invoke stores, also one that fails.
 pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
 
@@ -57,8 +60,8 @@ pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
     let (Some([b'0', b'x', key @ ..]), Some(b"==>" | b":"), Some([b'0', b'x', value @ ..])) =
         (words.next(), words.next(), words.next())
     else {
-        let start = line.get(..60).unwrap_or(line).escape_ascii();
-        return Err(format!("expected `0xKEY ==> 0xVALUE`, found `{start}`"));
+        // The line is not quoted, because it can have a password.
+        return Err("expected `0xKEY ==> 0xVALUE`".to_owned());
     };
     let key = decode_hex(key).map_err(|why| format!("the key {why}"))?;
     let mut value = decode_hex(value).map_err(|why| format!("the value {why}"))?;

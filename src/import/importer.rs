@@ -1,4 +1,4 @@
-//! Reads a dump or single batches into a new store.
+//! Reads a running cluster, a dump or single batches into a new store.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -6,14 +6,18 @@ use std::io::{BufRead, Read};
 use std::sync::Arc;
 
 use thiserror::Error;
+use uuid::Uuid;
 
 use crate::catalog::Catalog;
 use crate::codec::{self, Decoded, Format};
 use crate::counted::{count, counted};
-use crate::import::dump::{self, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
+use crate::import::configuration::LeaseSettings;
+use crate::import::dump::{self, CLUSTER_ID_KEY, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
 use crate::import::history::History;
 use crate::import::metadata;
 use crate::import::outages::DumpOutages;
+use crate::import::rest::RestApi;
+use crate::import::running::RunningCluster;
 use crate::import::summary::{DumpCounts, Summary};
 use crate::metastorage::sled::SledStore;
 use crate::metastorage::store::{Revision, StoreError};
@@ -24,6 +28,7 @@ use crate::model::row::Row;
 use crate::model::timings::Timings;
 use crate::model::topology::{Assignment, Assignments, Replica};
 use crate::records::cluster::swap_record;
+use crate::runtime::clock::wall_clock;
 use crate::runtime::start::load_scenario;
 
 /// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
@@ -38,6 +43,11 @@ const MAX_MISSING_REVISIONS: u64 = 1_000_000;
 
 /// Further warnings are only counted.
 const MAX_REPORTED_WARNINGS: u64 = 100;
+
+/// Why a dump can be empty or lack the leases, and what to do.
+pub(crate) const NOT_FLUSHED: &str = "Ignite flushes its metastorage only about once an hour, and at a \
+    graceful stop. Import the running cluster without a dump (`leasehold import --ignite \
+    http://HOST:10300`), or stop a node of the metastorage group and dump its metastorage/db";
 
 /// Why an import has failed. `place` is the name of the input, with the line of a dump.
 #[derive(Debug, Error)]
@@ -81,6 +91,11 @@ pub struct Importer<'a> {
     assignments: Assignments,
     /// Groups with equal replicas share them.
     replica_sets: BTreeSet<Arc<[Replica]>>,
+    /// Those of the dump so far, or else those of the running cluster.
+    settings: LeaseSettings,
+    /// The id in the dump.
+    cluster_id: Option<Uuid>,
+    running: Option<RunningCluster>,
     has_ambiguous_leases: bool,
     warnings: u64,
 }
@@ -105,9 +120,41 @@ impl<'a> Importer<'a> {
             missing_revisions: 0,
             assignments: Assignments::new(),
             replica_sets: BTreeSet::new(),
+            settings: LeaseSettings::default(),
+            cluster_id: None,
+            running: None,
             has_ambiguous_leases: false,
             warnings: 0,
         })
+    }
+
+    /// Reads the running cluster. Only a dump may follow. Without one, the leases are assumed.
+    pub(crate) fn read_cluster(&mut self, api: &RestApi) -> Result<(), ImportError> {
+        self.name = api.url.to_string();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime =
+            (runtime.enable_all().build()).map_err(|why| input_error(self.place(), why))?;
+        let cluster = runtime.block_on(api.read(|warning| self.warn(warning)));
+        // A lookup of the host name can outlast the time-out.
+        runtime.shutdown_background();
+        let cluster = cluster.map_err(|why| input_error(self.place(), why))?;
+        self.settings = cluster.settings;
+        self.running = Some(cluster);
+        Ok(())
+    }
+
+    /// Stores a batch with assumed leases of a cluster, at the present time.
+    fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
+        let failed = |why: &dyn Display| input_error(self.place(), why);
+        let time = HybridTimestamp::new(wall_clock() / 1_000, 0).map_err(|it| failed(&it))?;
+        let batch =
+            LeaseBatch::from_leases(&cluster.assume_leases(time)).map_err(|it| failed(&it))?;
+        let payload = codec::encode(Format::CompactV1, &batch).map_err(|it| failed(&it))?;
+        let decoded = codec::decode(&payload).map_err(|it| failed(&it))?;
+        cluster.ignite.has_assumed_holders = true;
+        self.assignments = std::mem::take(&mut cluster.assignments);
+        self.revision += 1;
+        Ok(self.add_batch(time, &payload, decoded)?)
     }
 
     /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the result of decoding `payload`.
@@ -194,6 +241,12 @@ impl<'a> Importer<'a> {
         if entry.key == LEASES_KEY {
             return self.add_leases(entry);
         }
+        if entry.key == CLUSTER_ID_KEY {
+            self.cluster_id = (entry.value.as_deref()).and_then(|it| Uuid::from_slice(it).ok());
+        }
+        if let Err(why) = self.settings.read_entry(&entry.key, entry.value.as_deref()) {
+            self.warn(why);
+        }
         match dump::assigned_group(&entry.key) {
             Some(group) => self.set_assignment(group, entry.value.as_deref()),
             None => self.counts.other_lines += 1,
@@ -256,9 +309,7 @@ impl<'a> Importer<'a> {
         }
         let batch = decoded.batch.clone();
         (self.add_batch(entry.time, &payload, decoded)).map_err(LineError::Store)?;
-        if let Some(interval) = self.history.lease_interval_ms() {
-            self.outages.set_lease_interval(interval);
-        }
+        (self.outages).set_timings(self.settings.timings(self.history.lease_interval_ms()));
         (self.outages).add_batch(batch, self.history.time().physical(), &self.assignments);
         Ok(())
     }
@@ -322,26 +373,42 @@ impl<'a> Importer<'a> {
     /// Completes the history and stores the outages and the description of the cluster.
     ///
     /// # Errors
-    /// If there was no batch, or the store can't be written.
+    /// If there was no batch, the dump is not of the running cluster, or the store can't be written.
     pub fn finish(mut self) -> Result<Summary, ImportError> {
         if self.warnings > MAX_REPORTED_WARNINGS {
             let more = count(self.warnings - MAX_REPORTED_WARNINGS);
             (self.on_warning)(&format!("and {more} more"));
         }
-        let none = "the dump has no leases (key placementdriver.leases): dump metastorage/db of a \
-                    node of the metastorage group. Ignite flushes it about once an hour";
+        let mut running = self.running.take();
+        if let Some(cluster) = running.as_mut().filter(|_| self.counts.lines == 0) {
+            self.add_assumed_batch(cluster)?;
+        }
+        let none = format!("the dump has no leases (key placementdriver.leases). {NOT_FLUSHED}");
         let batches = self.history.finish()?;
         let batches = batches.ok_or_else(|| input_error(self.name.clone(), none))?;
         let dump = (self.counts.lines > 0).then_some(self.counts);
         let outages = self.outages.finish(self.store, &self.assignments)?;
         (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
+        let stale = match running.as_mut().filter(|_| dump.is_some()) {
+            Some(cluster) => {
+                cluster.match_dump(self.cluster_id, &batches.leases, &self.assignments)
+            }
+            None => Ok(None),
+        };
+        let stale = stale.map_err(|why| input_error(self.name.clone(), why))?;
+        let configured = running.as_ref().map_or(self.settings, |it| it.settings);
         // The times of single batches are derived from an assumed interval.
-        let lease_interval_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
+        let estimate_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
+        let lease_interval_ms = configured.lease_interval_ms.or(estimate_ms);
         let record = metadata::derive(
             &batches.leases,
             &self.assignments,
             &batches.last.format,
-            lease_interval_ms,
+            LeaseSettings {
+                lease_interval_ms,
+                ..configured
+            },
+            running.as_ref(),
         );
         let catalog = Catalog::new(record.map_err(|error| input_error(self.name, error))?);
         swap_record(self.store, None, &catalog)?;
@@ -356,10 +423,13 @@ impl<'a> Importer<'a> {
         let unknown = Some(self.outages.unknown_periods).filter(|it| *it > 0).map(|periods| {
             format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "period"))
         });
-        for warning in [gaps, unusable, unknown].into_iter().flatten() {
+        for warning in [stale, gaps, unusable, unknown].into_iter().flatten() {
             self.warnings += 1;
             (self.on_warning)(&warning);
         }
+        let record = catalog.record();
+        let objects = metadata::summarize_objects(record);
+        let replicas = objects.first().map(|it| it.replicas);
         Ok(Summary {
             batches: batches.count,
             batch_bytes: batches.bytes,
@@ -372,7 +442,12 @@ impl<'a> Importer<'a> {
             tables: catalog.tables().count(GroupKind::Table),
             zones: catalog.tables().count(GroupKind::Zone),
             nodes: catalog.members().names(),
-            replicas: catalog.record().replicas,
+            voters: record.ignite.voters.clone(),
+            has_assumed_holders: record.ignite.has_assumed_holders,
+            replicas: replicas.filter(|first| objects.iter().all(|it| it.replicas == *first)),
+            objects,
+            configured,
+            detection_ms: running.as_ref().map(RunningCluster::detection_ms),
             assignments: self.assignments.len() as u64,
             lease_interval_ms,
             outages: dump.is_some().then_some(outages),

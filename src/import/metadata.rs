@@ -1,12 +1,17 @@
-//! The record of an imported cluster, derived from its last batch and its assignments.
+//! The record of an imported cluster, derived from its last batch, its assignments and its configuration.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use serde_json::Value;
 
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
 use crate::catalog::rules::Model;
 use crate::catalog::tables::Objects;
+use crate::import::configuration::LeaseSettings;
+use crate::import::running::RunningCluster;
+use crate::import::summary::ObjectSummary;
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::duration::millis_text;
 use crate::model::identity::ClusterIdentity;
@@ -27,10 +32,11 @@ pub(crate) fn derive(
     batch: &LeaseBatch,
     assignments: &Assignments,
     format: &str,
-    lease_interval_ms: Option<u64>,
+    timings: LeaseSettings,
+    running: Option<&RunningCluster>,
 ) -> Result<ClusterRecord, ScenarioError> {
     let dictionary = batch.dictionary();
-    let mut nodes = BTreeSet::new();
+    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|it| it.nodes.keys()));
     nodes.extend(
         assignments
             .values()
@@ -52,6 +58,7 @@ pub(crate) fn derive(
         replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
             as u32,
         has_assumed_replicas: assignments.is_empty(),
+        ignite: running.map(|it| it.ignite.clone()).unwrap_or_default(),
         members: MemberStates::new(&nodes),
         pinned: Arc::new(assignments.clone()),
         ..ClusterRecord::default()
@@ -75,27 +82,47 @@ pub(crate) fn derive(
         }
     }
     let defaults = settings.to_scenario()?;
-    let interval = lease_interval_ms
-        .filter(|it| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(it))
-        .map(millis_text);
-    for (name, value) in [("format", format), ("layout", "full")]
-        .into_iter()
-        .chain(interval.as_deref().map(|it| ("lease-interval", it)))
-    {
-        let is_default = key_named(name).is_some_and(|key| key.text(&defaults) == value);
-        settings.set(
-            name,
-            value,
-            if is_default {
-                Origin::StoredDefault
-            } else {
-                Origin::Stored
-            },
-        )?;
+    let interval = (timings.lease_interval_ms)
+        .filter(|it| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(it));
+    let time = |ms: Option<u64>| ms.map(|ms| Value::from(millis_text(ms)));
+    for (name, value) in [
+        ("format", Some(format.into())),
+        ("layout", Some("full".into())),
+        ("lease-interval", time(interval)),
+        ("max-skew", time(timings.max_skew_ms)),
+        ("acceptance-limit", time(timings.acceptance_limit_ms)),
+        ("detection", time(running.map(RunningCluster::detection_ms))),
+        ("retain", time(running.and_then(|it| it.retain_ms))),
+        ("drivers", running.map(|it| it.ignite.voters.len().into())),
+    ] {
+        let Some(value) = value else { continue };
+        let origin = match key_named(name).and_then(|key| key.value(&defaults)) {
+            Some(default) if default == value => Origin::StoredDefault,
+            _ => Origin::Stored,
+        };
+        settings.set(name, value, origin)?;
     }
     record.settings = to_stored(&settings.to_scenario()?, &settings, |_| true);
     record.add_version(0, &[]);
     Ok(record)
+}
+
+/// The tables and zones of a record.
+pub(crate) fn summarize_objects(record: &ClusterRecord) -> Vec<ObjectSummary> {
+    let mut replicas = BTreeMap::new();
+    for (group, assignment) in record.pinned.iter() {
+        let most = replicas.entry((group.kind(), group.object())).or_insert(0);
+        *most = (assignment.stable.len() as u32).max(*most);
+    }
+    let names = &record.ignite.zone_names;
+    let summarize = |((kind, id), partitions)| ObjectSummary {
+        kind,
+        id,
+        name: names.get(&id).filter(|_| kind == GroupKind::Zone).cloned(),
+        partitions,
+        replicas: *replicas.get(&(kind, id)).unwrap_or(&record.replicas),
+    };
+    record.tables.iter().map(summarize).collect()
 }
 
 /// The tables and zones that have leases.

@@ -53,10 +53,10 @@ impl DumpOutages {
         }
     }
 
-    /// Sets the lease interval that the renewals so far show.
-    pub fn set_lease_interval(&mut self, lease_interval_ms: u64) {
-        self.timings.lease_interval_ms = lease_interval_ms;
-        self.detector.set_lease_interval(lease_interval_ms);
+    /// Sets the timings that the dump has shown so far.
+    pub fn set_timings(&mut self, timings: Timings) {
+        self.timings = timings;
+        self.detector.set_timings(timings);
     }
 
     /// Records that revisions are missing, or that a line is damaged.

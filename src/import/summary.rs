@@ -2,8 +2,9 @@
 
 use serde::Serialize;
 
+use crate::import::configuration::LeaseSettings;
 use crate::metastorage::store::Revision;
-use crate::model::ids::NodeName;
+use crate::model::ids::{GroupKind, NodeName};
 
 /// The result of an import. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -28,19 +29,29 @@ pub struct Summary {
     pub tables: u64,
     /// Number of its zones.
     pub zones: u64,
-    /// Its holders, and the nodes with replicas.
+    /// Its tables and zones.
+    pub objects: Vec<ObjectSummary>,
+    /// Its holders, the nodes with replicas, and those that the REST API shows.
     pub nodes: Vec<NodeName>,
-    /// The most common number of replicas.
-    pub replicas: u32,
+    /// The voters of the metastorage. Empty without the REST API.
+    pub voters: Vec<NodeName>,
+    /// Whether the only batch and the ids of zones are a guess, because the REST API shows neither.
+    pub has_assumed_holders: bool,
+    /// The number of replicas. `None` if the tables and zones differ in it.
+    pub replicas: Option<u32>,
     /// Number of leased groups whose replicas are known.
     pub assignments: u64,
-    /// The lease interval, estimated from the renewals. `None` for single batches.
+    /// The configured lease interval, or else an estimate from the renewals. `None` for single batches.
     pub lease_interval_ms: Option<u64>,
-    /// Number of outages. `None` for single batches, which have no times.
+    /// What the configuration of the cluster shows.
+    pub configured: LeaseSettings,
+    /// Median time until a dead node leaves the topology, milliseconds. `None` without the REST API.
+    pub detection_ms: Option<u64>,
+    /// Number of outages. `None` without a dump.
     pub outages: Option<u64>,
     /// Number of warnings.
     pub warnings: u64,
-    /// `None` for single batches.
+    /// `None` without a dump.
     pub dump: Option<DumpCounts>,
 }
 
@@ -55,4 +66,19 @@ pub struct DumpCounts {
     pub damaged_lines: u64,
     /// The newest revision of the metastorage, if the dump names it.
     pub latest_revision: Option<Revision>,
+}
+
+/// A table or zone with leases.
+#[derive(Clone, Debug, Serialize)]
+pub struct ObjectSummary {
+    /// Whether it is a table or a zone.
+    pub kind: GroupKind,
+    /// Its id.
+    pub id: i32,
+    /// The name of a zone, if it is known.
+    pub name: Option<String>,
+    /// Number of partitions.
+    pub partitions: u32,
+    /// The largest number of replicas of one of them.
+    pub replicas: u32,
 }

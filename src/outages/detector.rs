@@ -145,11 +145,6 @@ impl OutageDetector {
         self.evidence.timings = timings;
     }
 
-    /// Sets the lease interval, which a dump shows only after some renewals.
-    pub fn set_lease_interval(&mut self, lease_interval_ms: u64) {
-        self.evidence.timings.lease_interval_ms = lease_interval_ms;
-    }
-
     /// Sets the time until a silent node leaves the topology. Timelines name it.
     pub fn set_detection(&mut self, detection_ms: u64) {
         self.evidence.detection_ms = Some(detection_ms);

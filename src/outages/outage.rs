@@ -196,7 +196,8 @@ impl OutageRecord {
         };
         let assumption = match self.is_imported {
             true => {
-                "Ignite's nodes stop serving one maximum clock skew before their leases expire; 500 ms is assumed."
+                "Ignite's nodes stop serving one maximum clock skew before their leases expire: that of the \
+                 cluster's configuration, or 500 ms if the import has found none."
             }
             false => "",
         };

@@ -1,4 +1,4 @@
-//! `HttpClient`: a client for the servers of other leasehold processes. It uses no proxy and follows no redirects.
+//! `HttpClient`: a client for the servers of other leasehold processes and of Ignite. It uses no proxy and follows no redirects.
 
 use std::error::Error;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderMap, UPGRADE};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Builder;
 use hyper::upgrade::{self, Upgraded};
 use hyper::{Method, Request, Response, StatusCode, Uri};
@@ -172,6 +172,10 @@ fn with_tls_hint(error: String) -> String {
             "CertificateExpired",
             "the certificate of --cert-file has expired",
         ),
+        (
+            "CaUsedAsEndEntity",
+            "the server needs a certificate without CA:TRUE",
+        ),
         ("InvalidContentType", "the server probably has no TLS"),
         ("invalid HTTP version", "the server may require https://"),
     ];
@@ -189,6 +193,8 @@ pub struct HttpClient {
     pool: Arc<Mutex<(Pool, u64)>>,
     tls: Tls,
     token: Option<BearerTokens>,
+    /// The header for basic authentication. `Debug` hides it.
+    basic: Option<HeaderValue>,
     timeout: Duration,
 }
 
@@ -205,8 +211,15 @@ impl HttpClient {
             pool: Arc::new(Mutex::new((Self::new_pool(tls), 0))),
             tls: tls.clone(),
             token: token.cloned(),
+            basic: None,
             timeout,
         }
+    }
+
+    /// Uses basic authentication if there is no token. `encoded` is `NAME:PASSWORD` in Base64.
+    pub fn set_basic_credentials(&mut self, encoded: &str) {
+        self.basic = HeaderValue::try_from(format!("Basic {encoded}")).ok();
+        self.basic.iter_mut().for_each(|it| it.set_sensitive(true));
     }
 
     fn new_pool(tls: &Tls) -> Pool {
@@ -296,9 +309,10 @@ impl HttpClient {
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Incoming>, HttpError> {
         let tokens = self.token.as_ref().map(BearerTokens::current);
-        let request = match tokens.as_deref().and_then(<[_]>::first) {
-            Some(token) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),
-            None => request,
+        let request = match (tokens.as_deref().and_then(<[_]>::first), &self.basic) {
+            (Some(token), _) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),
+            (None, Some(basic)) => request.header(AUTHORIZATION, basic),
+            (None, None) => request,
         };
         let request = request.body(Full::new(body));
         let request = request.map_err(|error| HttpError::unreachable(&error))?;

@@ -40,12 +40,12 @@ fn with_dump(dump: &str) -> TempDir {
     folder
 }
 
-fn json_of(folder: &Path, arguments: &str) -> Value {
+pub fn json_of(folder: &Path, arguments: &str) -> Value {
     let arguments: Vec<_> = arguments.split(' ').chain(["--json"]).collect();
     serde_json::from_str(&stdout_of(folder, &arguments)).unwrap()
 }
 
-fn column(rows: &Value, name: &str) -> Value {
+pub fn column(rows: &Value, name: &str) -> Value {
     let rows = rows.as_array().unwrap().iter();
     rows.map(|row| row[name].clone()).collect()
 }
@@ -158,7 +158,7 @@ fn other_spellings_of_a_dump_are_read() {
 fn damaged_line_is_named_and_can_be_skipped() {
     let valid = renewal(6, 2000, 7000);
     for (damaged, why) in [
-        ("Corruption: \x1b\n".to_owned(), "found `Corruption: \\x1b`"),
+        ("Corruption: \x1b\n".to_owned(), "expected `0xKEY"),
         (valid.replace('\n', "0\n"), "odd number"),
         (valid.replace('\n', "0G\n"), "not a hexadecimal digit"),
         (valid.replace('\n', "00\n"), "the batch of revision 6"),
@@ -235,6 +235,35 @@ fn imported_lease_interval_is_the_default_of_the_flag() {
         assert_eq!(plan["settings"]["timings"]["lease_interval_ms"], interval);
         assert_eq!(plan["settings"]["timings"]["tick_ms"], tick);
     }
+}
+
+#[test]
+fn configuration_of_a_dump_gives_settings_and_the_begin_of_outages() {
+    let import = |unit: &str, skew: u64| {
+        let settings = [
+            ("replication.leaseExpirationInterval", 8000),
+            ("replication.leaseAgreementAcceptanceTimeLimit", 9000),
+            ("schemaSync.maxClockSkew", skew),
+        ]
+        .map(|(key, value)| {
+            let value = [&[5][..], &value.to_le_bytes()].concat();
+            line(1, 1, &format!("dst-cfg.ignite.{key}{unit}"), Some(&value))
+        });
+        let renewals = [renewal(2, 1000, 9000), renewal(3, 20_000, 27_000)];
+        let folder = with_dump(&(settings.concat() + &renewals.concat()));
+        let summary = json_of(folder.path(), "import dump");
+        assert_eq!(summary["lease_interval_ms"], 8000);
+        let begin = json_of(folder.path(), "outages")["outages"][0]["from_ms"].clone();
+        let catalog = read_catalog(&open(&folder.path().join(DATA)))
+            .unwrap()
+            .unwrap();
+        let chosen = &catalog.record().settings.chosen;
+        assert_eq!(chosen["acceptance-limit"], "9s");
+        json!([chosen.get("max-skew"), begin, summary["warnings"]])
+    };
+    assert_eq!(import("Millis", 100), json!(["100ms", 8900, 0]));
+    assert_eq!(import("", 900), json!(["900ms", 8100, 0]));
+    assert_eq!(import("Millis", u64::MAX), json!([null, 8500, 1]));
 }
 
 #[test]

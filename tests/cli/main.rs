@@ -26,6 +26,9 @@ mod figures;
 mod forecast;
 mod formats;
 mod hot;
+mod ignite;
+#[cfg(unix)]
+mod ignite_server;
 mod import;
 mod manual;
 #[cfg(unix)]

@@ -31,21 +31,6 @@ fn plain_text_beyond_loopback_warns() {
     assert_output(path, query, 1, "plain text");
 }
 
-#[test]
-#[cfg(not(feature = "tls"))]
-fn flags_name_the_missing_feature() {
-    let directory = tempfile::tempdir().unwrap();
-    for arguments in [
-        "run --cert-file a",
-        "run --client-cert-auth",
-        "node --name node1 --driver https://a",
-        "sizes --url https://a --trusted-ca-file a",
-    ] {
-        assert_output(directory.path(), arguments, 2, "--features tls");
-    }
-}
-
-#[cfg(feature = "tls")]
 mod enabled {
     use std::net::TcpStream;
 
@@ -129,6 +114,27 @@ mod enabled {
         );
         let wrong_name = backup("--trusted-ca-file ca.pem").replace("127.0.0.1", "localhost");
         assert_output(path, &wrong_name, 1, "not valid for name");
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn import_verifies_the_server() {
+        let directory = certificates();
+        let path = directory.path();
+        let (_process, url, _) = start_run(&mut run(path, "server", ""));
+        for (flags, code, why) in [
+            ("", 2, "requires --trusted-ca-file"),
+            ("--trusted-ca-file other-ca.pem", 1, "no CA of"),
+            // The server is not Ignite.
+            ("--trusted-ca-file ca.pem", 1, "404 Not Found"),
+        ] {
+            assert_output(
+                path,
+                &format!("import --data mine --ignite {url} {flags}"),
+                code,
+                why,
+            );
+        }
     }
 
     #[test]

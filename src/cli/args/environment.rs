@@ -46,9 +46,11 @@ const WITHOUT_SOURCE: &[&str] = &[
 pub(crate) fn add_variables(command: Command) -> Command {
     let name = command.get_name();
     let (is_server, has_source) = (SERVERS.contains(&name), !WITHOUT_SOURCE.contains(&name));
+    // Those of `import` are for a server of Ignite.
+    let has_credentials = name != "import";
     command.mut_args(|flag| {
         let name = long(&flag);
-        let has_variable = CREDENTIALS.contains(&name)
+        let has_variable = (has_credentials && CREDENTIALS.contains(&name))
             || (has_source && SOURCES.contains(&name))
             || (is_server && SERVER_FLAGS.contains(&name));
         if !has_variable {

@@ -272,11 +272,11 @@ impl EtcdArgs {
     }
 }
 
-fn env_variable(name: &str) -> Option<String> {
+pub(super) fn env_variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn first_line(file: &Path) -> Result<String, CommandError> {
+pub(super) fn first_line(file: &Path) -> Result<String, CommandError> {
     let text = read_text(file, MAX_SETTINGS_BYTES);
     let text = text.map_err(|error| {
         let file = file.display();

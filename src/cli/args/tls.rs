@@ -35,7 +35,6 @@ impl TlsFileArgs {
         let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
         let why = match files.map(|file| file.as_deref().map(absolute)) {
             [None, None, None] => return Ok(None),
-            _ if cfg!(not(feature = "tls")) => return Err(TlsError::Unsupported.into()),
             [Some(_), None, _] | [None, Some(_), _] => {
                 "--cert-file and --key-file must be used together"
             }
@@ -79,7 +78,6 @@ impl TlsArgs {
             Some(files) if files.identity.is_some() => {
                 Ok(Tls::load(&files, self.client_cert_auth)?)
             }
-            _ if cfg!(not(feature = "tls")) => Err(TlsError::Unsupported.into()),
             _ => Err(CommandError::Usage(
                 "a server with TLS requires --cert-file, --key-file and --trusted-ca-file"
                     .to_owned(),
@@ -105,7 +103,6 @@ pub(crate) fn server_url(
     let url: ServerUrl =
         (text.parse()).map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
     let why = match (url.is_https(), tls.is_enabled()) {
-        (true, _) if cfg!(not(feature = "tls")) => return Err(TlsError::Unsupported.into()),
         (true, false) => "requires --trusted-ca-file, to verify the server with",
         (false, true) => "is not encrypted: use https://, or remove the flags for TLS",
         (is_https, _) => {

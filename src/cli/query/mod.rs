@@ -27,7 +27,7 @@ use crate::cli::args::read_token;
 use crate::cli::args::store::EtcdSource;
 use crate::cli::args::tls::{TlsFileArgs, server_url};
 use crate::cli::live::remove_on_signal;
-use crate::cli::output::{CommandError, Context};
+use crate::cli::output::{CommandError, Context, warn};
 use crate::metastorage::sled::{SledOptions, SledStore};
 use crate::metastorage::store::{Metastorage, StoreError};
 use crate::model::ids::NodeName;
@@ -173,7 +173,16 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
     };
     let instance = match open_directory(data, first_timeout) {
         Err(OpenStoreError::InUse(_, instance)) => instance,
-        result => return Ok(Source::Store(result?)),
+        result => {
+            let store = result?;
+            if matches!(read_catalog(&*store), Ok(Some(it)) if it.record().ignite.has_assumed_holders)
+            {
+                warn(
+                    "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their history. Import a dump for these",
+                );
+            }
+            return Ok(Source::Store(store));
+        }
     };
     let why = match Client::connect(&instance) {
         Ok(client) => return Ok(Source::Instance(client)),

@@ -19,9 +19,7 @@ pub struct TlsFiles {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum TlsError {
     /// This build has no support for TLS.
-    #[error(
-        "this build of leasehold has no TLS support: build it with `cargo build --release --features tls`"
-    )]
+    #[error("this build of leasehold has no TLS support: enable its Cargo feature `tls`")]
     Unsupported,
     /// A file is missing or invalid, for this reason.
     #[error("can't use {} for TLS: {}", .0.display(), .1)]

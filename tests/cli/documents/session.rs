@@ -14,6 +14,9 @@ use super::terminal::TerminalCommand;
 /// commands get other ones.
 const DOCUMENTED_PORTS: &str = ":711";
 
+/// The Ignite cluster of the documents. The commands get the recorded answers of the cluster `three`.
+const DOCUMENTED_IGNITE: &str = "http://127.0.0.1:10300";
+
 /// Longest time of a command.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -174,6 +177,9 @@ impl Session {
     fn with_defaults(&self, command: &str) -> String {
         let has = |flags: &[&str]| flags.iter().any(|flag| command.contains(flag));
         let mut command = command.replace(DOCUMENTED_PORTS, &self.ports);
+        if has(&[DOCUMENTED_IGNITE]) {
+            command = command.replace(DOCUMENTED_IGNITE, &crate::ignite::serve_recorded("three"));
+        }
         if !has(&["--listen"]) {
             for server in ["leasehold run", "leasehold driver"] {
                 let with_port = format!("{server} --listen 127.0.0.1{}7", self.ports);

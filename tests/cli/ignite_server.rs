@@ -1,0 +1,168 @@
+//! `leasehold import` with a real server of Apache Ignite 3.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::backup::{command, failure_of, output};
+use crate::ignite::record;
+use crate::import::json_of;
+use crate::support::{RunningProcess, send_signal};
+
+/// Longest wait for a step of the server. It shares the processors with the other tests.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// These lower the processor time of a short run.
+const JAVA_FLAGS: [&str; 2] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
+
+const OPENED_PACKAGES: &str = "java.lang java.lang.invoke java.lang.reflect java.io java.nio \
+    java.math java.util java.time jdk.internal.misc jdk.internal.access sun.nio.ch";
+
+const CLUSTER_CONFIGURATION: &str = r#"ignite {
+    replication.leaseExpirationIntervalMillis: 8000
+    schemaSync.maxClockSkewMillis: 300
+    system.properties.metastorageCompactionDataAvailabilityTime: "600000"
+    security.enabled: true
+    security.authentication.providers.default {
+        type: basic, users: [{ username: admin, password: xyzzy }]
+    }
+}"#;
+
+fn stdout_of(command: &mut Command) -> Vec<u8> {
+    let output = command.output().expect("Java and Maven must be installed");
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+/// Downloads Ignite, unless Maven has it already. Returns the class path.
+fn download(folder: &Path) -> String {
+    let file = folder.join("class-path");
+    let mut maven = Command::new("mvn");
+    maven.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/ignite"));
+    maven.args(["-B", "-q", "dependency:build-classpath"]);
+    maven.env("JDK_JAVA_OPTIONS", JAVA_FLAGS.join(" "));
+    stdout_of(maven.arg(format!("-Dmdep.outputFile={}", file.display())));
+    fs::read_to_string(file).unwrap()
+}
+
+fn java(folder: &Path, class_path: &str) -> Command {
+    let mut java = Command::new("java");
+    java.current_dir(folder)
+        .args(JAVA_FLAGS)
+        .args(["-Xmx1g", "-cp", class_path]);
+    // RocksDB unpacks its library there.
+    java.arg(format!("-Djava.io.tmpdir={}", folder.display()));
+    java
+}
+
+/// Starts a server that writes the file `log`. Returns the URL of its API.
+fn start(folder: &Path, class_path: &str) -> (RunningProcess, String) {
+    // The server binds them seconds later, so they are below the ports that the system gives to other tests.
+    let first = 12_000 + 3 * (std::process::id() % 2_000) as u16;
+    let mut free = (first..20_000).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    let [network, client, rest] = [(); 3].map(|()| free.next().unwrap());
+    let configuration = json!({"ignite": {
+        "network": {
+            "port": network,
+            "listenAddresses": ["127.0.0.1"],
+            "nodeFinder": {"netClusterNodes": [format!("127.0.0.1:{network}")]},
+            "membership": {"failurePingIntervalMillis": 1000},
+        },
+        "clientConnector": {"port": client, "listenAddresses": ["127.0.0.1"]},
+        "rest": {"port": rest},
+        "storage": {"profiles": {"default": {"engine": "aipersist", "sizeBytes": 256 << 20}}},
+    }});
+    fs::write(folder.join("node.conf"), configuration.to_string()).unwrap();
+    let log = File::create(folder.join("log")).unwrap();
+    let server = java(folder, class_path)
+        .args(
+            OPENED_PACKAGES
+                .split(' ')
+                .map(|it| format!("--add-opens=java.base/{it}=ALL-UNNAMED")),
+        )
+        .arg("-Dmicronaut.server.host=127.0.0.1")
+        .arg("org.apache.ignite.internal.app.IgniteRunner")
+        .args(["--node-name", "db", "--config-path"])
+        .arg(folder.join("node.conf"))
+        .arg("--work-dir")
+        .arg(folder.join("work"))
+        .stdout(log.try_clone().unwrap())
+        .stderr(log)
+        .spawn();
+    (
+        RunningProcess(server.unwrap()),
+        format!("http://127.0.0.1:{rest}"),
+    )
+}
+
+#[test]
+#[ignore = "needs Java and Maven"]
+fn running_server_and_its_dump_are_imported() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let class_path = download(path);
+    let (mut server, url) = start(path, &class_path);
+    let log = || fs::read_to_string(path.join("log")).unwrap_or_default();
+    let wait_for = |part: &str, attempt: &mut dyn FnMut() -> String| {
+        let start = Instant::now();
+        while let Some(text) = Some(attempt()).filter(|it| !it.contains(part)) {
+            assert!(start.elapsed() < TIMEOUT, "{}\n{part}: {text}", log());
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    };
+    let import = ["import", "--ignite", &url];
+    wait_for("not initialized", &mut || failure_of(path, &import, 1));
+    let agent = ureq::Agent::config_builder()
+        .proxy(None)
+        .build()
+        .new_agent();
+    let init = json!({"metaStorageNodes": ["db"], "clusterName": "test", "clusterConfiguration": CLUSTER_CONFIGURATION});
+    wait_for("Ok(200)", &mut || {
+        let answer = agent
+            .post(format!("{url}/management/v1/cluster/init"))
+            .send_json(&init);
+        format!("{:?}", answer.map(|it| it.status()))
+    });
+    wait_for("Lease accepted", &mut || log());
+    wait_for("25 of 0 tables and 1 zone, on 1 node", &mut || {
+        let mut import = command(path, &import);
+        import
+            .arg("--user=admin")
+            .env("LEASEHOLD_IGNITE_PASSWORD", "xyzzy");
+        format!("{:?}", import.output())
+    });
+    let (_, text) = output(path, &["import", "--ignite", &url, "--data=other"]);
+    assert!(text.contains("requires a login"), "{text}");
+
+    // A graceful stop flushes the metastorage.
+    send_signal(server.0.id(), "TERM");
+    wait_for("Some", &mut || format!("{:?}", server.0.try_wait()));
+    let record = record(&folder);
+    let names = ["lease-interval", "max-skew", "detection", "retain"];
+    assert_eq!(
+        json!(names.map(|it| &record.settings.chosen[it])),
+        json!(["8s", "300ms", "6500ms", "10m"])
+    );
+    assert_eq!(json!(record.ignite.zone_names), json!({"0": "Default"}));
+    assert_eq!(
+        json_of(path, "plan")["settings"]["values"]["detection"],
+        "6500ms"
+    );
+
+    let rocksdb = class_path
+        .split(':')
+        .find(|it| it.contains("rocksdbjni"))
+        .unwrap();
+    let program = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/Dump.java");
+    let dump = stdout_of(java(path, rocksdb).args([program, "work/metastorage/db"]));
+    fs::write(path.join("dump"), dump).unwrap();
+    let summary = json_of(path, "import dump --data dumped");
+    assert_eq!(summary["nodes"], json!(["db"]));
+    let expected =
+        json!({"lease_interval_ms": 8000, "max_skew_ms": 300, "acceptance_limit_ms": 120_000});
+    assert_eq!(summary["configured"], expected);
+}
