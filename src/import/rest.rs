@@ -156,7 +156,8 @@ impl RestApi {
         let mut degraded = global.states.iter().filter(|it| it.state != "AVAILABLE");
         if let Some(first) = degraded.next() {
             on_warning(format!(
-                "Ignite reports too few healthy replicas for {}, first in zone {}. If a node is down, forecasts \
+                "Ignite reports too few healthy replicas for {}, first in zone {}. That is normal with \
+                 REPLICAS ALL, or with more replicas than nodes. If instead a node is down, forecasts \
                  lack it and its replicas: import again when it is up",
                 counted(degraded.count() as u64 + 1, "partition"),
                 first.zone_name
@@ -271,15 +272,15 @@ fn number(configuration: &Value, key: &str, range: RangeInclusive<u64>) -> Resul
 }
 
 fn timers(shared: &Value, node: &Value) -> Result<IgniteTimers, String> {
-    let of_node = |key, min| number(node, key, min..=MAX_VALUE).map(|it| it as u32);
+    let of_node = |key, range| number(node, key, range).map(|it| it as u32);
     Ok(IgniteTimers {
-        ping_interval_ms: of_node("network.membership.failurePingInterval", 1)?,
+        ping_interval_ms: of_node("network.membership.failurePingInterval", 1..=600_000)?,
         suspicion_multiplier: of_node(
             "network.membership.scaleCube.membershipSuspicionMultiplier",
-            0,
+            0..=1_000,
         )?,
-        raft_response_timeout_ms: of_node("raft.responseTimeout", 0)?,
-        raft_retry_delay_ms: of_node("raft.retryDelay", 0)?,
+        raft_response_timeout_ms: of_node("raft.responseTimeout", 0..=MAX_VALUE)?,
+        raft_retry_delay_ms: of_node("raft.retryDelay", 0..=MAX_VALUE)?,
         rpc_timeout_ms: number(shared, "replication.rpcTimeout", 0..=u64::MAX)?,
     })
 }

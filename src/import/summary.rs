@@ -60,7 +60,7 @@ pub struct Summary {
 pub struct DumpCounts {
     /// All lines.
     pub lines: u64,
-    /// Lines with neither leases nor a stable assignment.
+    /// Lines with neither leases nor a stable assignment. They include the configuration.
     pub other_lines: u64,
     /// Lines that were skipped, because they are damaged.
     pub damaged_lines: u64,

@@ -148,10 +148,8 @@ fn running_server_and_its_dump_are_imported() {
         json!(["8s", "300ms", "6500ms", "10m"])
     );
     assert_eq!(json!(record.ignite.zone_names), json!({"0": "Default"}));
-    assert_eq!(
-        json_of(path, "plan")["settings"]["values"]["detection"],
-        "6500ms"
-    );
+    let plan = json_of(path, "plan --data leasehold-data");
+    assert_eq!(plan["settings"]["values"]["detection"], "6500ms");
 
     let rocksdb = class_path
         .split(':')
