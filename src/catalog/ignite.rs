@@ -127,7 +127,7 @@ pub fn election_range_ms(median_ms: u64) -> [u64; 2] {
 #[cfg(test)]
 mod tests {
     use rand::rngs::ChaCha8Rng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

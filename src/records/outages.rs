@@ -374,7 +374,7 @@ fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
     (record.kind == ClusterKind::Imported).then_some(match record.ignite.has_assumed_holders {
         true => "Ignite's REST API shows no outages. To find them, import a dump too.",
         false => "A dump shows no pause of a node that is shorter than the detection, and no wait for an election: \
-             the leases are renewed meanwhile.",
+             the leases are renewed meanwhile. It shows a crash only after the detection and the rest of the lease.",
     })
 }
 

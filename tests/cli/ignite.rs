@@ -47,7 +47,7 @@ pub fn import_recorded(cluster: &str) -> TempDir {
 }
 
 /// The answers of a cluster by the names of their files.
-fn answers(cluster: &str) -> Value {
+pub fn answers(cluster: &str) -> Value {
     let files = fs::read_dir(recorded_file(&format!("rest-{cluster}"))).unwrap();
     let answers = files.map(|file| {
         let path = file.unwrap().path();
@@ -89,7 +89,7 @@ fn send(stream: &mut TcpStream, body: &Value) -> io::Result<()> {
     stream.write_all(format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}").as_bytes())
 }
 
-fn serve_answers(answers: Value) -> String {
+pub fn serve_answers(answers: Value) -> String {
     serve(move |name, _, stream| send(stream, &answers[name]))
 }
 

@@ -27,6 +27,7 @@ mod forecast;
 mod formats;
 mod hot;
 mod ignite;
+mod ignite_forecast;
 #[cfg(unix)]
 mod ignite_server;
 mod import;

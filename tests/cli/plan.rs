@@ -101,19 +101,34 @@ fn both_models_have_the_same_failures_and_terms_that_add_up() {
             })
             .collect()
     };
-    // A node, a driver with a standby, the only driver, a planned stop.
+    // A node, a driver with a standby, the only driver, a planned stop, a pause.
     assert_eq!(
         tenths(0),
-        [[230, 50, 5, 10], [0; 4], [80, 0, 0, 5], [0, 50, 5, 10]]
+        [
+            [260, 50, 5, 10],
+            [35, 0, 0, 5],
+            [100, 0, 0, 15],
+            [54, 50, 5, 10],
+            [103, 0, 0, 5]
+        ]
     );
-    assert_eq!(tenths(1), [[13, 50, 5, 0], [0; 4], [95, 0, 0, 13], [0; 4]]);
+    assert_eq!(
+        tenths(1),
+        [
+            [13, 50, 5, 0],
+            [0; 4],
+            [95, 0, 0, 13],
+            [0; 4],
+            [13, 50, 5, 0]
+        ]
+    );
 }
 
 #[test]
 fn detection_can_be_swept() {
     let cells = &plan("--tables 2 --model ignite-3 --sweep detection=2s..32s:3")["cells"];
     let tenths = [0, 1, 2].map(|index| number(&cells[index]["node_outage_us"]) / 100_000);
-    assert_eq!(tenths, [85, 145, 385]);
+    assert_eq!(tenths, [119, 155, 426]);
 }
 
 #[test]
@@ -279,6 +294,7 @@ fn wrong_flags_are_usage_errors() {
         ("--tables-per-day nan", "a number"),
         ("--sweep tick=1s..2s", "unknown setting"),
         ("--csv", "--sweep"),
+        ("--pause 0s", "1ms to 10m"),
         ("--detection 5s --sweep detection=1s..2s", "remove one"),
         ("--model ignite-3 --max-skew 3s", "half of"),
         ("--detection 1000y", "detection"),

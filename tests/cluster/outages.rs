@@ -266,9 +266,30 @@ fn crash_is_recorded_in_full_while_drivers_have_no_watch() {
 }
 
 #[test]
-fn open_outage_counts_the_partitions_that_are_still_not_served() {
+fn partitions_without_a_replica_have_an_outage_of_their_own() {
     let crash = "at = '30s'\ndo = 'crash-node'";
     let measures = run_with("replicas = 2", &[crash, crash]).result.measures;
+    let [moved, stranded] = &measures.outages[..] else {
+        panic!("{:?}", measures.outages)
+    };
+    assert_eq!((moved.cause, stranded.cause), (NodeLost, NoReplica));
+    assert!(moved.duration_ms(u64::MAX) < 8_000 && stranded.to_ms.is_none());
+    assert_eq!(stranded.unserved, measures.unserved_at_end);
+    assert_eq!(
+        moved.partitions + stranded.partitions,
+        measures.unserved.count()
+    );
+}
+
+#[test]
+fn open_outage_counts_the_partitions_that_are_still_not_served() {
+    let (crash, start) = (
+        "at = '30s'\ndo = 'crash-node'",
+        "at = '45s'\ndo = 'start-node'\nnode = 'node1'",
+    );
+    let measures = run_with("replicas = 1", &[crash, crash, start])
+        .result
+        .measures;
     let outage = &measures.outages[0];
     assert_eq!(outage.unserved, measures.unserved_at_end);
     assert!(

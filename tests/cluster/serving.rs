@@ -39,7 +39,7 @@ impl Observer for Comparison {
             .early_stop_ms(&cluster.scenario().timings);
         let is_served = |group: &GroupId| {
             cluster.nodes().iter().any(|node| {
-                let running = node.replica(now).filter(|_| !node.is_paused());
+                let running = node.replica(now).filter(|_| node.can_answer());
                 running.is_some_and(|(replica, physical)| {
                     let time = replica.time(physical).physical();
                     replica.serves(*group, time + early_ms)

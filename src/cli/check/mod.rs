@@ -180,9 +180,14 @@ impl Check {
                     // A new cluster has no leases yet.
                     None => Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000)),
                     // A driver must become active first, and nodes with connections must confirm its term.
-                    Some(_) => Duration::from_millis(
-                        first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms(),
-                    ),
+                    Some(_) => {
+                        let renewal_ms =
+                            first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms();
+                        // A node of Ignite that stops before this renewal has its shortest outage.
+                        Duration::from_millis(
+                            renewal_ms + u64::from(scenario.rules().nodes_watch_store),
+                        )
+                    }
                 };
             }
             if let Some(reason) = why_ineffective(&operation, scenario) {

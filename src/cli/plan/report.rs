@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::catalog::rules::{Model, StoreMajority};
+use crate::catalog::rules::StoreMajority;
 use crate::catalog::settings::Layout;
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{

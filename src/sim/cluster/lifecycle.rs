@@ -189,7 +189,7 @@ impl Cluster {
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);
         for index in 0..self.nodes.len() {
             if let Some(report) = self.nodes[index].report(self.ctx.now) {
-                self.send_to_active_drivers(index, Input::NodeReport(report));
+                self.send_to_drivers(index, Input::NodeReport(report));
             }
         }
         std::mem::swap(&mut self.ctx.rng, &mut self.report_rng);

@@ -165,7 +165,7 @@ impl Cluster {
                 }
                 replica::Output::Stop(stop) => {
                     self.ctx.emit(ClusterEvent::StopRequested(stop.clone()));
-                    self.send_to_active_drivers(index, Input::StopProlongation(stop));
+                    self.send_to_drivers(index, Input::StopProlongation(stop));
                 }
                 replica::Output::TakeLeadership(group) => {
                     let name = self.nodes[index].name.clone();
@@ -175,7 +175,7 @@ impl Cluster {
             }
         }
         if !answers.is_empty() {
-            self.send_to_active_drivers(index, Input::Answers(answers));
+            self.send_to_drivers(index, Input::Answers(answers));
         }
         let (node, now) = (Process::Node(index), self.ctx.now);
         let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
@@ -187,10 +187,12 @@ impl Cluster {
         }
     }
 
-    /// Sends a message from a node to every driver that considers itself active.
-    pub(super) fn send_to_active_drivers(&mut self, node: usize, input: Input) {
+    /// Sends a message from a node to every driver that considers itself active. Reports also go to the other
+    /// voters: the next driver needs them to know when the node of this one has failed.
+    pub(super) fn send_to_drivers(&mut self, node: usize, input: Input) {
         for (index, driver) in self.drivers.iter().enumerate() {
-            if driver.is_active() {
+            let is_voter = driver.running.is_some() && self.voters.host_of(index).is_some();
+            if driver.is_active() || (is_voter && matches!(input, Input::NodeReport(_))) {
                 let (from, to) = (Process::Node(node), Process::Driver(index));
                 let event = driver.event(input.clone());
                 self.network.send(&mut self.ctx, from, to, event);
@@ -312,7 +314,7 @@ impl Cluster {
     pub(super) fn report_load(&mut self, index: usize, statistics: Arc<KeySnapshot>) {
         let report = statistics.load.clone();
         self.ctx.outputs.push(ClusterOutput::Load(statistics));
-        self.send_to_active_drivers(index, Input::Load(report));
+        self.send_to_drivers(index, Input::Load(report));
     }
 
     /// The leader of a group's consensus; `None` during an election.

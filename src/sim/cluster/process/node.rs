@@ -214,7 +214,8 @@ impl NodeProcess {
         self.mailbox.is_paused()
     }
 
-    fn can_answer(&self) -> bool {
+    /// Whether requests get an answer: the node is not paused, and does not wait for the store.
+    pub fn can_answer(&self) -> bool {
         !self.is_paused() && !self.waits_for_store
     }
 
