@@ -94,7 +94,10 @@ impl Cause {
                 faults.push(step_clocks("node1", trial.steady_from(), value));
             }
             Self::DriverPause => {
-                let [_, slowest] = trial.with_extreme_elections();
+                let [_, mut slowest] = trial.with_extreme_elections();
+                if !trial.scenario.can_replace_driver() {
+                    slowest.scenario.cluster.drivers = 1;
+                }
                 return lapses_with_pause(&slowest, time);
             }
             Self::MessageLoss => return lapses_with_loss(trial, value as u32),

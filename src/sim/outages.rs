@@ -140,7 +140,16 @@ impl OutageLog {
                 (self.recorded).insert(record.outage.number, record.outage.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
-                let first = (operation.action, cluster.now() / MICROS_PER_MILLI, 0);
+                // A driver that runs on a node fails with it.
+                let action = match (
+                    operation.action,
+                    cluster.scenario().rules().store_runs_on_nodes,
+                ) {
+                    (Action::CrashDriver | Action::RestartDriver, true) => Action::RestartNode,
+                    (Action::PauseDriver, true) => Action::PauseNode,
+                    (action, _) => action,
+                };
+                let first = (action, cluster.now() / MICROS_PER_MILLI, 0);
                 self.operations.get_or_insert(first).2 += 1;
             }
             _ => {}

@@ -182,6 +182,13 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
         text("plan --tables 4 --model ignite-3 --nodes 9").contains("zone 1 can stop the store")
     );
 
+    let two_voters = text("plan --tables 1 --model ignite-3 --drivers 2");
+    assert!(
+        two_voters.contains("NO STANDBY")
+            && !two_voters.contains("with a standby")
+            && !two_voters.contains("none up to"),
+        "{two_voters}"
+    );
     let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
     assert!(!text(check).contains("NOT SIMULATED"));
     assert!(
@@ -333,7 +340,10 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         check.contains("not served 42 times") && check.contains("planned move"),
         "{check}"
     );
-    assert_eq!(row("availability zone 1").matches("no end").count(), 2);
+    assert_eq!(
+        ["availability zone 1", "  can't fail over"].map(|it| row(it).matches("no end").count()),
+        [0, 2]
+    );
     let report = text("plan --availability-zone node1,node2,node3,node4");
     assert!(
         !report.contains("no end") && report.contains("without any replica"),

@@ -258,7 +258,14 @@ impl Plan {
                 nodes: names.nodes().iter().step_by(3).cloned().collect(),
             });
         }
-        failures.push(Failure::DriverWithStandby);
+        let may_have_standby = |it: &Trial| {
+            it.scenario.can_replace_driver() || !it.scenario.rules().store_runs_on_nodes
+        };
+        failures.extend(
+            all.iter()
+                .any(may_have_standby)
+                .then_some(Failure::DriverWithStandby),
+        );
         let has_single_driver = all.iter().any(|it| !it.scenario.can_replace_driver());
         failures.extend(has_single_driver.then_some(Failure::OnlyDriver));
         failures.push(Failure::PlannedStop {

@@ -190,7 +190,7 @@ impl Report<'_> {
                 .collect()
         });
         format!(
-            "{}Shown are the node and the {kind} with the most leases that can fail over.\n{}{}\n{}{}\n{}",
+            "{}Shown are the busiest node and the largest {kind}, by leases that can fail over.\n{}{}\n{}{}\n{}",
             table(&header, outages),
             self.store_notes(),
             self.failure_notes(),
@@ -236,7 +236,17 @@ impl Report<'_> {
                 "{name} {verb} the store of {model}:\n  all leases lapse {condition}\n"
             ))
         });
-        notes.collect()
+        let (mut notes, scenario): (String, _) = (notes.collect(), &self.basis.scenario);
+        if scenario.rules().store_runs_on_nodes && !scenario.can_replace_driver() {
+            let voters = scenario
+                .known_voters()
+                .map_or("a voter".to_owned(), |it| it.join(" or "));
+            let note = format!(
+                "NO STANDBY in {model}: that needs 3 voters of the store. While {voters} is down, no partition is served."
+            );
+            let _ = writeln!(notes, "{}", wrapped_text(&note));
+        }
+        notes
     }
 
     /// The nodes of the failures, the partitions that lose their replicas, and what is assumed about both.
@@ -445,7 +455,7 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
         "If a driver crashes, detection lasts until a driver is active again.\n".to_owned();
     for scenario in reports.iter().map(|it| &it.trial.scenario) {
         let (model, rules) = (scenario.model.name(), scenario.rules());
-        if rules.store_runs_on_nodes {
+        if rules.store_runs_on_nodes && scenario.can_replace_driver() {
             let _ = writeln!(
                 notes,
                 "The driver of {model} is a node. If that node crashes, stops or pauses, the\n\
@@ -453,14 +463,10 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
                  partition whose Raft leader has failed."
             );
         }
-        if rules.store_runs_on_nodes && !scenario.can_replace_driver() {
-            notes.push_str(
-                "A standby needs 3 voters. In this cluster, each voter is like the only driver.\n",
-            );
-        }
         if rules.has_random_timers {
             notes.push_str(
                 "A planned stop is at its worst if the node leads the membership group.\n\
+                 A pause counts as detection. One that outlasts the detection is a crash.\n\
                  Pings go to random nodes: up to 5 % of crashes are detected later than shown.\n",
             );
         }

@@ -183,7 +183,7 @@ impl Scenario {
     }
 
     /// The voters of an imported cluster, unless its number of drivers was changed.
-    fn known_voters(&self) -> Option<&[NodeName]> {
+    pub fn known_voters(&self) -> Option<&[NodeName]> {
         let voters = &self.initial_state.as_ref()?.catalog.record().ignite.voters;
         (voters.len() == self.cluster.drivers as usize).then_some(voters)
     }
