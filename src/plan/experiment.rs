@@ -1,4 +1,4 @@
-//! [`Experiment`]: one fault in a cluster with fixed timers, and its [`Impact`] at each moment between two renewals.
+//! `Experiment`: one fault in a cluster with fixed timers, and its [`Impact`] at each moment between two renewals.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
