@@ -140,13 +140,15 @@ impl Failure {
         };
         trial.scenario.cluster.drivers = drivers;
         // The busiest node may hold all leases.
-        let hosts = scenario
-            .driver_hosts()
-            .into_iter()
-            .filter(|_| nodes.is_empty());
-        let busiest = trial.busiest_node();
+        let hosts = scenario.driver_hosts();
+        let driver_host = if nodes.is_empty() && !hosts.is_empty() {
+            let busiest = trial.busiest_node();
+            hosts.into_iter().min_by_key(|it| busiest.contains(it))
+        } else {
+            None
+        };
         Experiment {
-            driver_host: hosts.min_by_key(|it| busiest.contains(it)),
+            driver_host,
             store_majority: scenario.store_majority_without(nodes),
             nodes: nodes.to_vec(),
             trial,
