@@ -93,7 +93,7 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
     let batch = &sample.batch().unwrap();
     let encoded = Format::ALL.map(|format| Some((format, encode(format, batch).ok()?)));
     let mut encoded: Vec<_> = encoded.into_iter().flatten().collect();
-    // Keeps the oldest compact format, as `compare --brief` does.
+    // Keeps the oldest compact format, as `compare` does.
     encoded.dedup_by_key(|(format, _)| (*format == Format::Naive, *format == Format::Columnar));
     let rows = peers::rows(batch);
     let columns = peers::best_columns(&rows);

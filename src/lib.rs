@@ -77,6 +77,7 @@
 // Without the program, much of the crate has no caller.
 #![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
+mod bom;
 #[cfg(feature = "simulator")]
 mod catalog;
 #[cfg(feature = "program")]

@@ -10,6 +10,7 @@ use std::path::Path;
 /// Layer of each module. Where one path contains another, the longer one counts.
 const LAYERS: &[(&str, u8)] = &[
     ("injected_bugs", 0),
+    ("bom", 0),
     ("counted", 0),
     ("retry", 0),
     ("model", 1),

@@ -7,7 +7,7 @@ use std::error::Error;
 
 use leasehold::{Format, decode, encode};
 
-/// All leases of a cluster, in Ignite's format `compact-v2`. Replace it by a dump of your own cluster.
+/// All leases of a cluster, in the format `compact-v2`, a proposed fix of Ignite's. Replace it by a dump of your own cluster.
 const DUMP: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/data/live/restart-storm.bin"

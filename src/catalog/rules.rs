@@ -10,8 +10,13 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION_MS};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::codec::Format;
+use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::timings::Timings;
+
+/// What it means if a model [misreads](Rules::misreads) a batch.
+pub const MISREAD_EXPLANATION: &str = "Ignite 3.1.0 reads wrong leaseholders from a batch with more than 8 node ids \
+    under at most 8 names (IGNITE-28013). That is not simulated.";
 
 /// Whose placement driver is simulated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -77,6 +82,9 @@ pub struct Rules {
     pub stores_size_rows: bool,
     /// The tables of a zone share the leases of that zone.
     pub shares_zone_leases: bool,
+    /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names (IGNITE-28013). Simulated
+    /// nodes do not, so reports [count these batches](Self::misreads).
+    pub misreads_many_ids: bool,
 }
 
 impl Rules {
@@ -99,6 +107,7 @@ impl Rules {
         sends_previous_batch: false,
         stores_size_rows: true,
         shares_zone_leases: false,
+        misreads_many_ids: false,
     };
 
     const IGNITE_3: Self = Self {
@@ -120,6 +129,7 @@ impl Rules {
         sends_previous_batch: true,
         stores_size_rows: false,
         shares_zone_leases: true,
+        misreads_many_ids: true,
     };
 
     /// Time before its expiration from which a lease is not served, milliseconds.
@@ -142,6 +152,11 @@ impl Rules {
         } else {
             expiration
         }
+    }
+
+    /// Whether the real nodes of this model would read wrong holders from a batch.
+    pub fn misreads(self, batch: &LeaseBatch) -> bool {
+        self.misreads_many_ids && Format::Compact.variant_for(batch) == Format::CompactV2
     }
 
     /// Number of batches in a request that writes one.
@@ -282,8 +297,8 @@ impl Model {
         match self {
             Self::Leasehold => &[],
             Self::Ignite3 => &[
-                "In 15 of 31 trials a request hung 50 to 60 s: clients need their own time-out.",
-                "A node that was paused beyond the detection had not joined again 70 s later.",
+                "In 22 of 41 trials a request hung 47 to 61 s: clients need their own time-out.",
+                "2 of 2 nodes that were paused beyond the detection did not join again.",
                 "Leases are not balanced: after restarts, one node held all 12 of a zone.",
             ],
         }

@@ -137,10 +137,12 @@ settings! {
     /// How batches are stored, and for how long.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct StoreSettings in "store" {
-        /// Format of new batches. One of naive, compact-v1-tables-only, compact-v1, compact-v2 or columnar.
+        /// Format of new batches. One of naive, compact or columnar. compact is the oldest of compact-v1-tables-only,
+        /// compact-v1 and compact-v2 that can store a batch; these can be named too.
         #[serde(with = "format")]
         format: Format = StorageFormat::default().format => key("format", Plain, Cluster).flag("FORMAT", WITH_STORE);
-        /// Layout: full or delta. With full each batch is stored as a snapshot, with delta most are deltas.
+        /// Layout: full or delta. With full each batch is stored as a snapshot, with delta most are deltas. With another
+        /// format than columnar the default is full, unless snapshot-every is given.
         layout: Layout = Layout::Delta => key("layout", Plain, Cluster).flag("LAYOUT", WITH_STORE);
         /// In the layout delta: write a snapshot in place of the Kth delta. Successive renewals without changes count
         /// as one.
@@ -182,7 +184,7 @@ impl StoreSettings {
         }
         if zones > 0 && has_tables_only(self.format) {
             return Err(format!(
-                "zones = {}, but {} carries tables only: use columnar or compact-v2",
+                "zones = {}, but {} carries tables only: use columnar or compact",
                 zones, self.format
             ));
         }

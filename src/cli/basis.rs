@@ -14,6 +14,7 @@ use crate::cli::output::{
 };
 use crate::cli::query::{Client, LOCK_TIMEOUT, open_directory};
 use crate::metastorage::backup::Reader;
+use crate::metastorage::store::Metastorage;
 use crate::model::setting::Key;
 use crate::records::LEASE_PREFIX;
 use crate::records::cluster::RECORD_KEY;
@@ -111,9 +112,15 @@ impl Basis {
         let Some(data) = data else {
             return Ok(Self::default());
         };
-        let stored = load_scenario(&*open_directory(data, LOCK_TIMEOUT)?)?;
+        Self::of_store(open_directory(data, LOCK_TIMEOUT)?, &data.to_string_lossy())
+    }
+
+    /// The cluster of the data directory with this name. Closes the store. Afterwards the caller must handle signals.
+    pub fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
+        let stored = load_scenario(&*store)?;
+        drop(store);
         live::forget_temporary_files();
-        Self::of_stored(stored, &data.to_string_lossy())
+        Self::of_stored(stored, name)
     }
 
     fn of_stored(stored: Option<(Scenario, Settings)>, name: &str) -> Result<Self, CommandError> {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
+use crate::bom::strip_bom;
 use crate::cli::output::{CommandError, Context, warn};
 use crate::codec::breakdown::{self, SizeBreakdown};
 use crate::codec::{self, Decoded, Format, record};
@@ -18,9 +19,10 @@ pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
 /// More than 100,000 operations.
 pub(crate) const MAX_SCENARIO_BYTES: u64 = 16 << 20;
 
-/// Reads a text file of at most `max_bytes`.
+/// Reads a text file of at most `max_bytes`, without its byte order mark.
 pub(crate) fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
-    String::from_utf8(read_limited(File::open(path)?, max_bytes)?).map_err(io::Error::other)
+    let bytes = read_limited(File::open(path)?, max_bytes)?;
+    String::from_utf8(strip_bom(&bytes).to_vec()).map_err(io::Error::other)
 }
 
 /// Reads to the end. Fails above `max_bytes`, also for a pipe or a device.

@@ -17,13 +17,15 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::catalog::rules::MISREAD_EXPLANATION;
 use crate::cli::output::{
-    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard,
-    clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
+    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, Table,
+    bytes, clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
+    wrapped_text,
 };
 use crate::cli::output_queue;
 use crate::cli::signals::Signals;
-use crate::runtime::view::Status;
+use crate::runtime::view::{FormatSample, Status};
 
 /// A status line on standard error. Hidden if that is not a terminal.
 pub(crate) fn progress_bar(template: &str) -> ProgressBar {
@@ -82,15 +84,21 @@ pub(crate) fn lease_line(status: &Status) -> String {
     }
 }
 
-/// Size and coding time of the last batch, within 80 columns.
-pub(crate) fn size_line(status: &Status) -> String {
+/// Two lines of at most 80 columns: the size of the leases in three formats, and what the last batch has stored.
+pub(crate) fn size_lines(status: &Status) -> String {
+    let Some(sample) = &status.format_sample else {
+        return String::new();
+    };
+    let sizes = sample
+        .formats
+        .iter()
+        .map(|measurement| (measurement.format.as_str(), measurement.bytes));
+    let stored = status.stored_bytes + status.bookkeeping_bytes;
     format!(
-        "stored {} B · naive {} B ({}) · encode {} µs · decode {} µs",
-        count(status.stored_bytes),
-        count(status.naive_bytes),
-        fraction_of_naive(status.stored_bytes, status.naive_bytes),
-        status.encode_us,
-        status.decode_us,
+        "whole batch: {}\nlast write: {} with keys and size row, {} of naive",
+        output::sizes_by_format(sizes),
+        bytes(stored as f64),
+        fraction_of_naive(stored, status.naive_bytes),
     )
 }
 
@@ -125,14 +133,19 @@ fn summary(status: &Status) -> String {
         ),
     };
     format!(
-        "{} of cluster time: {} of {} served{}\n{}{last_batch}{}{}",
+        "{} of cluster time: {} of {} served{}\n{}{last_batch}{}{}{}{}",
         elapsed(status),
         count(status.served),
         counted(status.groups, "partition"),
         describe_outages(status),
         counted(status.batches, "batch"),
         describe_deltas(status),
-        describe_steady_state(status),
+        describe_start(status),
+        describe_misread_batches(status),
+        status
+            .format_sample
+            .as_ref()
+            .map_or(String::new(), describe_formats),
     )
 }
 
@@ -174,22 +187,57 @@ fn describe_deltas(status: &Status) -> String {
     )
 }
 
-/// When all leases were granted, and the real time after that.
-fn describe_steady_state(status: &Status) -> String {
-    let Some(steady) = status.steady_state else {
+/// When all partitions were served for the first time, and the real time after that.
+fn describe_start(status: &Status) -> String {
+    let Some(served) = status.first_all_served else {
         return String::new();
     };
     let seconds = |us: u64| decimal(us as f64 / 1e6, 3);
-    let cluster_ms = status.elapsed_ms.saturating_sub(steady.elapsed_ms);
+    let cluster_ms = status.elapsed_ms.saturating_sub(served.elapsed_ms);
     format!(
-        "\nall leases granted after {} of cluster time, {} s of real time\nthe next {} took {} s, {} s of \
+        "\nall partitions served after {} s of cluster time, {} s of real time\nthe next {} took {} s, {} s of \
          it for snapshots",
-        humantime::format_duration(Duration::from_millis(steady.elapsed_ms)),
-        seconds(steady.real_us),
+        seconds(served.elapsed_ms.saturating_mul(1_000)),
+        seconds(served.real_us),
         humantime::format_duration(Duration::from_secs(cluster_ms.saturating_add(500) / 1_000)),
-        seconds(status.real_us.saturating_sub(steady.real_us)),
-        seconds(status.snapshot_us.saturating_sub(steady.snapshot_us)),
+        seconds(status.real_us.saturating_sub(served.real_us)),
+        seconds(status.snapshot_us.saturating_sub(served.snapshot_us)),
     )
+}
+
+/// A warning if Ignite would have read wrong holders. Otherwise empty.
+fn describe_misread_batches(status: &Status) -> String {
+    if status.misread_batches == 0 {
+        return String::new();
+    }
+    let batches = counted(status.misread_batches, "batch");
+    let warning = format!("MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}");
+    format!("\n{}", wrapped_text(&warning))
+}
+
+/// The table of bytes and times by format, after an empty line.
+fn describe_formats(sample: &FormatSample) -> String {
+    let naive_bytes = sample.formats.first().and_then(|naive| naive.bytes);
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let micros = |time: Option<f64>| or_dash(time.map(|time| decimal(time, 1)));
+    let title = format!("{}, whole", counted(sample.leases, "lease"));
+    let mut text = Table::of(&sample.formats)
+        .left(&title, |row| row.format.clone())
+        .right("bytes", |row| or_dash(row.bytes.map(count)))
+        .right("of naive", |row| {
+            let sizes = row.bytes.zip(naive_bytes);
+            or_dash(sizes.map(|(bytes, naive)| fraction_of_naive(bytes, naive)))
+        })
+        .right("write µs", |row| micros(row.write_us))
+        .right("read µs", |row| micros(row.read_us))
+        .text();
+    for row in &sample.formats {
+        if let Some(note) = &row.note {
+            text += &wrapped_text(&format!("{}: {note}", row.format));
+            text.push('\n');
+        }
+    }
+    format!("\n\n{}", text.trim_end())
 }
 
 /// Flags of commands that write a log.
@@ -347,7 +395,8 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::view::UnservedPeriod;
+    use crate::codec::Format;
+    use crate::runtime::view::{FormatMeasurement, UnservedPeriod};
 
     #[test]
     fn error_and_outage_fit_one_line() {
@@ -366,6 +415,35 @@ mod tests {
         let line = lease_line(&status);
         assert!(line.contains("outage for 600 s · no replica"), "{line}");
         output::assert_fits_80_columns(&line);
+    }
+
+    #[test]
+    fn sizes_fit_80_columns_and_the_ratio_includes_keys() {
+        let measurement = |format: Format| FormatMeasurement {
+            format: format.name().to_owned(),
+            bytes: Some(177_920_194),
+            write_us: Some(1_234_567.8),
+            read_us: None,
+            note: Some("a reason ".repeat(12)),
+        };
+        let sample = FormatSample {
+            time: 0,
+            revision: 1,
+            leases: 16_777_216,
+            formats: Format::COMPARED.map(measurement).into(),
+        };
+        output::assert_fits_80_columns(&describe_formats(&sample));
+        let status = Status {
+            stored_bytes: 22,
+            bookkeeping_bytes: 78,
+            naive_bytes: 177_920_194,
+            format_sample: Some(sample),
+            ..Status::default()
+        };
+        let lines = size_lines(&status);
+        output::assert_fits_80_columns(&lines);
+        assert!(lines.contains("naive 177.92 MB · compact 177.92 MB · columnar"));
+        assert!(lines.ends_with("100 bytes with keys and size row, 1/1,779,202 of naive"));
     }
 
     #[test]

@@ -90,6 +90,7 @@ enum Command {
     Decode(Decode),
     Encode(Encode),
     Inspect(Inspect),
+    #[command(visible_alias = "bench")]
     Compare(Compare),
     StoreBench(StoreBench),
     Completions(Completions),

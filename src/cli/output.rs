@@ -530,6 +530,15 @@ pub(crate) fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
     }
 }
 
+/// Names of formats, each with a size if it has one: `naive 4.43 MB · compact 152.00 kB`.
+pub(crate) fn sizes_by_format<'a>(sizes: impl Iterator<Item = (&'a str, Option<u64>)>) -> String {
+    let sizes = sizes.map(|(format, size)| match size {
+        Some(size) => format!("{format} {}", bytes(size as f64)),
+        None => format!("{format} -"),
+    });
+    sizes.collect::<Vec<_>>().join(" · ")
+}
+
 /// A number of bytes with a unit: `4.71 MB`.
 pub(crate) fn bytes(mut number: f64) -> String {
     for unit in ["bytes", "kB", "MB", "GB", "TB"] {

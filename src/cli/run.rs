@@ -5,26 +5,32 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::catalog::record::ClusterKind;
-use crate::catalog::settings::BalancePolicy;
+use crate::catalog::settings::{BalancePolicy, Layout};
 use crate::cli::args::given::Given;
-use crate::cli::output::{CommandError, counted, print_message};
+use crate::cli::output::{CommandError, bytes, counted, print_message, short_duration};
 use crate::cli::scenarios;
 use crate::cli::service::ServiceArgs;
+use crate::codec::record::header_size;
+use crate::codec::{Format, naive_row_size};
 use crate::runtime::clock::Speed;
 use crate::runtime::start::Start;
+use crate::sim::scenario::Scenario;
 use crate::sim::settings::Origin;
 use crate::sim::settings::stored::describe_operations;
 
 /// Run a simulated cluster that grants and renews leases
 ///
 /// The leases of all partitions are renewed every 2.5 s of cluster time. Each renewal stores one
-/// batch. The state can be queried over HTTP. The cluster runs until it is stopped. When started
+/// batch in sled: by default as a delta, with --format compact or naive whole. The status line, the summary
+/// and the dashboard show the leases in the formats naive, compact and columnar side by side. The state can be
+/// queried over HTTP. The cluster runs until it is stopped. When started
 /// again with the same data directory, it continues with the stored state, settings and repeating
 /// operations. Given settings replace the stored ones. Another size or seed is refused, unless
 /// --change-cluster is given. For real processes see `leasehold driver`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold run                                  25,000 leases in real time
+  leasehold run --format compact                 whole batches, as in Ignite
   leasehold run --speed max --for 1h             an hour, as fast as possible
   leasehold run failover --speed 10              a scenario, 10 times as fast
   leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
@@ -106,9 +112,13 @@ impl Run {
             let operations = describe_operations(settings);
             print_message(&format!("repeating until --end-operations: {operations}"));
         }
+        let leases = recovered.machine.catalog().tables().group_count();
+        if settings.store.format == Format::Naive && settings.store.layout == Layout::Full {
+            print_message(&describe_naive_writes(settings, leases));
+        }
         print_message(&format!(
             "{} on {}, {}, layout {}\nlistening on {}",
-            counted(recovered.machine.catalog().tables().group_count(), "lease"),
+            counted(leases, "lease"),
             counted(settings.cluster.nodes.into(), "node"),
             settings.store.format,
             settings.store.layout.name(),
@@ -119,6 +129,26 @@ impl Run {
             .event_loop(&context, recovered, "run", self.speed, run_for)?;
         context.run(event_loop, view)
     }
+}
+
+/// How much a cluster writes that stores each batch whole in the naive format.
+fn describe_naive_writes(scenario: &Scenario, leases: u64) -> String {
+    let names = scenario.process_names();
+    let row_sizes = names
+        .nodes()
+        .iter()
+        .map(|name| naive_row_size(name.len(), None));
+    let row_bytes = row_sizes.sum::<usize>() as f64 / names.nodes().len().max(1) as f64;
+    let batch_bytes = header_size(Format::Naive) as f64 + leases as f64 * row_bytes;
+    let interval = Duration::from_millis(scenario.timings.renewal_interval_ms());
+    let written_in = |time: Duration| bytes(batch_bytes * time.div_duration_f64(interval));
+    format!(
+        "naive writes {} a renewal, {} a day, and keeps {} for {}",
+        bytes(batch_bytes),
+        written_in(Duration::from_secs(86_400)),
+        written_in(scenario.store.retain),
+        short_duration(scenario.store.retain),
+    )
 }
 
 fn check_balance(start: &Start) -> Result<(), CommandError> {

@@ -25,6 +25,7 @@ use crate::runtime::DaemonError;
 use crate::runtime::clock::Speed;
 use crate::runtime::commands::{self, Command, CommandQueue};
 use crate::runtime::event_loop::EventLoop;
+use crate::runtime::format_sampler::FormatSampler;
 use crate::runtime::recovery::{self, Instance, StoreKind, store_path};
 use crate::runtime::start::{Recovered, Start, wait_for_running_drivers};
 use crate::runtime::state_machine::StateMachine;
@@ -274,6 +275,7 @@ impl ServiceContext {
             ..
         } = self;
         event_loop.start_store_threads(&command_queue)?;
+        let sampler = FormatSampler::start(view.clone()).context("can't start a thread")?;
         let service = Service {
             view: view.clone(),
             commands: Some(command_queue.clone()),
@@ -307,7 +309,7 @@ impl ServiceContext {
                 let status = shown.status();
                 if shown.sync_store().is_ok() {
                     bar.set_message(live::lease_line(&status));
-                    bar.set_prefix(live::size_line(&status));
+                    bar.set_prefix(live::size_lines(&status));
                 }
             }));
             tokio::select! {
@@ -326,10 +328,10 @@ impl ServiceContext {
         let result = thread
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let status = view.status();
         runtime.shutdown_timeout(Duration::from_secs(1));
         result?;
-        live::print_summary(&status)
+        sampler.finish();
+        live::print_summary(&view.status())
     }
 }
 

@@ -43,18 +43,23 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
         })?,
         _ => counter.count_compact()?,
     }
-    let rows = decoded.batch.rows().contiguous();
+    let sizes = counter.sizes.into_iter();
+    Ok(SizeBreakdown {
+        sizes: sizes.filter(|(_, size)| *size > 0).collect(),
+        holes: count_holes(&decoded.batch),
+        decoded,
+    })
+}
+
+/// Number of partitions without a lease, up to the highest partition with one in their table or zone.
+pub fn count_holes(batch: &LeaseBatch) -> usize {
+    let rows = batch.rows().contiguous();
     let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
     let holes = objects.map(|object| {
         let partitions = object.last().map_or(0, |row| row.group().partition() + 1);
         partitions as usize - object.len()
     });
-    let sizes = counter.sizes.into_iter();
-    Ok(SizeBreakdown {
-        sizes: sizes.filter(|(_, size)| *size > 0).collect(),
-        holes: holes.sum(),
-        decoded,
-    })
+    holes.sum()
 }
 
 /// Reads a valid batch again and counts its bytes.

@@ -8,24 +8,37 @@ use thiserror::Error;
 use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, NodeId, NodeName};
 
+/// In the compact formats, the indexes of holder and candidate share one number if the dictionary
+/// has at most this many names and ids.
+pub(crate) const MAX_PACKED: usize = 8;
+
+/// Whether `compact-v1` would pack holder indexes that don't fit their 3 bits.
+pub(crate) fn is_ambiguous_in_v1(names: usize, ids: usize) -> bool {
+    names <= MAX_PACKED && ids > MAX_PACKED
+}
+
 /// A byte format of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum Format {
     /// One self-contained record per lease.
     Naive,
+    /// The oldest compact variant that can store the batch: see [`variant_for`](Self::variant_for).
+    /// Decoders report the variant, never this value.
+    Compact,
     /// `compact-v1` without the section for zones, as Ignite 3.0 writes it.
     CompactV1TablesOnly,
     /// Leases grouped by table, with a dictionary of nodes, as Ignite 3.1 writes them.
     CompactV1,
-    /// `compact-v1` that also supports more than 8 node ids under at most 8 names.
+    /// `compact-v1` that also supports more than 8 node ids under at most 8 names. It is the
+    /// proposal of pull request 7769 for IGNITE-28013, and in no release of Ignite.
     CompactV2,
     /// One column per field with an entropy coder.
     Columnar,
 }
 
 impl Format {
-    /// All formats, oldest first.
+    /// All formats that bytes can have, oldest first.
     pub const ALL: [Self; 5] = [
         Self::Naive,
         Self::CompactV1TablesOnly,
@@ -34,10 +47,52 @@ impl Format {
         Self::Columnar,
     ];
 
+    /// All formats that a user can name: [`ALL`](Self::ALL) and `compact`.
+    pub const NAMED: [Self; 6] = [
+        Self::Naive,
+        Self::Compact,
+        Self::CompactV1TablesOnly,
+        Self::CompactV1,
+        Self::CompactV2,
+        Self::Columnar,
+    ];
+
+    /// The formats that reports show side by side.
+    pub const COMPARED: [Self; 3] = [Self::Naive, Self::Compact, Self::Columnar];
+
+    /// The format that the bytes of a batch get. For [`Compact`](Self::Compact) it is the oldest
+    /// variant that can store the batch. Any other format is returned unchanged.
+    pub fn variant_for(self, batch: &LeaseBatch) -> Self {
+        if self != Self::Compact {
+            return self;
+        }
+        // The first condition saves a scan of the rows.
+        if batch.dictionary().nodes().len() > MAX_PACKED {
+            let used = batch.used_entries().build_dictionary();
+            if is_ambiguous_in_v1(used.names().len(), used.nodes().len()) {
+                return Self::CompactV2;
+            }
+        }
+        if batch.first_zone().is_some() {
+            Self::CompactV1
+        } else {
+            Self::CompactV1TablesOnly
+        }
+    }
+
+    /// Whether this is `compact` or one of its variants.
+    pub const fn is_compact(self) -> bool {
+        matches!(
+            self,
+            Self::Compact | Self::CompactV1TablesOnly | Self::CompactV1 | Self::CompactV2
+        )
+    }
+
     /// Its name on the command line and in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Naive => "naive",
+            Self::Compact => "compact",
             Self::CompactV1TablesOnly => "compact-v1-tables-only",
             Self::CompactV1 => "compact-v1",
             Self::CompactV2 => "compact-v2",
@@ -56,7 +111,7 @@ impl FromStr for Format {
     type Err = UnknownFormat;
 
     fn from_str(text: &str) -> Result<Self, UnknownFormat> {
-        let found = Self::ALL.into_iter().find(|format| format.name() == text);
+        let found = Self::NAMED.into_iter().find(|format| format.name() == text);
         found.ok_or_else(|| UnknownFormat(text.to_owned()))
     }
 }
@@ -64,8 +119,8 @@ impl FromStr for Format {
 /// A text that is not the name of a [`Format`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "`{0}` is not a format: expected naive, compact-v1-tables-only, compact-v1, compact-v2 or \
-     columnar"
+    "`{0}` is not a format: expected naive, compact, compact-v1-tables-only, compact-v1, \
+     compact-v2 or columnar"
 )]
 pub struct UnknownFormat(String);
 

@@ -19,6 +19,7 @@ mod naive;
 pub(crate) mod reader;
 pub mod record;
 pub mod samples;
+pub mod steps;
 
 use crate::codec::reader::{decode_error, invalid};
 use crate::model::batch::LeaseBatch;
@@ -27,6 +28,7 @@ pub use crate::codec::columnar::LeaseBatchView;
 pub use crate::codec::delta::is_delta;
 #[cfg(feature = "internals")]
 pub use crate::codec::delta::{DeltaError, DeltaFrame, DeltaLog};
+pub(crate) use crate::codec::format::MAX_PACKED;
 pub use crate::codec::format::{
     DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, UnknownFormat,
 };
@@ -38,7 +40,7 @@ pub fn encode(format: Format, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError
     match format {
         Format::Naive => naive::encode(batch, &mut out)?,
         Format::Columnar => columnar::encode(batch, &mut out)?,
-        _ => compact::encode(batch, format, &mut out)?,
+        _ => compact::encode(batch, format.variant_for(batch), &mut out)?,
     }
     Ok(out)
 }
@@ -74,7 +76,8 @@ pub fn decode_with(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, Decode
 }
 
 /// Decodes a batch and fails if it is in another format. Accepts a `compact-v1` batch without a
-/// section for zones as [`Format::CompactV1`], but not the other way round.
+/// section for zones as [`Format::CompactV1`], but not the other way round. Accepts each variant as
+/// [`Format::Compact`].
 pub fn decode_as(format: Format, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let mismatch = |found: &str| {
         Err(invalid(
@@ -93,6 +96,7 @@ pub fn decode_as(format: Format, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let decoded = decode_detected(detected, bytes, DecodeLimits::default())?;
     match (format, decoded.format) {
         (Format::CompactV1, Format::CompactV1TablesOnly) => Ok(decoded),
+        (Format::Compact, found) if found.is_compact() => Ok(decoded),
         (expected, found) if expected == found => Ok(decoded),
         (_, found) => mismatch(found.name()),
     }

@@ -17,11 +17,12 @@ use crate::model::ids::{GroupId, GroupKind, IdError, NodeId, NodeName};
 use crate::model::row::Row;
 
 /// A Java serialization stream of Ignite's class for a table's partition, up to its two numbers.
-const GROUP_PREFIX: &[u8; 94] = b"\xac\xed\x00\x05sr\x00\x36org.apache.ignite.internal.replicator\
+pub(crate) const GROUP_PREFIX: &[u8; 94] =
+    b"\xac\xed\x00\x05sr\x00\x36org.apache.ignite.internal.replicator\
     .TablePartitionIdN\xdfD\xd4\x1f\xc2\x80\x9a\x02\x00\x02I\x00\x06partIdI\x00\x07tableIdxp";
 
 /// Bytes of a group: prefix, partition and table.
-const GROUP_SIZE: usize = GROUP_PREFIX.len() + 8;
+pub(crate) const GROUP_SIZE: usize = GROUP_PREFIX.len() + 8;
 
 /// Bytes of a node id as text.
 const ID_SIZE: usize = 36;

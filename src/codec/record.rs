@@ -59,7 +59,14 @@ pub fn is_record(bytes: &[u8]) -> bool {
 }
 
 /// Puts a header before a payload of less than 4 GiB. Returns a `columnar` payload unchanged.
+///
+/// For [`Format::Compact`] the payload is decoded to find its variant. A caller that has the batch
+/// saves this time with [`Format::variant_for`].
 pub fn encode_record(format: Format, payload: &[u8]) -> Result<Vec<u8>, RecordFormatError> {
+    if format == Format::Compact {
+        let decoded = decode_as(format, payload).map_err(|_| RecordFormatError::NotARecord)?;
+        return encode_record(decoded.format, payload);
+    }
     if format == Format::Columnar {
         return match payload.starts_with(&columnar::MAGIC) {
             true => Ok(payload.to_vec()),
@@ -106,6 +113,8 @@ pub(crate) const fn format_code(format: Format) -> u8 {
         Format::CompactV2 => 4,
         // Reserved: a columnar batch has no record header.
         Format::Columnar => 5,
+        // Reserved: a record has the code of the variant.
+        Format::Compact => 6,
     }
 }
 

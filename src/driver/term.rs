@@ -67,6 +67,8 @@ pub(crate) struct Term {
     wait_monitor: WaitMonitor,
     /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
     are_grants_due: bool,
+    /// Whether groups without a lease wait until a grant is no longer [too early](WaitMonitor::is_grant_too_early).
+    are_grants_deferred: bool,
     /// See [`Renewals::since`].
     renewed_since: HybridTimestamp,
     /// Whether the store answers too late to renew leases in time.
@@ -93,6 +95,7 @@ impl Term {
             without_candidate: 0,
             wait_monitor: WaitMonitor::default(),
             are_grants_due: false,
+            are_grants_deferred: false,
             renewed_since: HybridTimestamp::MIN,
             is_store_slow: false,
             are_all_groups_reached: None,
@@ -246,6 +249,10 @@ impl Term {
         let is_retry = self.writer.is_stuck(step.now, &step.timings)
             && !bug_enabled(Bug::FailedWriteNotRepeated);
         let are_waits_due = step.members.is_some() && step.in_force.is_write_due();
+        let are_grants_due = std::mem::take(&mut self.are_grants_due) || self.are_grants_deferred;
+        self.are_grants_deferred = are_grants_due
+            && !self.leases.ungranted.is_empty()
+            && self.is_grant_too_early(time, roster);
         let ledger = &self.leases.ledger;
         let mut plan = RenewalPlanner {
             leases: &self.leases,
@@ -260,7 +267,7 @@ impl Term {
             }),
             timings: &step.timings,
             rules: step.rules,
-            are_grants_due: std::mem::take(&mut self.are_grants_due),
+            are_grants_due: are_grants_due && !self.are_grants_deferred,
             is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
             time,
             last_tick,
@@ -268,7 +275,7 @@ impl Term {
         .plan();
         plan.cause.confirmation |= (is_retry || are_waits_due) && plan.cause == Cause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
-        if plan.is_held_back {
+        if plan.is_held_back || self.are_grants_deferred {
             self.wait_monitor.warn(ledger.lost(), time, step);
         }
         (self.offers.is_full, self.without_candidate) = (plan.is_full, plan.without_candidate);
@@ -284,6 +291,11 @@ impl Term {
         self.tenure.heartbeat_sent_at = Some(step.now);
         step.send(StoreRequest::Write(Box::new(write)));
         true
+    }
+
+    fn is_grant_too_early(&self, time: HybridTimestamp, roster: &Roster) -> bool {
+        let lost = self.leases.ledger.lost();
+        self.wait_monitor.is_grant_too_early(lost, &roster.up, time)
     }
 
     /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
@@ -423,9 +435,12 @@ impl Term {
         }
     }
 
-    /// Handles the leases of a report. They may end the wait.
+    /// Handles the leases of a report. They may end the wait, or allow deferred grants.
     pub fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
         let leases = &report.leases;
+        if self.is_waiting() && leases.batch_time.is_some() {
+            self.wait_monitor.record_report(report.node);
+        }
         if self.is_waiting()
             && let Some(node) = roster.up.name_of(report.node)
             && self.with_ledger(step, |ledger, env| ledger.on_report(node, leases, env))
@@ -437,6 +452,9 @@ impl Term {
                 step.emit(DriverEvent::StateLost(text));
             }
             self.publish_after_wait(roster, step);
+        }
+        if self.are_grants_deferred && !self.is_grant_too_early(step.time(), roster) {
+            self.renew_between_ticks(roster, step);
         }
     }
 

@@ -1,10 +1,15 @@
-//! [`WaitMonitor`]: notices a wait for [lost leases](crate::driver::ledger::lost) that takes long.
+//! [`WaitMonitor`]: the policy during a wait for [lost leases](crate::driver::ledger::lost). It notices a wait that takes
+//! long, and decides from when a grant is worth its write.
+
+use std::collections::BTreeSet;
 
 use crate::driver::ledger::lost::LostLeases;
 use crate::driver::messages::DriverEvent;
 use crate::driver::step::Step;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::NodeId;
 use crate::model::timings::Timings;
+use crate::model::topology::Topology;
 
 /// Number of gaps in the store's replies that may restart one wait.
 const MAX_RESTARTS: u32 = 2;
@@ -18,9 +23,30 @@ pub(crate) struct WaitMonitor {
     restarted_at: Option<(u64, u64)>,
     /// The term of the last warning.
     reported_term: u64,
+    /// The nodes that have reported until when they may have held lost leases.
+    reporting_nodes: BTreeSet<NodeId>,
 }
 
 impl WaitMonitor {
+    pub fn record_report(&mut self, node: NodeId) {
+        self.reporting_nodes.insert(node);
+    }
+
+    /// Whether a lease that is granted at `time` may have to be granted again after the wait, because of a node that is `up`.
+    /// That is the normal case for the maximum skew after the start of a node: an earlier process may have served until then.
+    pub fn is_grant_too_early(
+        &self,
+        lost: &LostLeases,
+        up: &Topology,
+        time: HybridTimestamp,
+    ) -> bool {
+        lost.wait.is_some()
+            && (Some(time) <= lost.held_until
+                || up
+                    .nodes()
+                    .any(|node| !self.reporting_nodes.contains(&node.id)))
+    }
+
     pub fn record_restart(&mut self, now: u64) {
         self.restarted_at.get_or_insert((now, now)).1 = now;
         self.restarts = self.restarts.saturating_add(1);

@@ -83,10 +83,13 @@ impl BatchWriter {
         storage: StorageFormat,
         now: u64,
     ) {
+        let has_format = self.snapshot_format.is_some_and(|stored| {
+            stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
+        });
         // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
         // there are. Renewals replace each other, so they add to neither.
         let needs_snapshot = std::mem::take(&mut self.snapshot_requested)
-            || self.snapshot_format != Some(storage.format)
+            || !has_format
             || write.delta_log.next_index(&write.changed) >= storage.snapshot_every.into()
             || self.changed_since_snapshot + write.changed.len() > write.batch.len();
         write.record_kind = match storage.snapshot_every {

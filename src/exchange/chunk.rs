@@ -9,6 +9,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::bom::strip_bom;
 use crate::codec::bits::{BitReader, BitWriter};
 use crate::codec::reader::{self, Reader, invalid};
 use crate::codec::{DecodeError, integers};
@@ -270,7 +271,7 @@ impl Chunk {
     pub fn decode(bytes: &[u8], versions: VersionRange) -> Result<(Self, PacketStats), ChunkError> {
         if !bytes.starts_with(&MAGIC) {
             return Ok((
-                Self::from_json(bytes)?,
+                Self::from_json(strip_bom(bytes))?,
                 PacketStats::one(bytes.len(), bytes.len()),
             ));
         }

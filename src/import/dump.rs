@@ -1,6 +1,7 @@
 //! The lines that `ldb --hex scan` prints for the metastorage of Apache Ignite 3. docs/STORE.md
 //! describes the keys and values.
 
+use crate::bom::strip_bom;
 use crate::codec::reader::{Reader, invalid};
 use crate::codec::{DecodeError, mutf8};
 use crate::metastorage::store::Revision;
@@ -17,13 +18,14 @@ pub(crate) const CLUSTER_ID_KEY: &[u8] = b"distributionZones.logicalTopology.clu
 /// Prefix of the key that each invoke stores, also one that fails.
 pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
 
-/// Number of bytes that [`is_dump`] needs.
-pub const DETECTION_BYTES: u64 = 4;
+/// Number of bytes that [`is_dump`] needs: a byte order mark, `0x` and two digits.
+pub const DETECTION_BYTES: u64 = 7;
 
 /// Whether an input with these first bytes is a dump. A naive batch can start with `0x` too, but
 /// not with digits after it.
 pub fn is_dump(start: &[u8]) -> bool {
-    (start.strip_prefix(b"0x")).is_some_and(|rest| rest.iter().all(u8::is_ascii_hexdigit))
+    let digits = strip_bom(start).strip_prefix(b"0x");
+    digits.is_some_and(|digits| digits.iter().take(2).all(u8::is_ascii_hexdigit))
 }
 
 /// The content of a line.

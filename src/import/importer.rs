@@ -8,6 +8,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::bom::strip_bom;
 use crate::catalog::Catalog;
 use crate::codec::{self, Decoded, Format};
 use crate::counted::{count, counted};
@@ -197,7 +198,7 @@ impl<'a> Importer<'a> {
                 let why = format!("the line is longer than {limit} MiB: remove it from the dump");
                 return Err(input_error(self.place(), why));
             }
-            match self.add_line(&line) {
+            match self.add_line(strip_bom(&line)) {
                 Ok(()) => {}
                 Err(LineError::Store(error)) => return Err(error.into()),
                 Err(LineError::Damaged(why)) if skip_damaged => {

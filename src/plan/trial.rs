@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::catalog::ignite::election_range_ms;
 use crate::catalog::rules::StoreMajority;
 use crate::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
+use crate::codec::MAX_PACKED;
 use crate::driver::messages::DriverEvent;
 use crate::driver::offers::negotiation::hash;
 use crate::metastorage::memory::MemoryStore;
@@ -212,6 +213,20 @@ impl Trial {
                 )
             });
         largest.map(|(object, _)| object)
+    }
+
+    /// The number of nodes whose restart can lead to a batch that the real nodes of the model misread.
+    /// Each must get a lease while its old id still has one. 0 if the present batch is misread, and `None` if one restart
+    /// of each node is not enough, or if the cluster has too many names for that fault.
+    pub fn restarts_until_misread(&self) -> Option<u32> {
+        let rules = self.scenario.rules();
+        if rules.misreads(&self.state.leases) {
+            return Some(0);
+        }
+        let nodes = self.scenario.cluster.nodes;
+        let restarts = (MAX_PACKED as u32).checked_sub(nodes)? + 1;
+        let has_leases = self.state.leases.len() > MAX_PACKED;
+        (rules.misreads_many_ids && has_leases && restarts <= nodes).then_some(restarts)
     }
 
     /// Time between two renewals, microseconds.

@@ -362,11 +362,12 @@ pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
     batch.normalize_expirations();
     let written = batch.clone();
     batch.normalize_dictionary();
-    let (record, format) = match encode_full(&batch, write.format) {
+    let variant = write.format.variant_for(&batch);
+    let (record, format) = match encode_full(&batch, variant) {
         Err(_) if write.substitute != write.format => {
             (encode_full(&batch, write.substitute)?, write.substitute)
         }
-        record => (record?, write.format),
+        record => (record?, variant),
     };
     let mut delta_log = DeltaLog::from_normalized(0, batch);
     if write.record_kind == RecordKind::Snapshot {
@@ -420,10 +421,13 @@ fn describe_too_large(
     );
     let is_delta = write.record_kind == RecordKind::Delta;
     let batch = write.batch.clone().normalized();
-    let others = [Format::CompactV2, Format::Columnar].into_iter();
-    let others = others.filter(|format| is_delta || *format != encoded.format);
+    let others = [Format::Compact, Format::Columnar].into_iter();
     let sizes = others.filter_map(|format| {
-        let bytes = encode_full(&batch, format).ok()?.len() as u64;
+        let variant = format.variant_for(&batch);
+        if !is_delta && variant == encoded.format {
+            return None;
+        }
+        let bytes = encode_full(&batch, variant).ok()?.len() as u64;
         let is_below_limit = bytes + row.bookkeeping_bytes <= limit;
         is_below_limit.then(|| format!("{bytes} bytes in {format} (--format {format})"))
     });

@@ -298,9 +298,9 @@ impl EventLoop {
             ClusterEvent::SettingsChanged(_) => {
                 self.store
                     .set_lease_interval(self.machine.scenario().timings.lease_interval_ms);
-                self.view.on_cluster_event(&*self.machine, event);
+                self.view.on_cluster_event(&mut *self.machine, event);
             }
-            _ => self.view.on_cluster_event(&*self.machine, event),
+            _ => self.view.on_cluster_event(&mut *self.machine, event),
         }
         Ok(())
     }

@@ -52,6 +52,8 @@ pub struct Metrics {
     pub writes: Family<Label, Counter>,
     /// Bytes of stored records, by form: `snapshot`, `delta`.
     pub stored_bytes: Family<Label, Counter>,
+    /// Bytes of the keys, size rows and heartbeats that were stored with them.
+    pub bookkeeping_bytes: Counter,
     /// Bytes of the same batches in the naive format.
     pub naive_bytes: Counter,
     /// Bytes of the latest stored record.
@@ -90,6 +92,7 @@ impl Default for Metrics {
             negotiations: Family::default(),
             writes: Family::default(),
             stored_bytes: Family::default(),
+            bookkeeping_bytes: Counter::default(),
             naive_bytes: Counter::default(),
             last_bytes: Gauge::default(),
             encode_time: duration(),
@@ -143,6 +146,13 @@ impl Metrics {
         }
         let help = "Stored records of batches";
         registry.register_with_unit("stored", help, Unit::Bytes, self.stored_bytes.clone());
+        let help = "Keys, size rows and heartbeats that were stored with them";
+        registry.register_with_unit(
+            "bookkeeping",
+            help,
+            Unit::Bytes,
+            self.bookkeeping_bytes.clone(),
+        );
         let help = "The same batches in the naive format";
         registry.register_with_unit("naive", help, Unit::Bytes, self.naive_bytes.clone());
         let help = "The latest stored record";

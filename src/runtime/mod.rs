@@ -7,6 +7,7 @@
 //! * [`driver`] is the state machine of `leasehold driver`, `simulated` that of `leasehold run`;
 //! * [`view`] and [`metrics`] are what the server and the command line read, [`commands`] is how they change the
 //!   cluster;
+//! * [`format_sampler`] measures the present leases in three formats;
 //! * [`node`] runs the node of `leasehold node`, [`node_client`] calls the HTTP API of such nodes;
 //! * [`sockets`] connect drivers and nodes;
 //! * [`http_client`] sends the HTTP requests of all commands, with or without [`tls`] and [`bearer`] tokens, whose
@@ -17,6 +18,7 @@ pub mod clock;
 pub mod commands;
 pub mod driver;
 pub mod event_loop;
+pub mod format_sampler;
 pub mod http_client;
 pub mod init;
 pub mod metrics;

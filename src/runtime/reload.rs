@@ -1,5 +1,6 @@
 //! [`Reloaded`]: a value that follows the files from which it is made.
 
+use crate::bom::strip_bom;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -109,7 +110,7 @@ fn read(paths: &[PathBuf]) -> Contents {
         let result =
             File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
         match result {
-            Ok(length) if length as u64 <= MAX_FILE_BYTES => Ok(bytes),
+            Ok(length) if length as u64 <= MAX_FILE_BYTES => Ok(strip_bom(&bytes).to_vec()),
             Ok(_) => Err(CredentialsError::new(
                 path,
                 format!("more than {MAX_FILE_BYTES} bytes, the limit of this command"),
@@ -146,6 +147,13 @@ impl ChangeDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_and_certificates_are_read_without_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}secret").unwrap();
+        assert_eq!(read(&[file.path().to_owned()]).unwrap(), [b"secret"]);
+    }
 
     #[test]
     fn only_stable_contents_are_reported_and_only_once() {

@@ -22,6 +22,10 @@ impl StateMachine for Cluster {
         true
     }
 
+    fn first_all_served_at(&self) -> Option<Micros> {
+        self.serving().first_all_served_at()
+    }
+
     fn injected_store_delay(&self) -> Micros {
         self.injected_store_delay()
     }

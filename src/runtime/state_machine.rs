@@ -25,6 +25,11 @@ pub trait StateMachine: Send {
     /// Whether the nodes are simulated. Cluster time then belongs to this process.
     fn is_simulated(&self) -> bool;
 
+    /// When all groups were served for the first time. Only a simulation knows the exact time.
+    fn first_all_served_at(&self) -> Option<Micros> {
+        None
+    }
+
     /// The settings.
     fn scenario(&self) -> &Scenario;
 

@@ -44,6 +44,9 @@ const MAX_QUEUED_EVENTS: usize = 65_536;
 /// Maximum number of renewals that are kept: one hour, at one renewal every 2.5 s.
 const MAX_RENEWALS: usize = 1_440;
 
+/// Maximum number of format samples that are kept. Then every second one is dropped, so that they cover the whole run.
+const MAX_FORMAT_SAMPLES: usize = 720;
+
 /// Period of the [`Timeline`], milliseconds of cluster time.
 const TIMELINE_MS: u64 = 3_600_000;
 
@@ -67,10 +70,11 @@ pub struct View {
     tables: watch::Sender<Tables>,
     scenario: watch::Sender<Arc<Scenario>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
+    format_samples: watch::Sender<Vec<FormatSample>>,
     timeline: watch::Sender<Timeline>,
     open_outages: watch::Sender<Vec<Arc<OutageRecord>>>,
     exchange: watch::Sender<Arc<Exchange>>,
-    loads: watch::Sender<Arc<NodeLoads>>,
+    loads: watch::Sender<LoadWindows>,
     safe_time: watch::Sender<Option<HybridTimestamp>>,
     events: broadcast::Sender<Arc<LiveEvent>>,
     /// Events that wait for the next sync of a store that defers it.
@@ -104,6 +108,31 @@ impl ChangeRevisions {
     }
 }
 
+/// The reported loads of the nodes.
+#[derive(Debug, Default)]
+struct LoadWindows {
+    latest: Arc<NodeLoads>,
+    /// The newest window in which any node had requests.
+    window_with_requests: Option<u64>,
+    /// `latest` as it was in that window, once a later window without requests is reported.
+    before_idle: Option<Arc<NodeLoads>>,
+}
+
+impl LoadWindows {
+    fn insert(&mut self, load: NodeLoad) {
+        let report = &load.snapshot.load;
+        let window = Some(report.window);
+        if !report.costs.is_empty() && window >= self.window_with_requests {
+            self.window_with_requests = window;
+            self.before_idle = None;
+        } else if self.window_with_requests.is_some() && window > self.window_with_requests {
+            self.before_idle
+                .get_or_insert_with(|| Arc::clone(&self.latest));
+        }
+        Arc::make_mut(&mut self.latest).insert(report.node.name.clone(), load);
+    }
+}
+
 impl View {
     /// A view of a store that has only a status yet.
     pub fn new(store: Arc<dyn Metastorage>, status: Status) -> Self {
@@ -115,6 +144,7 @@ impl View {
             tables: watch::Sender::default(),
             scenario: watch::Sender::default(),
             renewals: watch::Sender::default(),
+            format_samples: watch::Sender::default(),
             timeline: watch::Sender::default(),
             open_outages: watch::Sender::default(),
             exchange: watch::Sender::default(),
@@ -236,6 +266,22 @@ impl View {
         });
     }
 
+    /// The format samples since the start, oldest first. Old ones are further apart.
+    pub fn format_samples(&self) -> Vec<FormatSample> {
+        self.format_samples.borrow().clone()
+    }
+
+    /// Adds a format sample, and shows it in the status.
+    pub fn add_format_sample(&self, sample: FormatSample) {
+        self.format_samples.send_modify(|samples| {
+            if samples.len() == MAX_FORMAT_SAMPLES {
+                *samples = samples.drain(..).step_by(2).collect();
+            }
+            samples.push(sample.clone());
+        });
+        self.update_status(|status| status.format_sample = Some(sample));
+    }
+
     /// The events and the leases by holder of the last hour.
     pub fn timeline(&self) -> Timeline {
         self.timeline.borrow().clone()
@@ -272,21 +318,24 @@ impl View {
 
     /// The latest known load of each node.
     pub fn loads(&self) -> Arc<NodeLoads> {
-        self.loads.borrow().clone()
+        Arc::clone(&self.loads.borrow().latest)
+    }
+
+    /// The loads as they were in the latest window that had requests. If none had any, the [latest ones](Self::loads).
+    pub fn loads_with_requests(&self) -> Arc<NodeLoads> {
+        let loads = self.loads.borrow();
+        Arc::clone(loads.before_idle.as_ref().unwrap_or(&loads.latest))
     }
 
     /// Sets the load of a node.
     pub fn set_load(&self, load: NodeLoad) {
-        let node = load.snapshot.load.node.name.clone();
-        self.loads.send_modify(|loads| {
-            Arc::make_mut(loads).insert(node, load);
-        });
+        self.loads.send_modify(|loads| loads.insert(load));
     }
 
     /// Sets why there is no newer load of a node.
     pub fn set_load_error(&self, node: &NodeName, error: &str) {
         self.loads.send_modify(|loads| {
-            if let Some(load) = Arc::make_mut(loads).get_mut(node) {
+            if let Some(load) = Arc::make_mut(&mut loads.latest).get_mut(node) {
                 load.error = Some(error.to_owned());
             }
         });
@@ -426,14 +475,20 @@ pub struct Status {
     pub snapshot_us: u64,
     /// Real time since the event loop started, microseconds.
     pub real_us: u64,
-    /// When the cluster reached its steady state.
-    pub steady_state: Option<SteadyState>,
+    /// When all groups were served for the first time.
+    pub first_all_served: Option<FirstAllServed>,
     /// Batch writes that had a conflict, failed, or have an unknown outcome.
     pub writes_unconfirmed: u64,
     /// Bytes of the record of the latest batch.
     pub stored_bytes: u64,
+    /// Bytes that were stored with that record: keys, size row and heartbeat.
+    pub bookkeeping_bytes: u64,
     /// Bytes of the same batch in the naive format.
     pub naive_bytes: u64,
+    /// The latest sample of the leases in the formats `naive`, `compact` and `columnar`.
+    pub format_sample: Option<FormatSample>,
+    /// Stored batches from which Ignite 3.1.0 would read wrong holders. Counted only with the model `ignite-3`.
+    pub misread_batches: u64,
     /// Time to encode the latest batch and its checksum, microseconds.
     pub encode_us: u64,
     /// Time to check and decode it and to compare it with the previous one, microseconds.
@@ -467,9 +522,37 @@ impl Status {
     }
 }
 
-/// Times at the first renewal that found a lease for every group and changed nothing but expirations.
+/// The leases of one batch, written whole and read again in each of three formats.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FormatSample {
+    /// Cluster time of the batch, milliseconds since the Unix epoch.
+    pub time: u64,
+    /// Revision of the batch.
+    pub revision: u64,
+    /// Number of its leases.
+    pub leases: u64,
+    /// `naive`, `compact` and `columnar`, in this order.
+    pub formats: Vec<FormatMeasurement>,
+}
+
+/// Size and times of a batch in one format. A time is the minimum of up to five rounds.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FormatMeasurement {
+    /// Name of the format.
+    pub format: String,
+    /// Size without the header of a stored record, bytes.
+    pub bytes: Option<u64>,
+    /// Time to serialize the batch, microseconds.
+    pub write_us: Option<f64>,
+    /// Time to deserialize it, microseconds.
+    pub read_us: Option<f64>,
+    /// Why the times, and perhaps the size, are null.
+    pub note: Option<String>,
+}
+
+/// Times at the first moment at which all groups were served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct SteadyState {
+pub struct FirstAllServed {
     /// Cluster time since the start, milliseconds.
     pub elapsed_ms: u64,
     /// Real time since the start, microseconds.

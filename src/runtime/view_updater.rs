@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{Level, debug, enabled, info, warn};
 
+use crate::catalog::rules::MISREAD_EXPLANATION;
 use crate::codec::naive_size;
 use crate::driver::clock::ClockState;
 use crate::driver::messages::DriverEvent;
@@ -18,9 +19,9 @@ use crate::model::ids::{GroupKind, NodeId, NodeName};
 use crate::model::lease::Lease;
 use crate::model::setting::to_text;
 use crate::model::tracker::{TrackerEvent, tracker_events};
-use crate::records::StoredState;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::records::watch::LeaseEvent;
+use crate::records::{SizeRow, StoredState};
 use crate::runtime::DaemonError;
 use crate::runtime::clock::{ClockStepDetector, Speed, monotonic as now};
 use crate::runtime::metrics::{Metrics, observe};
@@ -28,7 +29,7 @@ use crate::runtime::outage_log::OutageLog;
 use crate::runtime::state_machine::{LeasesByHolder, StateMachine};
 use crate::runtime::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
 use crate::runtime::view::{
-    BatchStats, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, Renewal, Status, SteadyState,
+    BatchStats, FirstAllServed, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, Renewal, Status,
     UnservedPeriod, View,
 };
 use crate::sim::cluster::context::{MICROS_PER_MILLI, Micros};
@@ -66,6 +67,8 @@ pub struct ViewUpdater {
     unanswered_since: Option<Instant>,
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
+    /// Whether all groups have been served at some time.
+    has_served_all: bool,
     /// The outages.
     pub outages: OutageLog,
     /// Groups whose offered holder has named another node.
@@ -101,6 +104,7 @@ impl ViewUpdater {
             store_error: None,
             unanswered_since: None,
             accepted: LeasesByHolder::new(),
+            has_served_all: false,
             outages: OutageLog::new(view.clone(), cluster.is_simulated()),
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
@@ -116,6 +120,7 @@ impl ViewUpdater {
             view.set_leases(update.clone());
             view.update_status(|status| {
                 status.stored_bytes = state.record_bytes;
+                status.bookkeeping_bytes = SizeRow::bookkeeping_of_renewal(&update.batch);
                 status.naive_bytes = naive_size(&update.batch) as u64;
             });
         }
@@ -216,7 +221,7 @@ impl ViewUpdater {
     }
 
     /// Shows and logs an event of the cluster.
-    pub fn on_cluster_event(&mut self, cluster: &dyn StateMachine, event: &ClusterEvent) {
+    pub fn on_cluster_event(&mut self, cluster: &mut dyn StateMachine, event: &ClusterEvent) {
         // Its line has the revision of the epoch.
         let shows_stored = matches!(event, ClusterEvent::Driver(_, DriverEvent::Active { .. }));
         if !shows_stored || self.sync_store() {
@@ -251,6 +256,11 @@ impl ViewUpdater {
                 for start in starts.iter().filter(|start| start.was_served) {
                     let time = Duration::from_micros(start.unserved_for);
                     observe(&view.metrics().outages, time);
+                }
+                // In a fast simulation, the next refresh of the status can be minutes of cluster time away.
+                if !self.has_served_all {
+                    self.update_status(cluster);
+                    self.view.update_timeline();
                 }
             }
             ClusterEvent::AllServed(period) => {
@@ -311,27 +321,18 @@ impl ViewUpdater {
             warn!("{reason}: the leases were read again from the store");
         }
         if let Some(update) = &event.update {
-            let latest = self.view.leases();
             observe(&self.view.metrics().decode_time, decode_time);
             self.count_changes(cluster, update);
             self.view.set_leases(update.clone());
             self.publish_changes(update);
-            // A renewal that changes nothing but expirations, and finds a lease for every group.
-            let is_steady = latest.is_some_and(|it| it.batch.shares_rows_with(&update.batch))
-                && self.accepted.values().sum::<u64>() == cluster.catalog().tables().group_count();
-            let real_us = self.started_at.elapsed().as_micros() as u64;
+            if cluster.scenario().rules().misreads(&update.batch) {
+                self.count_misread_batch();
+            }
             self.view.update_status(|status| {
                 status.batches += 1;
                 status.decode_us = decode_time.as_micros() as u64;
                 if event.is_snapshot {
                     status.snapshot_us += status.decode_us;
-                }
-                if is_steady && status.steady_state.is_none() {
-                    status.steady_state = Some(SteadyState {
-                        elapsed_ms: (cluster.now() - cluster.started_at()) / MICROS_PER_MILLI,
-                        real_us,
-                        snapshot_us: status.snapshot_us,
-                    });
                 }
             });
         }
@@ -340,6 +341,18 @@ impl ViewUpdater {
             self.view.advance_safe_time(time);
             // A standby whose takeover was refused has no further write of its own.
             self.set_store_error(None);
+        }
+    }
+
+    /// Counts a batch from which Ignite would read wrong holders, and warns of the first one.
+    fn count_misread_batch(&self) {
+        let mut is_first = false;
+        self.view.update_status(|status| {
+            is_first = status.misread_batches == 0;
+            status.misread_batches += 1;
+        });
+        if is_first {
+            warn!("a batch is stored that Ignite would misread: {MISREAD_EXPLANATION}");
         }
     }
 
@@ -428,6 +441,7 @@ impl ViewUpdater {
             let (encode_time, store_time) = (write.encode_time, write.store_time);
             let form = if row.is_delta() { "delta" } else { "snapshot" };
             (metrics.stored_bytes.get_or_create(&[("form", form)])).inc_by(row.stored_bytes);
+            metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
             metrics.last_bytes.set(row.stored_bytes as i64);
             if enabled!(Level::DEBUG) && !self.sync_store() {
@@ -446,6 +460,7 @@ impl ViewUpdater {
             );
             self.view.update_status(|status| {
                 status.stored_bytes = row.stored_bytes;
+                status.bookkeeping_bytes = row.bookkeeping_bytes;
                 status.naive_bytes = row.naive_bytes;
                 status.encode_us = encode_time.as_micros() as u64;
                 status.store_us = store_time.as_micros() as u64;
@@ -588,6 +603,15 @@ impl ViewUpdater {
         status.accepted = held.values().sum();
         status.error = None;
         let unserved_since = cluster.write_status(status, held);
+        if !self.has_served_all && status.groups > 0 && status.served == status.groups {
+            self.has_served_all = true;
+            let served_at = cluster.first_all_served_at().unwrap_or(cluster.now());
+            status.first_all_served = Some(FirstAllServed {
+                elapsed_ms: served_at.saturating_sub(cluster.started_at()) / MICROS_PER_MILLI,
+                real_us: status.real_us,
+                snapshot_us: status.snapshot_us,
+            });
+        }
         for node in &mut status.nodes {
             node.starts += self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
         }

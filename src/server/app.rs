@@ -1,6 +1,5 @@
 //! `App`: the state that all request handlers share.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 
-use crate::codec::{self, Format};
 use crate::runtime::commands::CommandQueue;
 use crate::runtime::view::View;
 use crate::server::api::Formats;
@@ -179,22 +177,7 @@ impl FormatSizes {
         {
             return Arc::clone(last);
         }
-        let bytes: BTreeMap<_, _> = Format::ALL
-            .into_iter()
-            .map(|format| {
-                let bytes = match format {
-                    Format::Naive => Some(codec::naive_size(&batch)),
-                    _ => codec::encode(format, &batch).ok().map(|bytes| bytes.len()),
-                };
-                (format.name().to_owned(), bytes.map(|bytes| bytes as u64))
-            })
-            .collect();
-        let formats = Arc::new(Formats {
-            revision,
-            leases: batch.len() as u64,
-            bytes,
-            entropy: codec::breakdown::estimate_size(&batch),
-        });
+        let formats = Arc::new(Formats::of(revision, &batch));
         *last = Some(Arc::clone(&formats));
         formats
     }

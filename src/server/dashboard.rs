@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = include_files![
         "events.js"
         "exchange.js"
         "format.js"
+        "formats.js"
         "headline.js"
         "history.js"
         "holder-chart.js"

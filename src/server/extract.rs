@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::bom::strip_bom;
 use crate::catalog::command::AdminError;
 use crate::metastorage::store::StoreError;
 use crate::records::ReadError;
@@ -199,7 +200,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes = Bytes::from_request(request, state).await;
         let bytes = bytes.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
-        let text = match bytes.trim_ascii() {
+        let text = match strip_bom(&bytes).trim_ascii() {
             [] => b"{}",
             [b'[', ..] => {
                 return Err(ApiError::bad_request(

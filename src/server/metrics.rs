@@ -23,7 +23,7 @@ use crate::metastorage::sled::{disk_size, free_space};
 use crate::model::lease::LeaseState;
 use crate::runtime::node::handle::NodeSummary;
 use crate::runtime::recovery::store_path;
-use crate::runtime::view::{Exchange, View};
+use crate::runtime::view::{Exchange, FormatMeasurement, View};
 use crate::server::api::load::node_costs;
 use crate::server::api::{CountEntry, Formats, TrafficTotals};
 use crate::server::app::App;
@@ -52,6 +52,7 @@ pub async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
             view.metrics().register(leasehold);
             requests.register(leasehold);
             register_leases(view, &format_sizes.measure_newest(view), leasehold);
+            register_format_times(view, leasehold);
             register_exchange(&view.exchange(), leasehold);
             register_load(view, leasehold);
             register_disk(view, leasehold);
@@ -280,6 +281,24 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     registry.register_with_unit("batch_entropy", help, Unit::Bytes, entropy);
 }
 
+/// The times of the latest format sample. Before the first one there are no series.
+fn register_format_times(view: &View, registry: &mut Registry) {
+    let sample = view.status().format_sample;
+    let formats = sample.map(|sample| sample.formats).unwrap_or_default();
+    let seconds = |micros: fn(&FormatMeasurement) -> Option<f64>| {
+        let times = formats
+            .iter()
+            .filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
+        gauges("format", times)
+    };
+    let help = "Time to serialize a recent batch whole, by format";
+    let times = seconds(|format| format.write_us);
+    registry.register_with_unit("batch_serialize", help, Unit::Seconds, times);
+    let help = "Time to deserialize a recent batch whole, by format";
+    let times = seconds(|format| format.read_us);
+    registry.register_with_unit("batch_deserialize", help, Unit::Seconds, times);
+}
+
 /// Traffic with node processes. Without node processes there are no series.
 fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
     let traffic: Vec<_> = exchange.counts.iter().map(CountEntry::from).collect();
@@ -341,7 +360,7 @@ fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
 
 /// Load of the nodes. Before the first request there are no series.
 fn register_load(view: &View, registry: &mut Registry) {
-    let nodes = node_costs(view);
+    let nodes = node_costs(&view.loads(), view.status());
     let costs = nodes
         .iter()
         .filter_map(|it| Some((&it.name, it.cost? as f64)));

@@ -25,7 +25,7 @@ const RULES: &[(AccessRole, &str, &[&str])] = &[
         "/metrics",
         "/v1/batches", "/v1/batches/{revision}",
         "/v1/events",
-        "/v1/formats",
+        "/v1/formats", "/v1/formats/samples",
         "/v1/hot", "/v1/hot/{kind}/{object}",
         "/v1/key-statistics", "/v1/key-statistics/{window}",
         "/v1/leases", "/v1/leases/{kind}/{object}/{partition}",

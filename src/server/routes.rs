@@ -22,10 +22,10 @@ use crate::runtime::node::embedded::Route;
 use crate::runtime::sockets::CONNECT_PATH;
 use crate::runtime::view::{Status, View};
 use crate::server::api::{
-    Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
-    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
-    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
-    tables,
+    Accepted, Batches, CreatedTables, ExchangeStatus, FormatSamples, Formats, Health,
+    HotTableDetails, HotTables, LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails,
+    PrimaryLease, RenewalList, Tables, TimelineResponse, backup, batches, connect, leases, load,
+    operations, outages, sizes, status, tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -162,6 +162,10 @@ fn reading() -> Vec<RouteMethod> {
         RouteMethod::get("/v1/formats", batches::formats)
             .summary("formats", "Size of the current leases in each format")
             .returns::<Formats>(),
+        RouteMethod::get("/v1/formats/samples", batches::format_samples)
+            .summary("formatSamples", "Sizes and times of three formats over time")
+            .details("The server writes and reads the present leases at most every 2.5 s, whatever format it stores.")
+            .returns::<FormatSamples>(),
         RouteMethod::get("/v1/events", status::events)
             .summary("events", "Event stream")
             .details(

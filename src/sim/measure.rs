@@ -81,6 +81,10 @@ pub struct RunMetrics {
     pub written_bytes: u64,
     /// Total size of the same batches in the naive format, bytes.
     pub naive_bytes: u64,
+    /// Number of those batches from which the real nodes of the model would read wrong holders.
+    pub misread_batches: u64,
+    /// Time from the start of a run until the first such batch, microseconds. Minimum of all runs.
+    pub first_misread: Option<Micros>,
     /// Number of writes that failed because another batch had been stored.
     pub conflicts: u64,
     /// Number of writes with an unknown outcome.
@@ -146,6 +150,12 @@ impl RunMetrics {
         self.batches += other.batches;
         self.written_bytes += other.written_bytes;
         self.naive_bytes += other.naive_bytes;
+        self.misread_batches += other.misread_batches;
+        self.first_misread = self
+            .first_misread
+            .into_iter()
+            .chain(other.first_misread)
+            .min();
         self.conflicts += other.conflicts;
         self.unknown_outcomes += other.unknown_outcomes;
         self.failed_writes += other.failed_writes;
@@ -326,7 +336,7 @@ impl Observer for MetricsCollector {
         }
     }
 
-    fn on_reply(&mut self, _cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
+    fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
         let StoreReply::Written {
             revision,
             delta_log,
@@ -344,6 +354,11 @@ impl Observer for MetricsCollector {
         self.metrics.batches += 1;
         self.metrics.written_bytes += record.map_or(0, |record| record.value.len() as u64);
         self.metrics.naive_bytes += self.naive_bytes;
+        if cluster.scenario().rules().misreads(delta_log.batch()) {
+            self.metrics.misread_batches += 1;
+            let elapsed = cluster.now() - cluster.started_at();
+            self.metrics.first_misread.get_or_insert(elapsed);
+        }
     }
 
     fn on_key_snapshot(&mut self, _cluster: &Cluster, snapshot: &KeySnapshot) {

@@ -1,8 +1,8 @@
 //! [`shrink`]: shortens a schedule of faults as long as it still violates the same invariant.
 //!
 //! This is delta debugging: Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
-//! Input" (2002). A removed operation changes all later random draws, so each candidate is run with
-//! several seeds.
+//! Input" (2002). All candidates have the seed of the violation, so one number names the violation,
+//! its file and its replay.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,9 +10,6 @@ use std::time::Duration;
 use crate::sim::campaign::{RunResult, StoreFactory, run};
 use crate::sim::check::{Invariant, Violation};
 use crate::sim::scenario::{Operation, Scenario};
-
-/// Number of seeds tried for each candidate.
-const SEEDS_PER_CANDIDATE: u64 = 3;
 
 /// A candidate runs this much longer than the best schedule needed for its violation.
 const EXTRA_DURATION: Duration = Duration::from_secs(30);
@@ -23,7 +20,7 @@ const MAX_EVENTS: u64 = 200_000_000;
 /// The shortest schedule found.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ShrinkResult {
-    /// The schedule, with the seed and the duration that lead to the violation.
+    /// The schedule, with the duration that leads to the violation.
     pub scenario: Scenario,
     /// The result of its run.
     pub outcome: RunResult,
@@ -100,33 +97,25 @@ impl Search<'_> {
         self.outcome = outcome;
     }
 
-    /// Runs a candidate with several seeds. If one of them violates the same invariant, the
-    /// candidate becomes the best schedule, and the result is true.
-    fn try_candidate(&mut self, candidate: Scenario) -> bool {
-        if candidate.validate().is_err() {
+    /// Runs a candidate. If it violates the same invariant, it becomes the best schedule, and the
+    /// result is true.
+    fn try_candidate(&mut self, mut candidate: Scenario) -> bool {
+        if candidate.validate().is_err() || self.is_over() {
             return false;
         }
-        let duration = self.violation_time + EXTRA_DURATION;
-        for offset in 0..SEEDS_PER_CANDIDATE {
-            if self.is_over() {
-                return false;
-            }
-            self.runs += 1;
-            let mut candidate = candidate.clone();
-            candidate.seed = candidate.seed.wrapping_add(offset);
-            candidate.duration = Some(duration);
-            let Ok(outcome) = run(&candidate, self.store_factory, self.stop, &mut ()) else {
-                return false;
-            };
-            self.events += outcome.events;
-            if let Some(violation) = outcome.violation.clone()
-                && violation.invariant == self.invariant
-            {
+        self.runs += 1;
+        candidate.duration = Some(self.violation_time + EXTRA_DURATION);
+        let Ok(outcome) = run(&candidate, self.store_factory, self.stop, &mut ()) else {
+            return false;
+        };
+        self.events += outcome.events;
+        match outcome.violation.clone() {
+            Some(violation) if violation.invariant == self.invariant => {
                 self.set_best(candidate, outcome, &violation);
-                return true;
+                true
             }
+            _ => false,
         }
-        false
     }
 
     /// Drops the operations after the violation, which can't have caused it.

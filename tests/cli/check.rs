@@ -175,6 +175,8 @@ fn violation_is_shrunk_and_can_be_replayed() {
     let replay = report
         .lines()
         .find_map(|line| line.strip_prefix("replay: leasehold "));
+    assert!(report.contains("faults of seed 1, shortened"), "{report}");
+    assert!(report.contains("-1.toml --replay 1 "), "{report}");
     let replayed = stdout_of(folder.path(), 1, replay.expect("a command"));
     let (what, _) = report.split_once("\n\n").unwrap();
     assert!(replayed.contains(what), "{replayed}");

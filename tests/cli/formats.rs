@@ -92,7 +92,12 @@ fn errors_name_the_position_in_malformed_files() {
             if case.expect == "error" {
                 let (code, error) = failure_of(run(command, &case.bytes()));
                 assert_eq!(code, 1, "{}: {error}", case.name);
-                assert!(error.starts_with("error: standard input: byte "), "{error}");
+                // `compare` also reads text, so an empty input is a file without leases.
+                let start = match (command[0], case.bytes().len()) {
+                    ("compare", 0) => "error: standard input: no leases",
+                    _ => "error: standard input: byte ",
+                };
+                assert!(error.starts_with(start), "{error}");
             }
         }
     }
@@ -270,7 +275,7 @@ fn invalid_arguments_exit_with_code_2() {
         &["nonsense"],
         &["encode"],
         &["encode", "--format", "compact-v9"],
-        &["decode", "--format", "compact"],
+        &["decode", "--format", "dense"],
         &["inspect", "x", "--revision", "3"],
         &["inspect", "--revision", "3"],
         &["inspect", "--raw"],
@@ -381,14 +386,16 @@ fn compare_and_run_agree_about_a_new_cluster() {
 
 #[test]
 fn compare_reads_json_lines_and_csv() {
-    let table = |input: &[u8]| String::from_utf8(stdout_of(run(&["compare", "-"], input))).unwrap();
+    let table = |input: &[u8]| {
+        String::from_utf8(stdout_of(run(&["compare", "-", "--steps"], input))).unwrap()
+    };
     // In `naive`, the first byte of 123 leases is `{`.
     let leases: Vec<_> = Sample::ALL[0].batch().unwrap().leases().take(123).collect();
     let batch = leasehold::LeaseBatch::from_leases(&leases).unwrap();
     let stored = leasehold::encode(Format::Naive, &batch).unwrap();
     assert_eq!(table(&stdout_of(run(&["decode"], &stored))), table(&stored));
     let csv = b"a,0,n1,2026-03-20 09:00,2026-03-21\na,1,n2,2026-03-20 11:00,2026-03-21\n";
-    assert!(table(csv).contains("2 leases granted within 2h"));
+    assert!(table(csv).contains("2 leases, 1 table, 2 nodes, granted within 2h"));
     for (input, expected) in [
         ("\n{\"start\":1}", "line 2, start: "),
         ("a,x,n1,1,2", "line 1, partition: "),

@@ -59,22 +59,88 @@ fn hot_tables_of_an_instance_are_listed() {
     assert_eq!((code, &*text), (1, "error: table/99 does not exist\n"));
 }
 
-/// The costs that `--watch` prints, if a server answers with these windows and costs, and then stops.
-fn watched_costs(answers: &'static [(u64, u64)]) -> Vec<Value> {
+#[test]
+fn latest_window_with_requests_is_shown_with_its_age() {
+    let server = serve_simulation(60);
+    load::show(&server.view);
+    for window in 1..=5 {
+        load::report_later(&server.view, window, &[]);
+    }
+    server.view.update_status(|status| status.time += 50_000);
+    let (_, text) = hot(&["--url", &server.url], b"");
+    assert!(text.contains("UTC (1m ago): cost 900"), "{text}");
+    // The metrics are those of the present.
+    let mut metrics = ureq::get(format!("{}/metrics", server.url)).call().unwrap();
+    let metrics = metrics.body_mut().read_to_string().unwrap();
+    assert!(
+        metrics.contains("leasehold_node_load{node=\"node1\"} 0"),
+        "{metrics}"
+    );
+
+    load::report_later(&server.view, 6, &[7]);
+    let (_, text) = hot(&["--url", &server.url], b"");
+    assert!(text.contains("ago): cost 7\n"), "{text}");
+}
+
+#[test]
+fn requests_without_cost_are_shown() {
+    let server = serve_simulation(60);
+    load::show(&server.view);
+    load::report_later(&server.view, 5, &[0, 0]);
+    for arguments in [&[][..], &["table/7"], &["--json"], &["--wide"]] {
+        let (code, text) = hot(&[arguments, &["--url", &server.url]].concat(), b"");
+        assert!(
+            code == 0 && text.contains("table/7") && !text.contains("NaN"),
+            "{text}"
+        );
+        assert!(
+            text.contains("cost 0") || text.contains("\"cost\":0"),
+            "{text}"
+        );
+    }
+    let (code, text) = hot(&["--file", "-"], b"a\t0\nb\t0\n");
+    assert!(
+        code == 0 && text.starts_with("2 keys, total weight 0"),
+        "{text}"
+    );
+}
+
+/// The URL of a server that sends these answers, and then stops.
+fn serve_answers(answers: Vec<Value>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        for (begin, cost) in answers {
+        for body in answers {
             let (mut stream, _) = listener.accept().unwrap();
             BufReader::new(&stream)
                 .lines()
                 .find(|line| line.as_ref().unwrap().is_empty());
-            let window = json!({"begin": begin, "end": begin + 1});
-            let body =
-                json!({"time": 0, "window": window, "cost": cost, "nodes": [], "tables": []});
             write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}").unwrap();
         }
     });
+    url
+}
+
+/// An answer of `/v1/hot` without tables.
+fn answer(begin: u64, cost: u64) -> Value {
+    let window = json!({"begin": begin, "end": begin + 1});
+    json!({"time": 0, "window": window, "next_report_in_ms": 10, "cost": cost, "nodes": [], "tables": []})
+}
+
+#[test]
+fn command_waits_for_the_present_window_if_no_requests_are_reported() {
+    let url = serve_answers(vec![answer(1, 0), answer(2, 31)]);
+    let (code, text) = hot(&["--json", "--url", &url], b"");
+    assert!(
+        code == 0 && text.contains("\"cost\":31") && text.contains("waiting"),
+        "{text}"
+    );
+}
+
+/// The costs that `--watch` prints, if a server answers with these windows and costs, and then stops.
+fn watched_costs(answers: &[(u64, u64)]) -> Vec<Value> {
+    let answers = answers.iter().map(|(begin, cost)| answer(*begin, *cost));
+    let url = serve_answers(answers.collect());
     let (_, text) = hot(&["--watch", "--json", "--url", &url], b"");
     let printed = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
     printed

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 
+use leasehold::internals::catalog::rules::Model;
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
@@ -12,6 +13,14 @@ use crate::ignite::{answers, dump_of_three, import_recorded, recorded_file, serv
 
 /// A measured time agrees if it is this close to the forecast range, seconds. The client wrote every 0.2 to 0.3 s.
 const TOLERANCE: f64 = 0.5;
+
+/// The recorded clusters. The last one was measured after the model was made.
+const CLUSTERS: [&str; 4] = ["three", "five", "tuned", "four"];
+
+fn recorded_trials(cluster: &str) -> Vec<Value> {
+    let lines = fs::read_to_string(recorded_file(&format!("{cluster}.jsonl"))).unwrap();
+    lines.lines().map(|line| line.parse().unwrap()).collect()
+}
 
 fn seconds(micros: &Value) -> f64 {
     micros.as_f64().unwrap() / 1e6
@@ -68,8 +77,7 @@ impl Row {
 /// The rows of a cluster's own partitions by fault, and that of the other partitions if the driver's node failed.
 fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
     let (folder, mut plans) = (import_recorded(cluster), BTreeMap::new());
-    let lines = fs::read_to_string(recorded_file(&format!("{cluster}.jsonl"))).unwrap();
-    let trials: Vec<Value> = lines.lines().map(|it| it.parse().unwrap()).collect();
+    let trials = recorded_trials(cluster);
     let first_pause = trials.iter().find_map(|it| it["pause"].as_u64());
     let (mut own, mut others) = (BTreeMap::<_, Row>::new(), Row::default());
     for trial in &trials {
@@ -116,7 +124,11 @@ fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
 #[test]
 fn measured_outages_are_in_the_forecast_ranges() {
     let (mut table, mut agreeing, mut all) = (String::new(), 0, 0);
-    for cluster in ["three", "five", "tuned", "four"] {
+    let mut known_to_the_model = 0;
+    for cluster in CLUSTERS {
+        if cluster == "four" {
+            known_to_the_model = all;
+        }
         let (own, others) = compare(cluster);
         for (name, row) in &own {
             (agreeing, all) = (agreeing + row.agreeing(), all + row.measured.len());
@@ -136,6 +148,46 @@ fn measured_outages_are_in_the_forecast_ranges() {
         ["docs/PLANNING.md", "README.md"].map(|it| fs::read_to_string(it).unwrap());
     assert!(planning.contains(&table) && planning.contains(&score));
     assert!(readme.contains(&score));
+    let known = format!("{known_to_the_model} of them were known when the model was made");
+    assert!(readme.contains(&known) && planning.contains(&known));
+}
+
+#[test]
+fn what_plan_says_of_real_clusters_is_in_the_recorded_trials() {
+    let trials: Vec<_> = CLUSTERS.into_iter().flat_map(recorded_trials).collect();
+    let numbers = |field| {
+        trials
+            .iter()
+            .filter_map(move |trial: &Value| trial[field].as_f64())
+    };
+    // All other requests ended within 12 s.
+    let hung: Vec<_> = numbers("longest_request")
+        .filter(|time| *time > 12.0)
+        .collect();
+    let [shortest, longest] =
+        [f64::min, f64::max].map(|end| hung.iter().copied().reduce(end).unwrap().round());
+    let has_left = |trial: &&Value| trial["fault"] == "pause" && !trial["left"].is_null();
+    let long_pauses: Vec<_> = trials.iter().filter(has_left).collect();
+    let not_joined = long_pauses.iter().filter(|trial| trial["joined"].is_null());
+    let most_leases = numbers("leases").fold(0.0, f64::max);
+    let expected = [
+        format!(
+            "In {} of {} trials a request hung {shortest} to {longest} s",
+            hung.len(),
+            trials.len()
+        ),
+        format!(
+            "{} of {} nodes that were paused beyond the detection",
+            not_joined.count(),
+            long_pauses.len()
+        ),
+        format!("one node held all {most_leases} of a zone"),
+    ];
+    let claims = Model::Ignite3.not_simulated();
+    assert_eq!(claims.len(), expected.len());
+    for (claim, expected) in claims.iter().zip(expected) {
+        assert!(claim.contains(&expected), "{claim} instead of {expected}");
+    }
 }
 
 #[test]

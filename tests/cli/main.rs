@@ -11,6 +11,7 @@ mod access;
 mod backup;
 #[cfg(target_os = "linux")]
 mod blocked_output;
+mod byte_order_mark;
 mod check;
 mod config_file;
 #[cfg(target_os = "linux")]
@@ -49,6 +50,8 @@ mod store_bench_sled;
 mod stored_settings;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(unix)]
+mod ticket;
 #[cfg(unix)]
 mod tls;
 mod transcripts;

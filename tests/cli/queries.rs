@@ -69,7 +69,7 @@ fn sizes_are_read_from_a_directory() {
     let data = stored_cluster();
     let data = data.path();
     let all = json(&run_on(data, &["sizes", "--json"]));
-    assert_eq!(names(&all), ["rows", "summary"]);
+    assert_eq!(names(&all), ["formats", "rows", "summary"]);
     let rows = all["rows"].as_array().unwrap();
     assert!(rows.len() > 40);
     let fields = [

@@ -14,9 +14,11 @@ use crate::queries::{failure, json, run, run_on, text};
 use crate::support::cluster;
 use crate::support::server::TestServer;
 
-/// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged.
+/// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full, because
+/// deltas refer to revisions, which the copy in the directory does not keep.
 fn merged_history() -> (tempfile::TempDir, TestServer) {
-    let scenario = "[cluster]\ntables = 2\n[store]\nretain = '1m'\nretain-sizes = '10m'";
+    let scenario =
+        "[cluster]\ntables = 2\n[store]\nlayout = 'full'\nretain = '1m'\nretain-sizes = '10m'";
     let store = Arc::new(MemoryStore::new());
     let scenario = Scenario::parse(scenario).unwrap();
     let mut simulation = Simulation::new(scenario, store.clone()).unwrap();
@@ -47,9 +49,13 @@ fn buckets_and_rows_cover_merged_history() {
             .collect();
         run_on(data.path(), &arguments)
     };
-    let report = json(&sizes("--by 10m --json"));
+    let mut report = json(&sizes("--by 10m --json"));
+    // The server has no present leases to measure.
+    report.as_object_mut().unwrap().remove("formats").unwrap();
     let by_url = ["sizes", "--by", "10m", "--json", "--url", &server.url];
-    assert_eq!(json(&run(&by_url)), report);
+    let mut served = json(&run(&by_url));
+    served.as_object_mut().unwrap().remove("formats");
+    assert_eq!(served, report);
     let summary = &report["summary"];
     assert_eq!(report["buckets"].as_array().unwrap().len(), 6);
     assert!(sum(&report["buckets"], "batches") > 1_070);

@@ -69,7 +69,7 @@ fn every_answer_begins_with_the_stored_settings() {
     run(path, &format!("{UNUSUAL} --for 1m"));
     stdout_of(path, 0, "backup --data d saved");
     stdout_of(path, 0, "restore saved --data restored");
-    for command in ["check --seeds 1", "plan", "compare"] {
+    for command in ["check --seeds 1", "plan", "compare --all"] {
         let answer = stdout_of(path, 0, &format!("{command} --data restored"));
         let (head, _) = answer.split_once("\n\n").unwrap();
         assert!(
@@ -78,7 +78,7 @@ fn every_answer_begins_with_the_stored_settings() {
         );
         assert!(head.lines().all(|line| line.len() <= 80), "{head}");
     }
-    assert!(stdout_of(path, 0, "compare --tables 1").contains("lease-interval 5s*"));
+    assert!(stdout_of(path, 0, "compare --tables 1 --all").contains("lease-interval 5s*"));
     let crash = json(path, 0, "check --data d --do crash-node+node2 --json");
     // The rest of the lease and the skew, but not the wait of a new term.
     assert!(

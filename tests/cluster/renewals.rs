@@ -95,3 +95,21 @@ fn size_rows_tell_changes_of_tables_from_changes_of_holders() {
         assert_eq!(summary(operation, replicas), (false, true), "{replicas}");
     }
 }
+
+#[test]
+fn new_cluster_grants_each_lease_once() {
+    // With a slow store the nodes connect before the driver reads it, so that it becomes active before its first tick.
+    for latency_ms in [0, 1, 5, 20, 100] {
+        for seed in 0..10 {
+            let text = format!("seed = {seed}\nstore-latency = '{latency_ms}ms'\ntables = 2");
+            let store = MemoryStore::new_crashable().unwrap();
+            let mut simulation = Simulation::new(Scenario::parse(&text).unwrap(), store).unwrap();
+            simulation.run_for(Duration::from_secs(3), &mut ()).unwrap();
+            assert_eq!(simulation.cluster().unserved_count(), 0, "{text}");
+            let rows = sizes::read(simulation.store(), 0, None, None).unwrap();
+            // One change grants a lease, and one publishes it.
+            let changes: u64 = rows.iter().map(|row| row.changed).sum();
+            assert_eq!(changes, 2 * 50, "{text}");
+        }
+    }
+}

@@ -15,6 +15,7 @@ mod malformed_naive;
 mod partition_gaps;
 mod renewal_sizes;
 mod round_trips;
+mod steps;
 #[path = "../support/mod.rs"]
 mod support;
 mod vectors;

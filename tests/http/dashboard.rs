@@ -106,6 +106,23 @@ fn page_follows_the_cluster_and_injects_faults() {
     // The figures are updated.
     let revision = browser.value(&text("revision"));
     browser.wait(&format!("{} !== {revision}", text("revision")));
+    // The first panel has size, ratio and times of each format, and their charts.
+    assert_eq!(
+        browser.value("document.querySelector('main > section').className"),
+        "formats"
+    );
+    browser.wait(&format!(
+        "{}.startsWith('naive177 kB1')",
+        text("format-naive")
+    ));
+    for id in ["format-compact", "format-columnar"] {
+        browser.wait(&format!("/B1\\/.* [µm]s.* [µm]s$/.test({})", text(id)));
+    }
+    for id in ["format-sizes", "format-writes", "format-reads"] {
+        browser.wait(&format!(
+            "document.querySelectorAll('#{id} .labels li').length === 3"
+        ));
+    }
     // The map contains the colours of several holders.
     browser.wait(
         "new Set(new Uint32Array(document.getElementById('map').getContext('2d')

@@ -1,4 +1,4 @@
-//! The block of commands in README.md starts a cluster and drains a node. That in docs/OPERATIONS.md kills a driver.
+//! The blocks of commands in docs/OPERATIONS.md start a cluster, drain a node and kill a driver.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,16 +12,17 @@ const PORTS: [(&str, &str); 4] = [
     (":712", "2"),
 ];
 
-fn shell_block(document: &str) -> &str {
-    let begin = document.split("```shell\n").nth(1).unwrap();
-    begin.split("```").next().unwrap()
+fn shell_blocks(document: &str) -> String {
+    let starts = document.split("```shell\n").skip(1);
+    starts
+        .map(|start| start.split("```").next().unwrap())
+        .collect()
 }
 
 #[test]
 #[ignore = "needs etcd and curl"]
 fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
-    let mut script = shell_block(include_str!("../../README.md")).to_owned();
-    script += shell_block(include_str!("../../docs/OPERATIONS.md"));
+    let mut script = shell_blocks(include_str!("../../docs/OPERATIONS.md"));
     // Below the range from which the system assigns ports.
     let is_free = |hundreds: &u16| {
         (0..24).all(|port| TcpListener::bind(("127.0.0.1", hundreds * 100 + port)).is_ok())

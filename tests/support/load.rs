@@ -67,3 +67,21 @@ pub fn show(view: &View) {
         status.nodes = nodes;
     });
 }
+
+/// Lets `node1` report the window this many windows after that of [`show`], with requests of these costs to `table/7/0`.
+pub fn report_later(view: &View, windows: u64, costs: &[u64]) {
+    let node = Incarnation {
+        name: "node1".into(),
+        id: NodeId::from_halves(0, 1),
+    };
+    let mut meter = LoadMeter::new(node, 1);
+    for cost in costs {
+        meter.record("table/7/0".parse().unwrap(), *cost, || "key");
+    }
+    let received_at = view.status().time - 4_000;
+    view.set_load(NodeLoad {
+        snapshot: Arc::new(meter.close_window(window_at(received_at) - 1 + windows)),
+        received_at,
+        error: None,
+    });
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::catalog::Catalog;
-use crate::catalog::rules::{Model, StoreMajority};
+use crate::catalog::rules::{MISREAD_EXPLANATION, Model, StoreMajority};
 use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
     self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
@@ -142,8 +142,6 @@ impl ViolationReport {
         let seed = self.result.seed;
         match &self.scenario_file {
             Some(Ok(file)) => {
-                let shrunk = self.shrunk.as_ref();
-                let seed = shrunk.map_or(seed, |shrunk| shrunk.scenario.seed);
                 let (file, store) = (file.display(), info.store_flag);
                 format!(
                     "leasehold check {file}{}{store} --replay {seed} --trace",
@@ -256,6 +254,7 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
             );
         }
         text.push_str(&describe_store_majority(info, summary));
+        text.push_str(&describe_misread_batches(summary));
         if !info.has_random_schedule && has_few_outages(summary) {
             text.push_str(if info.show_objects {
                 PLAN_HINT
@@ -331,6 +330,19 @@ fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String
         summary.measures.most_nodes_down,
         info.nodes
     )
+}
+
+/// A warning if real nodes would have read wrong holders. Otherwise empty.
+fn describe_misread_batches(summary: &Summary) -> String {
+    let Some(first) = summary.measures.first_misread else {
+        return String::new();
+    };
+    let warning = format!(
+        "MISREAD BY IGNITE: {}, the first after {} s. {MISREAD_EXPLANATION}",
+        counted(summary.measures.misread_batches, "batch"),
+        decimal(first as f64 / 1e6, 1),
+    );
+    wrapped_text(&warning) + "\n"
 }
 
 /// Whether partitions were not served, but the runs had few faults.
@@ -431,6 +443,8 @@ pub(crate) fn to_json(
         "omissions": omissions(info, summary).collect::<std::collections::BTreeMap<_, _>>(),
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
+        "misread_batches": summary.measures.misread_batches,
+        "first_misread_us": summary.measures.first_misread,
         "measures": metrics::to_json(&summary.measures),
         "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
         "outage_score": outages::to_json(&summary.measures.outage_score),
@@ -475,10 +489,7 @@ pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<
     let (seed, invariant) = (result.seed, invariant_name(result));
     let mut scenario = scenario.clone();
     scenario.expectations.clear();
-    scenario.description = match scenario.seed == seed {
-        true => format!("seed {seed} violates {invariant}"),
-        false => format!("shortened from seed {seed}, violates {invariant}"),
-    };
+    scenario.description = format!("seed {seed} violates {invariant}");
     let text = scenario.to_toml().map_err(|error| error.to_string())?;
     let name = format!("violation-{invariant}-{seed}");
     let numbered = (2..1000).map(|number| format!("{name}.{number}.toml"));

@@ -6,10 +6,11 @@ use std::fmt::Display;
 use csv::{ByteRecord, ReaderBuilder, Trim};
 
 use crate::cli::query::range::parse_date;
-use crate::model::batch::LeaseBatch;
+use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
 use crate::model::lease::Lease;
+use crate::model::timings::Timings;
 use crate::model::workload::SplitMix64;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
@@ -17,10 +18,13 @@ const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration
 /// A smaller Unix time is in seconds. As milliseconds it would be before 1974.
 const MIN_UNIX_MILLIS: f64 = 1e11;
 
+/// How databases export a missing value.
+const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
+
 /// Reads accepted, prolongable leases. An error names the line and the column.
 ///
 /// A header can have the [`COLUMNS`] in any order, and others. Each holder gets an id. Unless all tables are
-/// numbers, they are numbered in the order of their first lines.
+/// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
 pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).trim(Trim::All);
@@ -32,7 +36,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
         if record.as_slice().is_empty() {
             continue;
         }
-        if header.is_none() && parser.leases.is_empty() {
+        if header.is_none() && parser.offsets.is_empty() {
             header = parse_header(&record)
                 .map_err(at)?
                 .map(|it| (it, record.len()));
@@ -97,6 +101,8 @@ struct Parser {
     /// The offset of each group's record.
     offsets: BTreeMap<GroupId, usize>,
     leases: Vec<Lease>,
+    /// Leases without an expiration, such as epoch leases. Their expiration is set at the end.
+    without_expiration: Vec<Lease>,
 }
 
 impl Parser {
@@ -125,6 +131,14 @@ impl Parser {
             id: NodeId::from_halves(random.next(), random.next()),
         });
         let start = field("start", start, TIME, parse_timestamp)?;
+        if NULLS
+            .iter()
+            .any(|null| expiration.eq_ignore_ascii_case(null))
+        {
+            let lease = Lease::new(group, holder, start, start);
+            self.without_expiration.push(lease);
+            return Ok(group);
+        }
         let expiration = field("expiration", expiration, TIME, parse_timestamp)?;
         if expiration < start {
             return Err(
@@ -136,7 +150,25 @@ impl Parser {
         Ok(group)
     }
 
+    /// Gives the leases without an expiration the most frequent one of the others. If there is none, or if it is before
+    /// one of their starts, they expire a default lease interval after their latest start.
+    fn add_leases_without_expiration(&mut self) {
+        let starts = self.without_expiration.iter().map(|lease| lease.start);
+        let Some(latest_start) = starts.max() else {
+            return;
+        };
+        let common = match most_frequent(self.leases.iter().map(|lease| lease.expiration)) {
+            Some((common, _)) if common >= latest_start => common,
+            _ => latest_start.plus_millis(Timings::default().lease_interval_ms),
+        };
+        for mut lease in self.without_expiration.drain(..) {
+            lease.expiration = common;
+            self.leases.push(lease);
+        }
+    }
+
     fn finish(mut self) -> Result<LeaseBatch, String> {
+        self.add_leases_without_expiration();
         if self.leases.is_empty() {
             return Err(layout_error("no leases"));
         }
@@ -225,6 +257,21 @@ mod tests {
             (&*lease.holder_name, lease.expiration.physical()),
             ("a,b", 2000)
         );
+    }
+
+    #[test]
+    fn missing_expiration_is_the_common_one() {
+        let expirations = |text: &str| -> Vec<u64> {
+            let batch = parse(text.as_bytes()).unwrap();
+            let common = batch.common_expiration();
+            let rows = batch.rows().iter();
+            rows.map(|row| row.expiration(common).physical() / 1_000)
+                .collect()
+        };
+        let mixed = "1,0,a,1,NULL\n1,1,a,1,9\n1,2,a,1,9\n1,3,a,1,7\n1,4,a,2,\n1,5,a,2,\\N";
+        assert_eq!(expirations(mixed), [9, 9, 9, 7, 9, 9]);
+        assert_eq!(expirations("1,0,a,1,null\n1,1,a,20,"), [25, 25]);
+        assert_eq!(expirations("1,0,a,1,9\n1,1,a,20,"), [9, 25]);
     }
 
     #[test]

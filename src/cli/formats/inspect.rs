@@ -35,7 +35,7 @@ pub(crate) struct Inspect {
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Format of the batch [default: detected]
-    #[arg(long, value_parser = name_parser(Format::ALL, Format::name))]
+    #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
     /// Read from this data directory instead of a file
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "format"])]

@@ -11,6 +11,7 @@ use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use crate::bom::strip_bom;
 use crate::cli::args::{name_parser, parse_revision};
 use crate::cli::input::{Input, Payload};
 use crate::cli::output::{CommandError, Context, print_with, write_file, write_json};
@@ -35,7 +36,7 @@ pub(crate) struct Decode {
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Format of the batch [default: detected]
-    #[arg(long, value_parser = name_parser(Format::ALL, Format::name))]
+    #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
     /// Fail, instead of warning, if a lease can be decoded in more than one way
     #[arg(long, conflicts_with = "data")]
@@ -70,13 +71,13 @@ impl Decode {
 /// Reads the output of `leasehold decode`. The dictionary of nodes follows the order of the lines.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
-    leasehold decode old.bin | leasehold encode --format compact-v2 -o new.bin")]
+    leasehold decode old.bin | leasehold encode --format compact -o new.bin")]
 pub(crate) struct Encode {
     /// File with the leases, one JSON object per line. `-` is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Format of the new batch
-    #[arg(long, value_parser = name_parser(Format::ALL, Format::name))]
+    /// Format of the new batch. compact is the oldest of its variants that can store the leases
+    #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Format,
     /// Output file. `-` is standard output
     #[arg(short, long, default_value = "-")]
@@ -97,10 +98,11 @@ impl Encode {
             return Err(CommandError::Usage(message.to_owned()));
         }
         let input = Input::new(self.file);
-        let batch = parse_json_lines(&input, &input.read()?)?;
-        let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
+        let batch = parse_json_lines(&input, strip_bom(&input.read()?))?;
+        let format = self.format.variant_for(&batch);
+        let mut bytes = codec::encode(format, &batch).context(input.name())?;
         if self.record {
-            bytes = record::encode_record(self.format, &bytes).context(input.name())?;
+            bytes = record::encode_record(format, &bytes).context(input.name())?;
         }
         if to_stdout {
             print_with(|out| out.write_all(&bytes))
@@ -115,12 +117,12 @@ fn read_batch(input: &Input) -> Result<LeaseBatch, CommandError> {
     let bytes = input.read()?;
     // Each stored form has a version or a length in its first bytes.
     let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    if bytes.is_empty() || bytes.iter().take(64).any(is_binary) {
+    if bytes.iter().take(64).any(is_binary) {
         return Ok(Payload::new(input.name(), bytes, None)?
             .decode(false)?
             .batch);
     }
-    let text = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
+    let text = strip_bom(&bytes);
     match text.trim_ascii_start().first() {
         Some(b'{' | b'[') => parse_json_lines(input, text),
         _ => csv_leases::parse(text).context(input.name()),
@@ -140,9 +142,10 @@ fn parse_json_lines(input: &Input, bytes: &[u8]) -> Result<LeaseBatch, CommandEr
         }
         // The deserializer would also accept an array of values.
         if text.trim_ascii_start().first() != Some(&b'{') {
-            let why = match text.starts_with(b"\xEF\xBB\xBF") {
-                true => "a byte order mark before the JSON object: remove it",
-                false => "not a JSON object",
+            let why = if strip_bom(text) == text {
+                "not a JSON object"
+            } else {
+                "a byte order mark within the file: remove it"
             };
             return Err(at(line, why.to_owned()));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::catalog::rules::StoreMajority;
+use crate::catalog::rules::{MISREAD_EXPLANATION, StoreMajority};
 use crate::catalog::settings::Layout;
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
@@ -61,6 +61,7 @@ impl Report<'_> {
             "failures": self.failures,
             "configuration_keys": self.trial.scenario.model.configuration_keys(),
             "not_simulated": self.trial.scenario.model.not_simulated(),
+            "restarts_until_misread": self.trial.restarts_until_misread(),
             "storage": self.storage,
         });
         self.basis.add_to_json(SIMULATED, report)
@@ -72,7 +73,7 @@ impl Report<'_> {
             self.margin(),
             self.cliffs(),
             self.failures(),
-            self.sizes(),
+            self.sizes() + &misread_warning(self.trial),
             self.limits(),
         ]
         .join("\n")
@@ -426,6 +427,25 @@ impl Report<'_> {
             }
         }
     }
+}
+
+/// A warning if the cluster can store a batch from which its real nodes read wrong holders. Otherwise empty.
+pub(crate) fn misread_warning(trial: &Trial) -> String {
+    let when = match trial.restarts_until_misread() {
+        None => return String::new(),
+        Some(0) => "the present batch".to_owned(),
+        Some(1) => {
+            "a batch in which a restarted node has a new lease, such as that of a new table, \
+                    and still an old one"
+                .to_owned()
+        }
+        Some(restarts) => format!(
+            "a batch in which {restarts} restarted nodes have new leases, such as those of new tables, \
+             and still old ones"
+        ),
+    };
+    let warning = format!("MISREAD BY IGNITE: {when}. {MISREAD_EXPLANATION}");
+    format!("\n{}\n", wrapped_text(&warning))
 }
 
 /// The name of a cliff's cause, and where leases begin to lapse.

@@ -6,8 +6,8 @@ use std::fmt::Write;
 use crate::cli::basis::SIMULATED;
 use crate::cli::output::{bytes, count, table};
 use crate::cli::plan::report::{
-    Report, TERMS, WITHOUT_FAILOVER, configuration_keys, describe_cliff, model_notes, outage_terms,
-    outage_time, percent,
+    Report, TERMS, WITHOUT_FAILOVER, configuration_keys, describe_cliff, misread_warning,
+    model_notes, outage_terms, outage_time, percent,
 };
 use crate::plan::failures::OutageRange;
 
@@ -46,7 +46,9 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
         outages + &model_notes(reports),
     ];
     sections.extend(reports.iter().map(|it| configuration_keys(it.trial)));
-    sections.push(section(reports, "BYTES of batches", sizes));
+    let mut stored = section(reports, "BYTES of batches", sizes);
+    stored.extend(reports.iter().map(|report| misread_warning(report.trial)));
+    sections.push(stored);
     sections.extend(
         reports
             .iter()

@@ -7,11 +7,12 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
+use crate::bom::strip_bom;
 use crate::cli::input::Input;
 use crate::cli::live::exit_on_signal;
 use crate::cli::output::{
-    CommandError, Table, count, counted, decimal, print_with, short_duration, utc_seconds,
-    write_json,
+    CommandError, Table, count, counted, decimal, print_message, print_with, short_duration,
+    utc_seconds, write_json,
 };
 use crate::cli::query::{Client, InstanceArgs};
 use crate::model::ids::ObjectId;
@@ -27,11 +28,16 @@ use crate::sketch::statistics::{StatisticsMode, TableStatistics};
 /// Of `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Longest wait for the present window.
+const MAX_WAIT: Duration = Duration::from_secs(12);
+
 /// Show the load of nodes, tables and keys, and where to split
 ///
 /// Queries a running instance. Nodes measure the exact cost of requests in windows of 10 s: 1 for a
 /// read of the simulated clients, 4 for a write. The shares of single keys are estimated from a
-/// sample. With --file, the command finds hot keys and split points in a file of any size.
+/// sample. The command shows the latest window that had requests, and its age. If node processes have
+/// reported none yet, it waits for the end of the present window. With --file, the command finds hot
+/// keys and split points in a file of any size.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold hot
@@ -59,7 +65,7 @@ pub(crate) struct Hot {
     #[arg(long, value_name = "FILE",
         conflicts_with_all = ["table", "top", "watch", "url", "token_file", "data"])]
     file: Option<PathBuf>,
-    /// Print each new window until interrupted
+    /// Print each new window with requests until interrupted
     #[arg(long)]
     watch: bool,
     /// Show more columns: holders of the hottest partitions, and number of hot keys
@@ -83,6 +89,16 @@ impl HotResponse {
             Self::One(hot) => hot.window,
         }
     }
+
+    /// If the response has no requests: the time until node processes will have reported those that they have now.
+    fn time_to_wait(&self) -> Option<Duration> {
+        let (is_empty, next_report_in_ms) = match self {
+            Self::All(hot) => (hot.tables.is_empty(), hot.next_report_in_ms),
+            Self::One(hot) => (hot.table.partitions.is_empty(), hot.next_report_in_ms),
+        };
+        let wait_ms = next_report_in_ms.filter(|_| is_empty)?;
+        Some(Duration::from_millis(wait_ms).min(MAX_WAIT))
+    }
 }
 
 impl Hot {
@@ -95,10 +111,26 @@ impl Hot {
             });
         }
         let client = self.instance.open()?;
-        match self.watch {
-            true => self.follow(&client),
-            false => self.print(&self.fetch(&client)?),
+        if self.watch {
+            self.follow(&client)
+        } else {
+            self.print(&self.fetch_requests(&client)?)
         }
+    }
+
+    /// Fetches the statistics. If they have no requests, those of the present window may be missing, so it waits for them.
+    #[allow(clippy::disallowed_methods, reason = "waits for another process")]
+    fn fetch_requests(&self, client: &Client) -> Result<HotResponse, CommandError> {
+        let response = self.fetch(client)?;
+        let Some(wait) = response.time_to_wait() else {
+            return Ok(response);
+        };
+        print_message(&format!(
+            "no requests are reported yet: waiting {} s for the end of the present window",
+            decimal(wait.as_secs_f64(), 0)
+        ));
+        std::thread::sleep(wait);
+        self.fetch(client)
     }
 
     fn fetch(&self, client: &Client) -> Result<HotResponse, CommandError> {
@@ -160,18 +192,19 @@ const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
 fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
-    let (when, cost) = (describe_window(hot.window), count(hot.cost));
-    if hot.cost == 0 {
+    let (when, cost) = (describe_window(hot.window, hot.time), count(hot.cost));
+    if hot.tables.is_empty() {
         return writeln!(
             out,
-            "{when}no requests\n\nTo simulate clients, use `leasehold run --requests 2000`.\n\
-             To see each window during `leasehold replay`, use --watch."
+            "{when}no requests\nNo earlier window had any.\n\n\
+             To simulate clients, use `leasehold run --requests 2000`, or send requests to\n\
+             node processes with `leasehold replay`."
         );
     }
     writeln!(
         out,
-        "{when}cost {cost}\n\
-         With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.\n"
+        "{when}cost {cost}\n{}\n",
+        describe_costs(hot.next_report_in_ms)
     )?;
     print_nodes(out, &hot.nodes)?;
     writeln!(out)?;
@@ -181,7 +214,7 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
     for table in &hot.tables {
         lines.extend(overloaded_partitions(table));
     }
-    if let Some(table) = hot.tables.first() {
+    if let Some(table) = hot.tables.first().filter(|table| table.cost > 0) {
         lines.push(format!(
             "`leasehold hot {}` shows where to split this table.",
             table.table
@@ -195,7 +228,7 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
 fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
     let table = &hot.table;
     let (cost, share) = (count(table.cost), percent(table.share));
-    let when = describe_window(hot.window);
+    let when = describe_window(hot.window, hot.time);
     writeln!(
         out,
         "{}\n{} cost {cost}, {share} of the total",
@@ -235,15 +268,39 @@ fn print_key_file(
             "{truncated} keys are longer than {limit} bytes: only their beginnings are compared.\n"
         )?;
     }
+    if statistics.weight == 0 {
+        return writeln!(
+            out,
+            "Without any weight, no key is hot, and no split helps."
+        );
+    }
     print_keys(out, &statistics.keys, parts)
 }
 
-fn describe_window(window: Option<Window>) -> String {
+/// When node processes report next, or what the requests of simulated clients cost.
+fn describe_costs(next_report_in_ms: Option<u64>) -> String {
+    match next_report_in_ms {
+        Some(time_ms) => format!(
+            "Requests of the present window are reported in {} s.",
+            time_ms.div_ceil(1_000)
+        ),
+        None => {
+            format!("With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.")
+        }
+    }
+}
+
+/// The length, the end and the age of a window. `now` is cluster time in milliseconds since the Unix epoch.
+fn describe_window(window: Option<Window>, now: u64) -> String {
     let Some(Window { begin, end }) = window else {
         return String::new();
     };
     let length = short_duration(Duration::from_millis(end.saturating_sub(begin)));
-    format!("In the {length} until {} UTC: ", utc_seconds(end))
+    let age = short_duration(Duration::from_secs(now.saturating_sub(end).div_ceil(1_000)));
+    format!(
+        "In the {length} until {} UTC ({age} ago): ",
+        utc_seconds(end)
+    )
 }
 
 fn print_nodes(out: &mut impl Write, nodes: &[NodeCost]) -> io::Result<()> {
@@ -457,7 +514,10 @@ fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandEr
             )));
         }
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
-        let text = text.strip_suffix(b"\r").unwrap_or(text);
+        let mut text = text.strip_suffix(b"\r").unwrap_or(text);
+        if number == 1 {
+            text = strip_bom(text);
+        }
         if text.is_empty() {
             continue;
         }
@@ -472,7 +532,7 @@ fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandEr
         statistics.add(key, weight);
         lines += 1;
     }
-    if statistics.weight() == 0 {
+    if lines == 0 {
         return Err(CommandError::with_context(&name, "the file has no keys"));
     }
     Ok(KeyFileStatistics {
@@ -551,6 +611,7 @@ mod tests {
         let all = HotTables {
             time: 1_774_000_012_000,
             window,
+            next_report_in_ms: Some(10_800),
             cost: 98_765_432,
             nodes: vec![node],
             tables: vec![table.clone()],
@@ -559,6 +620,7 @@ mod tests {
         let one = HotTableDetails {
             time: all.time,
             window,
+            next_report_in_ms: Some(10_800),
             table,
         };
         print_one(&mut text, &one, 100).unwrap();

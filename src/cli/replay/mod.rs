@@ -361,7 +361,7 @@ impl Transfer<'_> {
         let (rows, sent) = (self.writer.counts(), self.sent());
         let hint = match rows.counted {
             0 => "",
-            _ => "`leasehold hot --watch --url URL` shows each window of 10 s when it has ended.\n",
+            _ => "`leasehold hot --url URL` shows the hot tables and keys of the last 10 s.\n",
         };
         format!(
             "{}\n{} in {} s: {} counted, {} refused, {} unknown\n{} before compression, {} sent\n{hint}",

@@ -19,6 +19,7 @@ use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
+use crate::bom::strip_bom;
 use crate::metastorage::etcd::error::{RequestError, needs_login};
 use crate::metastorage::etcd::transport::sleep;
 use crate::metastorage::etcd_options::{EtcdOptions, User};
@@ -169,9 +170,10 @@ impl Login {
     async fn authenticate(&self, client: Client, user: User) -> Result<(), RequestError> {
         // A pipe can be read only once.
         let file = self.password_file.as_ref().filter(|file| file.is_file());
-        let text = file
-            .and_then(|file| std::fs::read_to_string(file).ok())
+        let bytes = file
+            .and_then(|file| std::fs::read(file).ok())
             .unwrap_or_default();
+        let text = str::from_utf8(strip_bom(&bytes)).unwrap_or_default();
         let password = text.lines().next().map_or(user.password, str::to_owned);
         let token = match client.auth_client().authenticate(user.name, password).await {
             // Then the user is ignored, as etcdctl does.

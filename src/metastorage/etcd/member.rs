@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_client::{Client, Error};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
+use crate::bom::strip_bom;
 use crate::metastorage::etcd::error::{RequestError, with_root_cause};
 use crate::metastorage::etcd::login::Login;
 use crate::metastorage::etcd_options::EtcdOptions;
@@ -169,7 +170,7 @@ fn paths(options: &EtcdOptions) -> [Option<&PathBuf>; 3] {
 pub fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> {
     let read = |path: &PathBuf| {
         let reason = match std::fs::read(path) {
-            Ok(bytes) if !bytes.is_empty() => return Ok(bytes),
+            Ok(bytes) if !bytes.is_empty() => return Ok(strip_bom(&bytes).to_vec()),
             Ok(_) => "it is empty".to_owned(),
             Err(error) => error.to_string(),
         };

@@ -37,7 +37,7 @@ pub struct SizeSummary {
     pub mean_renewal_bytes: Option<f64>,
     /// Average size of a record, bytes.
     pub mean_stored_bytes: Option<f64>,
-    /// `naive_bytes` divided by `stored_bytes`.
+    /// `naive_bytes` divided by all that was stored: `stored_bytes` and `bookkeeping_bytes`.
     pub ratio: Option<f64>,
     /// Period of the rates per day, milliseconds: the time from the first row to the last. Null if that is less than a
     /// minute, as are the rates.
@@ -129,7 +129,10 @@ impl From<&SizeSums> for SizeSummary {
             naive_bytes: sums.naive_bytes,
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
             mean_stored_bytes: divide(stored_bytes, sums.batches),
-            ratio: divide(sums.naive_bytes, stored_bytes),
+            ratio: divide(
+                sums.naive_bytes,
+                stored_bytes.saturating_add(sums.bookkeeping_bytes),
+            ),
             rate_period_ms: period,
             batches_per_day: per_day(sums.batches, 1),
             stored_bytes_per_day: per_day(stored_bytes, sums.first.stored_bytes),
@@ -193,7 +196,7 @@ mod tests {
         assert_eq!((summary.rows, summary.renewals), (5, 3));
         assert_eq!(summary.longest_renewal_gap_ms, Some(61_500));
         assert_eq!((summary.stored_bytes, summary.naive_bytes), (600, 6_000));
-        assert_eq!(summary.ratio, Some(10.0));
+        assert_eq!(summary.ratio, Some(5.0));
         let per_day = summary.stored_bytes_per_day.unwrap();
         let expected = 500.0 / 64_000.0 * MS_PER_DAY;
         assert!((per_day - expected).abs() < 1.0, "{per_day}");

@@ -144,6 +144,11 @@ fn newest_window(time: u64) -> Option<u64> {
     Some(window_at(time.checked_sub(WINDOW_MS + GRACE_MS)?))
 }
 
+/// Time until the window that contains `time` is fetched from nodes that answer at once. Both are milliseconds of cluster time.
+pub fn next_report_in_ms(time: u64) -> u64 {
+    WINDOW_MS - time % WINDOW_MS + GRACE_MS + 3 * POLL_INTERVAL.as_millis() as u64
+}
+
 impl PollerContext {
     /// Repeats a request until it succeeds or the node is disconnected.
     async fn poll_node(&self, request: StatisticsRequest) {

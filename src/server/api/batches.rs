@@ -17,9 +17,9 @@ use crate::model::batch::LeaseBatch;
 use crate::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use crate::runtime::view::View;
 use crate::server::api::query::{StoreQuery, check_time_range};
-use crate::server::api::{Batches, Formats, optional_text};
+use crate::server::api::{Batches, FormatSamples, Formats, optional_text};
 use crate::server::app::App;
-use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
+use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory;
 
 const DEFAULT_ROWS: usize = 100;
@@ -86,6 +86,18 @@ pub async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>, ApiEr
     app.run_blocking(Box::new(measure)).await
 }
 
+/// `GET /v1/formats/samples`
+pub async fn format_samples(
+    State(app): State<App>,
+    Query(NoParameters {}): Query<NoParameters>,
+) -> Result<Response, ApiError> {
+    app.respond_json(|view| {
+        let samples = view.format_samples();
+        Ok(FormatSamples { samples })
+    })
+    .await
+}
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchParameters {
@@ -111,7 +123,7 @@ enum BatchEncoding {
 
 impl BatchEncoding {
     fn names() -> Vec<&'static str> {
-        let formats = Format::ALL.map(Format::name);
+        let formats = Format::NAMED.map(Format::name);
         ["json", "stored"].into_iter().chain(formats).collect()
     }
 }
@@ -163,7 +175,10 @@ fn read_batch(
     index: Option<u16>,
 ) -> Result<Response, ApiError> {
     let store = &**view.store();
-    let not_found = || ApiError::not_found("no batch was stored at this revision");
+    let not_found = || match (at, index) {
+        (None, None) => ApiError::not_found("the cluster has stored no batch yet"),
+        _ => ApiError::not_found("no batch was stored at this revision"),
+    };
     if let BatchEncoding::Stored = encoding {
         let record = match index {
             None => read_newest_record(store, at)?,

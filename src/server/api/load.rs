@@ -17,6 +17,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, NodeName, ObjectId};
 use crate::model::lease::WINDOW_MS;
 use crate::runtime::node::statistics::Windows;
+use crate::runtime::node_client::poller::next_report_in_ms;
 use crate::runtime::view::{NodeLoad, NodeLoads, Status, View};
 use crate::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, NodeWindows,
@@ -79,8 +80,9 @@ pub async fn list_hot_tables(
         Ok(HotTables {
             time: costs.time,
             window: costs.window(),
+            next_report_in_ms: costs.next_report_in_ms,
             cost: costs.total,
-            nodes: node_costs(view),
+            nodes: costs.nodes.clone(),
             tables: tables.collect(),
         })
     })
@@ -114,6 +116,7 @@ pub async fn get_hot_table(
         Ok(HotTableDetails {
             time: costs.time,
             window: costs.window(),
+            next_report_in_ms: costs.next_report_in_ms,
             table: costs.hot_table(object, groups.unwrap_or_default(), parameters.parts),
         })
     })
@@ -121,9 +124,8 @@ pub async fn get_hot_table(
 }
 
 /// Load of each node, ordered by name.
-pub fn node_costs(view: &View) -> Vec<NodeCost> {
-    let (loads, status) = (view.loads(), view.status());
-    let costs: BTreeMap<_, _> = recent_loads(&loads, &status)
+pub fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
+    let costs: BTreeMap<_, _> = recent_loads(loads, &status)
         .map(|(name, load)| (name, load.snapshot.load.total()))
         .collect();
     let total = costs.values().copied().fold(0, u64::saturating_add);
@@ -167,9 +169,11 @@ fn newest_window(loads: &NodeLoads) -> Option<u64> {
     windows.max()
 }
 
-/// Cost of the requests in the recent windows of all nodes.
+/// Cost of the requests in the recent windows of all nodes, up to the latest window that had requests.
 struct RecentCosts {
     time: u64,
+    next_report_in_ms: Option<u64>,
+    nodes: Vec<NodeCost>,
     newest_window: Option<u64>,
     snapshots: Vec<Arc<KeySnapshot>>,
     /// Cost by group, summed over all nodes and ordered by group.
@@ -184,7 +188,7 @@ struct RecentCosts {
 
 impl RecentCosts {
     fn collect(view: &View, has_node_processes: bool) -> Self {
-        let (loads, status) = (view.loads(), view.status());
+        let (loads, status) = (view.loads_with_requests(), view.status());
         let snapshots: Vec<_> = recent_loads(&loads, &status)
             .map(|(_, load)| Arc::clone(&load.snapshot))
             .collect();
@@ -203,6 +207,8 @@ impl RecentCosts {
         let batch = view.leases().map(|update| update.batch.clone());
         Self {
             time: status.time,
+            next_report_in_ms: has_node_processes.then(|| next_report_in_ms(status.time)),
+            nodes: node_costs(&loads, status),
             newest_window: newest_window(&loads),
             total,
             average: total as f64 / snapshots.len().max(1) as f64,
@@ -244,7 +250,11 @@ impl RecentCosts {
         let partitions = partitions.into_iter().map(|(group, cost)| {
             let row = self.batch.get(group).filter(|row| row.is_accepted());
             let holder = row.map(|row| self.batch.dictionary().node(row.holder()).1.clone());
-            let times_average = cost as f64 / self.average;
+            let times_average = if cost == 0 {
+                0.0
+            } else {
+                cost as f64 / self.average
+            };
             HotPartition {
                 partition: group.partition(),
                 cost,

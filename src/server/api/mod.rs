@@ -21,15 +21,17 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, Format};
 use crate::exchange::packet::Version;
 use crate::exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
+use crate::model::batch::LeaseBatch;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use crate::model::lease::{Lease, LeaseState};
 use crate::outages::{Outage, OutageRecord, Step};
 use crate::records::SizeRow;
 use crate::records::sizes::SizeSummary;
 use crate::runtime::node::statistics::Windows;
-use crate::runtime::view::{Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
+use crate::runtime::view::{Exchange, FormatSample, HolderCounts, LiveEvent, NodeStatus, Renewal};
 use crate::sketch::key::{Key, MAX_KEY_LEN};
 use crate::sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 
@@ -266,6 +268,36 @@ pub struct Formats {
     pub bytes: BTreeMap<String, Option<u64>>,
     /// Estimated entropy of the batch, bytes: about the smallest possible size. Not a proven bound.
     pub entropy: u64,
+}
+
+impl Formats {
+    /// Encodes a batch in each format.
+    pub fn of(revision: u64, batch: &LeaseBatch) -> Self {
+        let size = |format| match format {
+            Format::Naive => Some(codec::naive_size(batch) as u64),
+            _ => Some(codec::encode(format, batch).ok()?.len() as u64),
+        };
+        let sizes = Format::ALL.map(|format| (format.name().to_owned(), size(format)));
+        let mut bytes = BTreeMap::from(sizes);
+        let compact = bytes.get(Format::Compact.variant_for(batch).name());
+        bytes.insert(
+            Format::Compact.name().to_owned(),
+            compact.copied().flatten(),
+        );
+        Self {
+            revision,
+            leases: batch.len() as u64,
+            bytes,
+            entropy: codec::breakdown::estimate_size(batch),
+        }
+    }
+}
+
+/// `GET /v1/formats/samples`
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FormatSamples {
+    /// At most 720 samples since the server started, oldest first. Old ones are further apart.
+    pub samples: Vec<FormatSample>,
 }
 
 /// `GET /v1/renewals`
@@ -533,8 +565,10 @@ impl From<TrafficTotals> for TrafficSummary {
 pub struct HotTables {
     /// Cluster time.
     pub time: u64,
-    /// The newest window that a node has reported. Null before the first request.
+    /// The latest window that had requests. If none had any, the latest one. Null before the first report.
     pub window: Option<Window>,
+    /// Time until node processes will have reported the present window, milliseconds. Null for simulated nodes.
+    pub next_report_in_ms: Option<u64>,
     /// Cost of all requests in the last window of each node.
     pub cost: u64,
     /// Nodes, ordered by name.
@@ -548,8 +582,10 @@ pub struct HotTables {
 pub struct HotTableDetails {
     /// Cluster time.
     pub time: u64,
-    /// The newest window that a node has reported. Null before the first request.
+    /// The latest window that had requests. If none had any, the latest one. Null before the first report.
     pub window: Option<Window>,
+    /// Time until node processes will have reported the present window, milliseconds. Null for simulated nodes.
+    pub next_report_in_ms: Option<u64>,
     /// The table or zone.
     pub table: HotTable,
 }

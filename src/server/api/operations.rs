@@ -147,7 +147,7 @@ pub async fn request_snapshot(State(app): State<App>) -> AcceptedResult {
 pub struct StoreSettingsPatch {
     /// Format of new batches.
     #[serde(default, deserialize_with = "optional_text::deserialize")]
-    #[schemars(with = "String", extend("enum" = Format::ALL.map(Format::name)))]
+    #[schemars(with = "String", extend("enum" = Format::NAMED.map(Format::name)))]
     format: Option<Format>,
     layout: Option<Layout>,
     /// In the layout `delta`, one of this many batches is a snapshot.

@@ -3,7 +3,7 @@
 
 import { chart, drawLabels, drawLevel, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
 import { element } from './dom.js';
-import { bytes, clock, duration, ratio } from './format.js';
+import { bytes, clock, duration } from './format.js';
 import { isZoomed, shown } from './range.js';
 import { lowestMargin } from './time-left.js';
 import { batches, renewals } from './time-series.js';
@@ -67,7 +67,7 @@ function startSizeChart() {
       const naiveBytes = valueAt(naive, row);
       if (stored === null || naiveBytes === null) return;
       const kind = delta === null ? 'snapshot' : 'delta';
-      showValues('sizes-now', times, row, `${kind} ${bytes(stored)}, ${ratio(stored, naiveBytes)} of naive`);
+      showValues('sizes-now', times, row, `${kind} ${bytes(stored)}, naive ${bytes(naiveBytes)}`);
     },
   });
 }
@@ -75,10 +75,9 @@ function startSizeChart() {
 /** Labels the size in each format, and draws a line at the entropy. @param {any} u */
 function drawFormats(u) {
   if (!formats) return;
-  // The versions of a format have about the same size. The last one is the newest.
-  const sizes = new Map(Object.entries(formats.bytes).map(([format, size]) => [format.split('-')[0], size]));
-  sizes.set('entropy', formats.entropy);
-  const labels = [...sizes].flatMap(([term, size]) =>
+  const { naive, compact, columnar } = formats.bytes;
+  const sizes = Object.entries({ naive, compact, columnar, entropy: formats.entropy });
+  const labels = sizes.flatMap(([term, size]) =>
     size === null ? [] : [{ value: size, text: `${term} ${bytes(size)}`, ink: '--soft', term }],
   );
   drawLabels(u, labels);

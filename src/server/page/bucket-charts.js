@@ -59,7 +59,8 @@ export function startBucketCharts() {
 }
 
 /** @param {Bucket} it */
-const describeSizes = (it) => `mean ${bytes(it.stored_bytes / it.batches)}, ${ratio(it.stored_bytes, it.naive_bytes)} of naive`;
+const describeSizes = (it) =>
+  `mean ${bytes(it.stored_bytes / it.batches)}; with bookkeeping ${ratio(it.stored_bytes + it.bookkeeping_bytes, it.naive_bytes)} of naive`;
 
 /**
  * @param {Omit<Parameters<typeof chart>[0], 'data' | 'series'>} options

@@ -11,6 +11,7 @@ import { notify } from './redraw.js';
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
  *   served: number, unknown: number, outage: Outage | null, without_candidate: number, stored_bytes: number, naive_bytes: number,
+ *   bookkeeping_bytes: number, format_sample: import('./formats.js').FormatSample | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status
  */

@@ -57,6 +57,9 @@ export function duration(ms) {
   return `${short.format(ms / 86400e3)} days`;
 }
 
+/** 412 µs, 1.35 ms @param {number} us */
+export const micros = (us) => (us < 1e3 ? `${short.format(us)} µs` : duration(us / 1e3));
+
 /** A duration with less detail: 7.9 s, 4 min @param {number} ms */
 export const seconds = (ms) => (ms < 60e3 ? `${(ms / 1e3).toFixed(1)} s` : duration(ms));
 
@@ -72,8 +75,13 @@ export const percent = (share) => `${share < 0.01 ? '<1' : whole.format(100 * sh
 /** With a capital first letter. @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
-/** 1/201,137 @param {number} small @param {number} large */
-export const ratio = (small, large) => (small > 0 ? `1/${count(large / small)}` : '–');
+/** 1, 1/29.1, 1/201,137 @param {number} small @param {number} large */
+export function ratio(small, large) {
+  if (small <= 0 || large <= 0) return '–';
+  const times = large / small;
+  if (times < 1.005) return short.format(1 / times);
+  return `1/${times < 100 ? short.format(times) : count(times)}`;
+}
 
 /** A node's name that fits beside a chart. Names often differ at the start or at the end. @param {string} name */
 export const shortName = (name) => (name.length > 12 ? `${name.slice(0, 7)}…${name.slice(-4)}` : name);

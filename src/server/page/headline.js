@@ -124,6 +124,7 @@ function updateFigures() {
   const { status, speed } = cluster;
   if (!status) return;
   const shownSpeed = status.speed === 'max' ? `max${speed ? `, ×${count(speed)}` : ''}` : `×${status.speed}`;
+  const written = status.stored_bytes + status.bookkeeping_bytes;
   const figures = {
     served: count(status.served),
     'served-of': `of ${count(status.groups)}`,
@@ -131,8 +132,8 @@ function updateFigures() {
     'role-details': status.drivers[0] === 'active' ? 'renews leases' : 'does not renew',
     revision: count(status.revision),
     'revision-format': `${status.format}, ${status.layout}`,
-    stored: bytes(status.stored_bytes),
-    'stored-ratio': ratio(status.stored_bytes, status.naive_bytes),
+    stored: bytes(written),
+    'stored-ratio': ratio(written, status.naive_bytes),
     margin: status.margin_ms === null ? '–' : duration(status.margin_ms),
     time: clock(clusterTime()),
     speed: isDriver() ? date(clusterTime()) : `${date(clusterTime())}, ${shownSpeed}`,

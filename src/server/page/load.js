@@ -1,11 +1,11 @@
 // @ts-check
-// The load of the nodes, and the hottest tables. Hidden while there are no requests.
+// The load of the nodes, and the hottest tables. Hidden until there are requests.
 
 import { poll } from './api.js';
 import { chart, drawLabels, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
 import { holderColour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
-import { count, shortName } from './format.js';
+import { count, duration, shortName } from './format.js';
 import { notify, onChange } from './redraw.js';
 import { TimeSeries } from './time-series.js';
 
@@ -14,13 +14,15 @@ const MAX_NODE_LINES = 8;
 /** Listed tables, and parts of the proposed splits. */
 const TABLES = 5;
 const PARTS = 3;
+/** An older window is shown with its age: later ones had no requests. Milliseconds. */
+const MAX_CURRENT_AGE = 15_000;
 
 /**
  * @typedef {{ name: string, times_average: number | null }} Node
  * @typedef {{ table: string, cost: number, share: number,
  *   partitions: { partition: number, exceeds_node: boolean }[],
  *   keys: { boundaries: { key: string }[], unsplittable: { key: string, share: number }[] } }} Table
- * @typedef {{ window: { begin: number, end: number } | null, cost: number, nodes: Node[],
+ * @typedef {{ time: number, window: { begin: number, end: number } | null, cost: number, nodes: Node[],
  *   tables: Table[] }} HotTables
  */
 
@@ -57,9 +59,10 @@ function lines() {
   const nodes = hot?.nodes ?? [];
   if (nodes.length <= MAX_NODE_LINES) return nodes.map((node) => ({ title: shortName(node.name), value: node.times_average }));
   const values = nodes.flatMap(({ times_average: value }) => (value === null ? [] : [value]));
+  const hasValues = values.length > 0;
   return [
-    { title: 'highest', value: Math.max(...values) },
-    { title: 'lowest', value: Math.min(...values) },
+    { title: 'highest', value: hasValues ? Math.max(...values) : null },
+    { title: 'lowest', value: hasValues ? Math.min(...values) : null },
   ];
 }
 
@@ -85,9 +88,10 @@ function update(response) {
 
 function updateTables() {
   if (!hot) return;
-  const { cost, tables } = hot;
-  element('load').hidden = cost === 0;
-  setText(element('hot-now'), `${count(cost)} in 10 s`);
+  const { cost, tables, time, window } = hot;
+  element('load').hidden = tables.length === 0;
+  const age = time - (window?.end ?? time);
+  setText(element('hot-now'), `${count(cost)} in 10 s${age > MAX_CURRENT_AGE ? `, ${duration(age)} ago` : ''}`);
   const createRow = () =>
     create('li', 'hot', create('b'), create('span', 'bar', create('i')), create('span', 'share'), create('span', 'split'));
   updateList(element('hot-tables'), tables.length, createRow, (item, i) => {

@@ -9,6 +9,7 @@ import { startCharts } from './chart.js';
 import { cluster, isDriver, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
+import { loadFormatSamples, startFormats } from './formats.js';
 import { startHeadline } from './headline.js';
 import { addOutage, expireHistory, startHistory } from './history.js';
 import { startHolderChart } from './holder-chart.js';
@@ -81,15 +82,17 @@ async function loadRecent() {
   reload();
   expireHistory();
   try {
-    const [{ rows }, last, timeline, scenario] = await Promise.all([
+    const [{ rows }, last, timeline, scenario, { samples }] = await Promise.all([
       getJson('v1/batches?last=3000'),
       getJson('v1/renewals?last=1440'),
       getJson('v1/timeline'),
       getJson('v1/scenario'),
+      getJson('v1/formats/samples'),
     ]);
     batches.load(rows.map(batchRow));
     renewals.load(last.renewals.map(renewalRow));
     holders.load(timeline.holders.map(holdersRow));
+    loadFormatSamples(samples);
     addEarlierEvents(timeline.events);
     addEarlierEvents(rows.map((/** @type {object} */ row) => ({ ...row, event: 'stored' })));
     cluster.timings = scenario.timings;
@@ -143,6 +146,7 @@ startRange();
 startHistory();
 startOutages();
 startCharts();
+startFormats();
 startBatchCharts();
 startBucketCharts();
 startHolderChart();

@@ -12,6 +12,7 @@ const EXPLANATIONS = {
   entropy: 'Estimate of the smallest possible size of the present leases.',
   delta: 'A batch that contains only what has changed since the one before.',
   snapshot: 'A batch that contains all leases.',
+  write: 'The last stored batch, with its keys, its size row and its heartbeat.',
   bookkeeping: 'Everything that is stored with the batches: keys, size rows and heartbeats.',
   all: 'The batches, and what is stored with them: keys, size rows and heartbeats.',
   unknown: 'The lease is valid, but its holder does not report to this driver. The holder may still serve.',

@@ -37,6 +37,8 @@ pub struct ServingState {
     interrupted: usize,
     /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
     expiries: u64,
+    /// Cluster time at which all groups were served for the first time.
+    first_all_served_at: Option<Micros>,
     /// Cluster time of the last update.
     updated_at: Micros,
     /// The present outage, if there is one. `longest` does not include groups that are still unserved.
@@ -352,6 +354,11 @@ impl ServingState {
         self.unserved.len()
     }
 
+    /// Cluster time at which all groups were served for the first time, in microseconds.
+    pub fn first_all_served_at(&self) -> Option<Micros> {
+        self.first_all_served_at
+    }
+
     /// The present outage, if there is one.
     pub fn outage(&self, now: Micros) -> Option<UnservedPeriod> {
         let outage = self.outage?;
@@ -468,6 +475,9 @@ impl ServingState {
             }
         }
         let starts = self.apply(now, stopped, started, exists);
+        if !starts.is_empty() && self.unserved.is_empty() {
+            self.first_all_served_at.get_or_insert(now);
+        }
         (starts, self.end_outage(now))
     }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::catalog::settings::Layout;
+use crate::codec::Format;
 use crate::model::setting::Key;
 use crate::model::timings::SHORT_LEASE_MS;
 use crate::sim::scenario::{Scenario, ScenarioError, key_named, keys};
@@ -100,7 +102,7 @@ impl Settings {
     }
 
     /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes that default: by
-    /// another model, number of nodes or lease interval.
+    /// another model, format, number of nodes or lease interval.
     pub fn add_layer(&mut self, layer: &Self) -> Result<(), ScenarioError> {
         let without_defaults = |settings: &Self| {
             let mut chosen = settings.clone();
@@ -127,6 +129,13 @@ impl Settings {
         let Scenario { model, cluster, .. } = self.apply_to(&Scenario::default())?;
         let mut scenario = self.apply_to(&Scenario::of_model(model, cluster.nodes))?;
         self.fit_to_later_layers(&mut scenario);
+        // `naive` and `compact` are Ignite's formats, and Ignite stores each batch whole.
+        if scenario.store.format != Format::Columnar
+            && self.is_assumed("layout")
+            && self.origin("snapshot-every") < Origin::Stored
+        {
+            scenario.store.layout = Layout::Full;
+        }
         if let Some(swarm) = &mut scenario.swarm {
             let names = keys().map(|key| key.name);
             swarm.fixed = names.filter(|name| !self.is_assumed(name)).collect();

@@ -126,7 +126,7 @@ fn form(line: &str, varying: Varying) -> String {
                 form.push_str("0s");
             }
             _ if varying == Varying::Measurements && !token.contains('.') => form.push_str(token),
-            [" ", "kB" | "MB" | "GB", more @ ..] if varying == Varying::All => {
+            [" ", "byte" | "bytes" | "kB" | "MB" | "GB", more @ ..] if varying == Varying::All => {
                 rest = more;
                 form.push_str("0 kB");
             }

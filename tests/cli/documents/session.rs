@@ -220,7 +220,7 @@ fn subcommand(command: &str) -> &str {
 
 /// Whether a command prints the same in each run, except for times.
 fn is_deterministic(command: &str) -> bool {
-    let mut commands = ["check", "compare --", "plan --data", "scenarios"].iter();
+    let mut commands = ["check", "compare", "plan --data", "scenarios"].iter();
     let is_simulation = commands.any(|it| command.contains(&format!("leasehold {it}")));
     is_simulation && !command.contains("--time-limit")
 }

@@ -33,11 +33,11 @@ const NODES: usize = 3;
 const KEYS: f64 = 1e6;
 const ZIPF_EXPONENT: f64 = 0.8;
 
-/// Prints the comparison. `brief` leaves out the leases, and the chunks without compression.
-pub(super) fn run(batch: &LeaseBatch, brief: bool, json: bool) -> Result<(), CommandError> {
+/// Prints the comparison. Without `all` or `json` it leaves out the leases, and the chunks without compression.
+pub(super) fn run(batch: &LeaseBatch, all: bool, json: bool) -> Result<(), CommandError> {
     let mut requests = compare_requests()?;
     let title = counted(REQUESTS as u64, "request");
-    if brief {
+    if !all && !json {
         requests.retain(|entry| entry.encoding.version == 0 || entry.wire_bytes < entry.raw_bytes);
         return print(&table(&title, &requests));
     }

@@ -22,13 +22,13 @@ struct Entry {
     deserialize: Timing,
 }
 
-/// Measures all samples, or only the first if `brief`.
-pub(super) fn run(brief: bool, json: bool) -> Result<(), CommandError> {
+/// Measures the first sample, or with `all` or `json` each one.
+pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
     let mut entries = Vec::new();
     for sample in SketchSample::all() {
         let pair = compare(sample)?;
         let keys = counted(sample.keys as u64, "key");
-        if brief {
+        if !all && !json {
             return print(&text(&pair, &keys));
         }
         if !json {

@@ -25,6 +25,17 @@ impl<'a, T> Table<'a, T> {
     }
 }
 
+/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the optional ones: `table` then
+/// gets false.
+pub(super) fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
+    let wide = table(true);
+    if wide.lines().all(|line| line.chars().count() <= 80) {
+        wide
+    } else {
+        table(false)
+    }
+}
+
 /// Formats seconds as microseconds, without the unit.
 pub(super) fn micros(seconds: f64) -> String {
     decimal(seconds * 1e6, 1)

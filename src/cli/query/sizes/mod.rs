@@ -17,6 +17,7 @@ use crate::records::cluster::read_catalog;
 use crate::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
+use crate::server::api::Formats;
 use crate::server::api::outages::OutagesQuery;
 
 /// A table of a range with more batches has buckets.
@@ -34,7 +35,8 @@ const MAX_TABLE_BUCKETS: u64 = 32;
 /// A snapshot has all leases, a delta the changes since the previous batch. "changed" counts the
 /// leases that changed other than by being prolonged. "of naive" compares the stored bytes with the
 /// naive format. A bucket shows its largest number of leases, and its bar the stored bytes. The
-/// sums and the rates per day are those of the selected batches.
+/// sums and the rates per day are those of the selected batches. The last lines show the size of
+/// the latest batch in the formats naive, compact and columnar.
 ///
 /// The sizes of each batch are stored with it, as a "size row". Rows that are older than the setting
 /// retain-sizes, by default a day, exist only as sums of 10 minutes.
@@ -109,7 +111,7 @@ impl Sizes {
             }
             let mut export = RowExport::begin(self.json)?;
             export.write(&rows)?;
-            return export.finish(&summary, None);
+            return export.finish(&source, &summary, None);
         }
         let automatic = BucketWidth::ForCount(MAX_TABLE_BUCKETS);
         let width = self.by.map_or(automatic, BucketWidth::Millis);
@@ -164,7 +166,7 @@ impl Sizes {
         if let Some(merged) = report.merged.filter(|_| self.csv) {
             warn_of_merged_rows(merged);
         }
-        export.finish(summary, report.merged)
+        export.finish(source, summary, report.merged)
     }
 
     fn print_row_table(
@@ -179,7 +181,8 @@ impl Sizes {
 
     fn print_buckets(&self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
         if self.json {
-            return print_with(|out| write_bucket_json(out, report));
+            let formats = format_sizes(source);
+            return print_with(|out| write_bucket_json(out, report, formats.as_ref()));
         }
         if self.csv {
             return print_with(|out| write_bucket_csv(out, &report.buckets));
@@ -204,6 +207,9 @@ impl Sizes {
             });
         }
         print_with(|out| text::write_summary(out, summary))?;
+        if let Some(formats) = format_sizes(source) {
+            print_with(|out| text::write_formats(out, &formats))?;
+        }
         // Renewals can be regular while some partitions have no lease.
         let query = OutagesQuery {
             since: summary.first_time,
@@ -221,6 +227,20 @@ impl Sizes {
                 print("Size rows and heartbeats are leasehold's: Ignite stores none.\n")
             }
             _ => Ok(()),
+        }
+    }
+}
+
+/// The size of the latest batch in each format. Size rows can be read although that batch is damaged, so an error is a warning.
+fn format_sizes(source: &Source) -> Option<Formats> {
+    match source.format_sizes() {
+        Ok(formats) => Some(formats),
+        Err(error) => {
+            warn(format_args!(
+                "the latest batch can't be read: {}",
+                error.message()
+            ));
+            None
         }
     }
 }
@@ -297,31 +317,39 @@ impl RowExport {
 
     fn finish(
         self,
+        source: &Source,
         summary: &SizeSummary,
         merged: Option<MergedRange>,
     ) -> Result<(), CommandError> {
         if !self.is_json {
             return Ok(());
         }
+        let formats = format_sizes(source);
         print_with(|out| {
             write!(out, "\n]")?;
-            write_json_end(out, summary, merged)
+            write_json_end(out, summary, merged, formats.as_ref())
         })
     }
 }
 
-/// Writes the response of `GET /v1/sizes`, with one bucket per line.
-fn write_bucket_json(out: &mut impl Write, report: &SizeReport) -> io::Result<()> {
+/// Writes the response of `GET /v1/sizes`, with one bucket per line, and that of `GET /v1/formats` in it.
+fn write_bucket_json(
+    out: &mut impl Write,
+    report: &SizeReport,
+    formats: Option<&Formats>,
+) -> io::Result<()> {
     write!(out, "{{\"by_ms\":{},\"buckets\":", report.by_ms)?;
     write_json_array(out, &report.buckets)?;
-    write_json_end(out, &report.summary, report.merged)
+    write_json_end(out, &report.summary, report.merged, formats)
 }
 
 fn write_json_end(
     out: &mut impl Write,
     summary: &SizeSummary,
     merged: Option<MergedRange>,
+    formats: Option<&Formats>,
 ) -> io::Result<()> {
+    write!(out, ",\"formats\":{}", serde_json::to_string(&formats)?)?;
     write!(out, ",\"summary\":{}", serde_json::to_string(summary)?)?;
     if let Some(merged) = merged {
         write!(out, ",\"merged\":{}", serde_json::to_string(&merged)?)?;

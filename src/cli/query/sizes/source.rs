@@ -3,9 +3,12 @@
 use std::num::NonZero;
 
 use crate::cli::output::CommandError;
-use crate::cli::query::Source;
+use crate::cli::query::{Source, read_error};
+use crate::model::batch::LeaseBatch;
+use crate::records;
 use crate::records::SizeRow;
 use crate::records::sizes::{BucketWidth, SizeReport};
+use crate::server::api::Formats;
 use crate::server::api::batches::{BatchesQuery, MAX_ROWS};
 use crate::server::api::sizes::SizesQuery;
 
@@ -27,6 +30,17 @@ impl Source {
             by,
             max_buckets,
         })
+    }
+
+    /// The size of the latest batch in each format.
+    pub(super) fn format_sizes(&self) -> Result<Formats, CommandError> {
+        match self {
+            Self::Instance(client) => client.get("/v1/formats", &[]),
+            Self::Store(store) => Ok(match records::read(&**store, None).map_err(read_error)? {
+                Some(state) => Formats::of(state.revision, state.batch()),
+                None => Formats::of(0, &LeaseBatch::default()),
+            }),
+        }
     }
 
     /// The newest single row before `until`.

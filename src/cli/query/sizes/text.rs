@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use crate::cli::output::{
     Table, bytes, count, counted, decimal, fraction_of_naive, renewals_among_them, short_duration,
-    table, utc, utc_seconds,
+    sizes_by_format, table, utc, utc_seconds,
 };
+use crate::codec::Format;
 use crate::model::duration::millis_text;
 use crate::records::SizeRow;
 use crate::records::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
+use crate::server::api::Formats;
 
 const LINE_WIDTH: usize = 80;
 
@@ -131,6 +133,17 @@ pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::
     write_rates(out, summary)
 }
 
+/// Writes the size of the present leases in three formats, after an empty line.
+pub(super) fn write_formats(out: &mut impl Write, formats: &Formats) -> io::Result<()> {
+    let sizes = Format::COMPARED.into_iter().map(|format| {
+        let size = formats.bytes.get(format.name());
+        (format.name(), size.copied().flatten())
+    });
+    let leases = counted(formats.leases, "lease");
+    let sizes = sizes_by_format(sizes);
+    writeln!(out, "\nthe latest batch, whole, with {leases}:\n{sizes}")
+}
+
 fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     let times = summary.first_time.zip(summary.last_time);
     let batches = format!(
@@ -154,12 +167,17 @@ fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     let records =
         records.map(|(count, name, bytes)| format!("{} in {}", size(bytes), counted(count, name)));
     writeln!(out, "stored: {}", records.collect::<Vec<_>>().join(", "))?;
+    let bookkeeping = size(summary.bookkeeping_bytes);
+    writeln!(out, "  and {bookkeeping} in keys, size rows and heartbeats")?;
     writeln!(
         out,
         "in the naive format: {}{}",
         size(summary.naive_bytes),
         match summary.ratio {
-            Some(ratio) => format!(", {} times as much", decimal(ratio, 1)),
+            Some(ratio) => format!(
+                ", {} times as much as all that was stored",
+                decimal(ratio, 1)
+            ),
             None => String::new(),
         }
     )

@@ -1,0 +1,296 @@
+//! The result of IGNITE-23496 as a new user sees it: `compare`, `run` and `sizes`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::eventually;
+use crate::support::processes::start_run;
+
+const RUN: &str = "run --tables 4 --speed max --for 1m --listen 127.0.0.1:0";
+
+fn assert_fits_80_columns(text: &str) {
+    assert!(
+        text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
+    );
+}
+
+/// The words of the first line that starts with `name`, after that name.
+fn cells<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
+    line.unwrap_or_else(|| panic!("no {name} in {text}"))
+        .split_whitespace()
+        .collect()
+}
+
+#[test]
+fn bench_shows_our_figures_and_those_of_the_ticket_in_20_lines() {
+    let report = stdout_of(Path::new("."), 0, "bench");
+    assert_fits_80_columns(&report);
+    assert!(report.lines().count() <= 20, "{report}");
+    assert!(report.starts_with("The batch of the ticket IGNITE-23496"));
+    let (ours, ticket) = report.split_once("the ticket, in Java").unwrap();
+    for (format, bytes) in [
+        ("naive", "4,712,658"),
+        ("compact", "126,503"),
+        ("columnar", "49,663"),
+    ] {
+        let cells = cells(ours, format);
+        assert_eq!((cells[0], cells.len()), (bytes, 4), "{report}");
+    }
+    assert_eq!(cells(ours, "renewal as a delta").len(), 3);
+    assert_eq!(cells(ours, "  with keys, size row"), ["105", "1/44,882"]);
+    assert_eq!(cells(ticket, "naive")[2..], ["21,362", "68,862"]);
+    assert_eq!(cells(ticket, "compact")[2..], ["4,019", "1,321"]);
+}
+
+#[test]
+fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
+    for flags in [
+        "--tables 3 --all",
+        "--workload restart-storm --lease-interval 20s",
+        "--zones 2 --tables 1 --all",
+    ] {
+        let report = stdout_of(Path::new("."), 0, &format!("compare {flags}"));
+        assert_fits_80_columns(&report);
+        assert!(
+            !report.contains("Java") && report.contains("columnar+zstd"),
+            "{report}"
+        );
+        assert!(report.contains("per day"), "{report}");
+    }
+    for flags in ["--brief", "--wide", "--steps --all", "--steps --sketches"] {
+        stdout_of(Path::new("."), 2, &format!("compare {flags}"));
+    }
+}
+
+#[test]
+fn steps_lead_from_naive_to_compact() {
+    let here = Path::new(".");
+    let flags = "--tables 3 --nodes 12 --churn 20";
+    let steps = json(here, 0, &format!("compare {flags} --steps --json"));
+    let compared = json(here, 0, &format!("compare {flags} --json"));
+    let compact = compared["formats"].as_array().unwrap().last().unwrap();
+    assert_eq!(compact["format"], "compact");
+    assert_eq!(compact["variant"], "compact-v1-tables-only");
+    let all = steps["steps"].as_array().unwrap();
+    let saved: i64 = all
+        .iter()
+        .map(|step| step["saved_bytes"].as_i64().unwrap())
+        .sum();
+    assert_eq!(steps["naive_bytes"], compared["naive_bytes"]);
+    assert_eq!(all[10]["bytes"], compact["bytes"]);
+    assert_eq!(
+        steps["naive_bytes"],
+        saved + compact["bytes"].as_i64().unwrap()
+    );
+
+    let report = stdout_of(here, 0, "compare --steps");
+    assert_fits_80_columns(&report);
+    assert_eq!(
+        cells(&report, " 3 dictionary of nodes"),
+        ["521,946", "1,337,565", "29.2", "%", "1,476,582", "11.67"]
+    );
+}
+
+#[test]
+fn gaps_between_partitions_are_reported_with_their_cost() {
+    let folder = folder();
+    let csv = |last: u32| format!("1,0,a,1700000000,\n1,{last},b,1700000001,NULL\n");
+    fs::write(folder.path().join("dense.csv"), csv(1)).unwrap();
+    let dense = json(folder.path(), 0, "compare dense.csv --steps --json");
+    assert_eq!(dense["holes"], Value::Null);
+    let dense_bytes = dense["compact_bytes"].as_u64().unwrap();
+    // The second gap is too large to measure times, the third too large for compact.
+    for (last, bytes) in [
+        (900_000, json!(dense_bytes + 900_001)),
+        (20_000_000, json!(dense_bytes + 20_000_002)),
+        (2_000_000_000, Value::Null),
+    ] {
+        fs::write(folder.path().join("gaps.csv"), csv(last)).unwrap();
+        let holes = &json(folder.path(), 0, "compare gaps.csv --json")["holes"];
+        assert_eq!(holes["partitions"], last - 1);
+        assert_eq!(
+            holes["formats"]["compact"],
+            json!({"bytes": bytes, "consecutive_bytes": dense_bytes})
+        );
+        let report = stdout_of(folder.path(), 0, "compare gaps.csv");
+        assert_fits_80_columns(&report);
+        assert!(report.contains("with consecutive numbers"), "{report}");
+        assert_eq!(report.contains("too many"), last > 900_000, "{report}");
+    }
+}
+
+#[test]
+fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
+    for (flags, format, has_deltas) in [
+        ("--format compact", "compact-v1-tables-only", false),
+        ("--format compact --zones 1", "compact-v1", false),
+        ("--format naive", "naive", false),
+        (
+            "--format compact --layout delta",
+            "compact-v1-tables-only",
+            true,
+        ),
+        (
+            "--format compact --snapshot-every 8",
+            "compact-v1-tables-only",
+            true,
+        ),
+        ("--format columnar", "columnar", true),
+    ] {
+        let folder = folder();
+        let output = leasehold(folder.path(), &format!("{RUN} {flags}"));
+        let messages = text(&output.stderr);
+        let forecast = "naive writes 17.71 kB a renewal, 612.20 MB a day";
+        assert_eq!(
+            messages.starts_with(forecast),
+            format == "naive",
+            "{messages}"
+        );
+        // The stored cluster continues in the same way, and needs no new snapshot.
+        stdout_of(folder.path(), 0, RUN);
+        let sizes = json(folder.path(), 0, "sizes --json");
+        assert_eq!(sizes["rows"][0]["format"], format, "{flags}");
+        let summary = &sizes["summary"];
+        assert_eq!(summary["deltas"] != 0, has_deltas, "{flags}");
+        assert_eq!(
+            summary["snapshots"].as_u64() < Some(4),
+            has_deltas,
+            "{flags}"
+        );
+        stdout_of(folder.path(), 0, "verify");
+    }
+}
+
+#[test]
+fn layout_of_a_stored_cluster_follows_a_new_format() {
+    let folder = folder();
+    for (format, layout) in [
+        ("columnar", "delta"),
+        ("compact", "full"),
+        ("columnar", "delta"),
+    ] {
+        let output = leasehold(folder.path(), &format!("{RUN} --format {format}"));
+        let messages = text(&output.stderr);
+        assert!(
+            messages.contains(&format!("{format}, layout {layout}\n")),
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn summary_and_sizes_show_three_formats_whatever_is_stored() {
+    let folder = folder();
+    let summary = stdout_of(folder.path(), 0, RUN);
+    assert_fits_80_columns(&summary);
+    let sizes = json(folder.path(), 0, "sizes --json");
+    for format in ["naive", "compact", "columnar"] {
+        let cells = cells(&summary, &format!("{format} "));
+        assert_eq!(cells.len(), 4, "{summary}");
+        assert_eq!(
+            cells[0].replace(',', ""),
+            sizes["formats"]["bytes"][format].to_string()
+        );
+    }
+    let table = stdout_of(folder.path(), 0, "sizes");
+    assert!(table.contains("\nnaive 17.70 kB · compact "), "{table}");
+    let [naive, stored, bookkeeping, ratio] =
+        ["naive_bytes", "stored_bytes", "bookkeeping_bytes", "ratio"]
+            .map(|name| sizes["summary"][name].as_f64().unwrap());
+    assert!((ratio - naive / (stored + bookkeeping)).abs() < 1e-6);
+
+    // The next renewal, 2.5 s after the first leases, must not count as the start.
+    let seconds: f64 = cells(&summary, "all partitions served after")[0]
+        .parse()
+        .unwrap();
+    let rows = sizes["rows"].as_array().unwrap();
+    let time_of = |cause| {
+        rows.iter().find(|row| row["cause"] == cause).unwrap()["time"]
+            .as_f64()
+            .unwrap()
+    };
+    let granted_for = (time_of("publish") - time_of("grant")) / 1e3;
+    assert!(
+        (granted_for..granted_for + 1.1).contains(&seconds),
+        "{summary}"
+    );
+}
+
+#[test]
+fn running_cluster_is_compared_and_has_samples_and_metrics() {
+    let folder = folder();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let run = "run --tables 4 --data mine --lease-interval 8s --listen 127.0.0.1:0";
+    let (_process, url, _) = start_run(command.current_dir(folder.path()).args(run.split(' ')));
+    let get = |path: &str| {
+        let mut response = ureq::get(format!("{url}{path}")).call().unwrap();
+        response.body_mut().read_to_string().unwrap()
+    };
+    let sample = eventually("a batch is sampled", || {
+        let samples: Value = get("/v1/formats/samples").parse().unwrap();
+        samples["samples"].get(0).cloned().ok_or("none yet")
+    });
+    assert_eq!(sample["formats"][0]["bytes"], 17_704);
+    let metrics = get("/metrics");
+    for name in ["bytes", "serialize_seconds", "deserialize_seconds"] {
+        for format in ["naive", "compact", "columnar"] {
+            let series = format!("\nleasehold_batch_{name}{{format=\"{format}\"}} ");
+            assert!(metrics.contains(&series), "{series} in {metrics}");
+        }
+    }
+    for source in ["--data mine".to_owned(), format!("--url {url}")] {
+        let compared = json(folder.path(), 0, &format!("compare {source} --json"));
+        assert_eq!(compared["naive_bytes"], 17_704);
+        assert_eq!(compared["writes_per_day"], 86_400.0 / 4.0);
+        assert_eq!(compared["settings"]["assumed"], json!([]));
+    }
+}
+
+#[test]
+fn batch_that_ignite_misreads_is_reported() {
+    const WARNING: &str = "MISREAD BY IGNITE: ";
+    let (here, file) = (Path::new("."), "tests/data/faults/misread.toml");
+    let run = "--store memory --speed max --for 1m --listen 127.0.0.1:0";
+    for (command, expected) in [
+        (
+            format!("check {file} --for 1m"),
+            "2 batches, the first after 32.5 s",
+        ),
+        (format!("run {file} {run}"), "2 batches"),
+        (format!("plan {file}"), "a batch in which a restarted node"),
+    ] {
+        let report = stdout_of(here, 0, &command);
+        assert!(report.contains(&format!("{WARNING}{expected}")), "{report}");
+        for flags in ["--model leasehold", "--nodes 9"] {
+            let report = stdout_of(here, 0, &format!("{command} {flags}"));
+            assert!(!report.contains(WARNING), "{report}");
+        }
+    }
+}
+
+#[test]
+fn forecast_restarts_lead_to_a_misread_batch_and_fewer_do_not() {
+    let here = Path::new(".");
+    let cluster = "--model ignite-3 --tables 4 --nodes 6 --drivers 1";
+    let plan = json(here, 0, &format!("plan {cluster} --json"));
+    assert_eq!(plan["restarts_until_misread"], 3);
+    for (restarts, is_misread) in [(2, false), (3, true)] {
+        let faults = (0..restarts)
+            .map(|index| format!(" --do restart-node+node{}+at+30s+down+1s", 6 - index));
+        let faults: String = faults.collect();
+        let check = format!(
+            "check {cluster}{faults} --do create-tables+count+2+at+31500ms --for 1m --json"
+        );
+        assert_eq!(
+            json(here, 0, &check)["misread_batches"] != 0,
+            is_misread,
+            "{check}"
+        );
+    }
+}
