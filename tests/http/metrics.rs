@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use leasehold::internals::runtime::format_sampler::FormatSampler;
 use serde_json::json;
 
 use crate::client::call;
@@ -69,6 +70,7 @@ fn dashboards_and_alerts_use_existing_metrics() {
     let path = data.path().display().to_string();
     let view = &live.server.view;
     view.update_status(|status| status.data = Some(path));
+    FormatSampler::start(view.clone()).unwrap().finish();
     call(&live.server.url, "GET", "/v1/status", "");
     // Another server has the metrics of node processes and client requests.
     let other = serve_simulation(60);
