@@ -98,7 +98,7 @@ fn cluster_in_etcd_is_continued_and_queried() {
         "the naive batch of 4425018 bytes, 25000 leases",
         "limit of 1572864 bytes",
         "--max-request-bytes",
-        "(--format compact-v2)",
+        "(--format compact)",
         "(--format columnar)",
         "(--layout delta)",
     ] {
