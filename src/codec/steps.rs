@@ -107,7 +107,7 @@ impl Steps {
         }
     }
 
-    /// The same steps, except one.
+    /// This set of steps without `step`.
     #[must_use]
     pub const fn without(self, step: Step) -> Self {
         Self {

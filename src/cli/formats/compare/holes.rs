@@ -91,7 +91,7 @@ impl Holes {
     }
 }
 
-/// The same leases, with the partitions of each table and zone numbered from 0.
+/// A copy of a batch in which the partitions of each table and zone are numbered from 0.
 fn with_consecutive_partitions(batch: &LeaseBatch) -> LeaseBatch {
     let rows = batch.rows().contiguous();
     let mut renumbered = Vec::with_capacity(rows.len());
