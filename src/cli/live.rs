@@ -17,11 +17,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::catalog::rules::MISREAD_EXPLANATION;
 use crate::cli::output::{
     self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, Table,
-    bytes, clear_status_line, count, counted, decimal, fraction_of_naive, is_json, print_message,
-    wrapped_text,
+    bytes, clear_status_line, count, counted, decimal, fraction_of_naive, is_json, misread_warning,
+    print_message, wrapped_text,
 };
 use crate::cli::output_queue;
 use crate::cli::signals::Signals;
@@ -211,8 +210,7 @@ fn describe_misread_batches(status: &Status) -> String {
         return String::new();
     }
     let batches = counted(status.misread_batches, "batch");
-    let warning = format!("MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}");
-    format!("\n{}", wrapped_text(&warning))
+    format!("\n{}", misread_warning(&batches))
 }
 
 /// The table of bytes and times by format, after an empty line.

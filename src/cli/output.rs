@@ -12,6 +12,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::catalog::rules::MISREAD_EXPLANATION;
 use crate::cli::output_queue;
 use crate::cli::signals::EndSignal;
 use crate::model::hlc::MAX_PHYSICAL;
@@ -423,6 +424,13 @@ pub(crate) fn first_names(names: &[String]) -> String {
 /// A paragraph in lines of less than 80 columns.
 pub(crate) fn wrapped_text(text: &str) -> String {
     wrap(text.split(' ').map(str::to_owned), " ")
+}
+
+/// The paragraph that warns of batches from which Ignite would read wrong holders. `batches` says which ones.
+pub(crate) fn misread_warning(batches: &str) -> String {
+    wrapped_text(&format!(
+        "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"
+    ))
 }
 
 fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {

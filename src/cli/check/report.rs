@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::catalog::Catalog;
-use crate::catalog::rules::{MISREAD_EXPLANATION, Model, StoreMajority};
+use crate::catalog::rules::{Model, StoreMajority};
 use crate::cli::check::{expectations, metrics, outages};
 use crate::cli::output::{
-    self, CommandError, Context, Table, count, counted, decimal, short_duration, wrapped_list,
-    wrapped_text,
+    self, CommandError, Context, Table, count, counted, decimal, misread_warning, short_duration,
+    wrapped_list, wrapped_text,
 };
 use crate::model::ids::NodeName;
 use crate::sim::campaign::{RunResult, Summary};
@@ -337,12 +337,12 @@ fn describe_misread_batches(summary: &Summary) -> String {
     let Some(first) = summary.measures.first_misread else {
         return String::new();
     };
-    let warning = format!(
-        "MISREAD BY IGNITE: {}, the first after {} s. {MISREAD_EXPLANATION}",
+    let batches = format!(
+        "{}, the first after {} s",
         counted(summary.measures.misread_batches, "batch"),
         decimal(first as f64 / 1e6, 1),
     );
-    wrapped_text(&warning) + "\n"
+    misread_warning(&batches) + "\n"
 }
 
 /// Whether partitions were not served, but the runs had few faults.

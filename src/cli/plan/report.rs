@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::catalog::rules::{MISREAD_EXPLANATION, StoreMajority};
+use crate::catalog::rules::StoreMajority;
 use crate::catalog::settings::Layout;
 use crate::cli::basis::{Basis, SIMULATED};
 use crate::cli::output::{
-    Table, bytes, count, counted, decimal, first_names, short_duration, table, utc, wrapped_list,
-    wrapped_text,
+    self, Table, bytes, count, counted, decimal, first_names, short_duration, table, utc,
+    wrapped_list, wrapped_text,
 };
 use crate::model::duration::millis_text;
 use crate::model::ids::NodeName;
@@ -444,8 +444,7 @@ pub(crate) fn misread_warning(trial: &Trial) -> String {
              and still old ones"
         ),
     };
-    let warning = format!("MISREAD BY IGNITE: {when}. {MISREAD_EXPLANATION}");
-    format!("\n{}\n", wrapped_text(&warning))
+    format!("\n{}\n", output::misread_warning(&when))
 }
 
 /// The name of a cliff's cause, and where leases begin to lapse.
