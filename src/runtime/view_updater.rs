@@ -258,7 +258,7 @@ impl ViewUpdater {
                     observe(&view.metrics().outages, time);
                 }
                 // In a fast simulation, the next refresh of the status can be minutes of cluster time away.
-                if !self.has_served_all {
+                if !self.has_served_all && cluster.first_all_served_at().is_some() {
                     self.update_status(cluster);
                     self.view.update_timeline();
                 }
