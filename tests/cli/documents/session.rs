@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use super::comparison::{INTERRUPT, Varying, corrected, matches};
 use super::terminal::TerminalCommand;
+use crate::support::TIMEOUT;
 
 /// The ports of the documents without their last digit. `leasehold run` has 7117. Another process may use them, so the
 /// commands get other ones.
@@ -17,8 +18,9 @@ const DOCUMENTED_PORTS: &str = ":711";
 /// The Ignite cluster of the documents. The commands get the recorded answers of the cluster `three`.
 const DOCUMENTED_IGNITE: &str = "http://127.0.0.1:10300";
 
-/// Longest time of a command.
-const TIMEOUT: Duration = Duration::from_secs(180);
+/// Time after which a command counts as hanging. It is no limit for speed: the default `leasehold check` takes one
+/// minute alone on two cores, and more than three beside other tests.
+const HANG_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Longest time until an instance has printed the expected lines, and has all data. The first load reports take up to
 /// 20 s.
@@ -101,7 +103,7 @@ impl Session {
             false => Varying::All,
         };
         let mut process = self.start(&shortened);
-        let code = process.wait(TIMEOUT);
+        let code = process.wait(HANG_TIMEOUT);
         let output = self.screen(&process);
         let fails = expected.iter().any(|line| line.starts_with("error: "));
         let exit_code_is_right = code.is_some_and(|code| (code != 0) == fails);
@@ -110,7 +112,10 @@ impl Session {
         }
         Err(Failure {
             reason: match code {
-                None => "the command does not end".to_owned(),
+                None => format!(
+                    "the command was killed, or has not ended after {} s",
+                    HANG_TIMEOUT.as_secs()
+                ),
                 Some(_) if exit_code_is_right => OTHER_OUTPUT.to_owned(),
                 Some(code) => format!("exit code {code}"),
             },
