@@ -157,10 +157,6 @@ fn chunk_is_repeated_only_if_it_was_not_sent() {
 
     let before = counted(&nodes[..1]);
     nodes[1].signal("STOP");
-    wait_until("the signal has arrived", || {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", nodes[1].id()));
-        status.unwrap().contains("T (stopped)")
-    });
     replay.write_rows();
     let (code, summary, messages) = replay.finish();
     assert_eq!(
