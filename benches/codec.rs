@@ -16,12 +16,14 @@ use criterion::measurement::WallTime;
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main,
 };
-use leasehold::internals::codec::samples::Sample;
-use leasehold::internals::codec::{self, Format, LeaseBatchView};
-use leasehold::internals::model::batch::LeaseBatch;
-use leasehold::internals::model::ids::GroupKind;
-use leasehold::internals::model::workload::Workload;
-use leasehold::internals::timing::retain_freed_memory;
+use leasehold_cli::timing::retain_freed_memory;
+use leasehold_format::codec::samples::Sample;
+use leasehold_format::codec::{
+    Format, LeaseBatchView, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::workload::Workload;
 
 const WORKLOADS: [Workload; 3] = [Workload::Reference, Workload::Steady, Workload::Churn];
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.

@@ -13,12 +13,12 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use leasehold::internals::codec::DeltaLog;
-use leasehold::internals::model::batch::LeaseBatch;
-use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::ids::{GroupId, Incarnation};
-use leasehold::internals::model::lease::Lease;
-use leasehold::internals::model::workload::{SplitMix64, Workload};
+use leasehold_format::codec::DeltaLog;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::workload::{SplitMix64, Workload};
 
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.
 const TABLES: [u32; 3] = [40, 1000, 40_000];

@@ -21,9 +21,9 @@ mod support;
 use std::time::Duration;
 
 use chart::{Panel, Series};
-use leasehold::internals::codec::samples::Sample;
-use leasehold::internals::timing::{Timing, measure, task};
 use leasehold::{Format, LeaseBatchView, decode_as, encode};
+use leasehold_cli::timing::{Timing, measure, task};
+use leasehold_format::codec::samples::Sample;
 use serde_json::json;
 use support::{Options, number};
 

@@ -23,9 +23,9 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp};
-use leasehold::internals::model::workload::SplitMix64;
-use leasehold::internals::runtime::clock::uptime;
 use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
+use leasehold_embed::clock::uptime;
+use leasehold_format::model::workload::SplitMix64;
 
 const PARTITIONS: usize = 25_000;
 const KEYS_PER_TRANSACTION: usize = 1_000;

@@ -9,9 +9,9 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use leasehold::internals::codec::{Format, encode};
-use leasehold::internals::metastorage::sled::disk_size;
-use leasehold::internals::model::workload::{RENEWAL_INTERVAL_MS, Workload};
+use leasehold_format::codec::{Format, encode};
+use leasehold_format::model::workload::{RENEWAL_INTERVAL_MS, Workload};
+use leasehold_stores::sled::disk_size;
 
 const DUMP_BYTES: usize = 1_000_000_000;
 

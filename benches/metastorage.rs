@@ -11,9 +11,9 @@
 use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
-use leasehold::internals::metastorage::store::{Bytes, Metastorage, Op, Range, Transaction};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Bytes, Metastorage, Op, Range, Transaction};
+use leasehold_stores::sled::{SledOptions, SledStore};
 
 /// A heartbeat, and batches of the reference and the steady workload in compact-v1.
 const SIZES: [(&str, usize); 3] = [("small", 16), ("reference", 126_503), ("steady", 193_636)];

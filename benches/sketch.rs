@@ -19,9 +19,9 @@ mod support;
 
 use std::time::Duration;
 
-use leasehold::internals::sketch::benchmark::{SketchSample, Transfer};
-use leasehold::internals::sketch::encoding::Encoding;
-use leasehold::internals::timing::{measure, task};
+use leasehold_cli::timing::{measure, task};
+use leasehold_sketch::benchmark::{SketchSample, Transfer};
+use leasehold_sketch::encoding::Encoding;
 use peak_alloc::PeakAlloc;
 use serde_json::json;
 use support::{Options, number};

@@ -12,23 +12,23 @@
 #![allow(clippy::disallowed_methods, reason = "a real server takes real time")]
 
 mod support;
-#[path = "../tests/support/mod.rs"]
-mod test_support;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp};
 use futures_util::future::join_all;
-use futures_util::stream::{self, StreamExt};
-use leasehold::internals::model::workload::RENEWAL_INTERVAL_MS;
-use leasehold::internals::records::renewals::{
-    QuietRenewals, RenewalError, advance_expiration, make_batch,
+use futures_util::stream::{
+    StreamExt, {self},
 };
 use leasehold::{Format, LeaseBatch, Row, encode};
+use leasehold_driver::records::renewals::{
+    QuietRenewals, RenewalError, advance_expiration, make_batch,
+};
+use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
+use leasehold_test_util::etcd::Etcd;
 use serde_json::{Value, json};
 use support::{Options, median, number};
-use test_support::etcd::Etcd;
 use tokio::runtime::Runtime;
 
 const PREFIX: &str = "bench/store-bench";

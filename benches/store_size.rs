@@ -17,12 +17,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::metastorage::sled::{SledOptions, SledStore, disk_size};
-use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
-use leasehold::internals::model::workload::SplitMix64;
-use leasehold::internals::records::is_batch_key;
-use leasehold::internals::sim::Simulation;
-use leasehold::internals::sim::scenario::Scenario;
+use leasehold_driver::records::is_batch_key;
+use leasehold_format::model::workload::SplitMix64;
+use leasehold_metastorage::store::{Metastorage, Op, Transaction};
+use leasehold_scenario::Scenario;
+use leasehold_sim::Simulation;
+use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 
 const RENEWALS: usize = 1440;
 const HEARTBEATS_PER_RENEWAL: usize = 5;

@@ -65,7 +65,7 @@
 //! # }
 //! ```
 //!
-//! Three short programs in docs/examples show more. Run them with `cargo run --example NAME`:
+//! Three short programs show more. Run them with `cargo run --example NAME`:
 //!
 //! * `decode`: decode a batch of Apache Ignite 3, and compare its size in all formats
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
@@ -74,124 +74,57 @@
 #![forbid(unsafe_code)]
 // docs.rs shows the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// Without the program, much of the crate has no caller.
-#![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
-
-mod bom;
-#[cfg(feature = "simulator")]
-mod catalog;
-#[cfg(feature = "program")]
-mod cli;
-mod codec;
-#[cfg(feature = "program")]
-mod counted;
-#[cfg(feature = "simulator")]
-mod driver;
-mod exchange;
-#[cfg(feature = "program")]
-pub mod import;
-mod injected_bugs;
-#[cfg(feature = "simulator")]
-mod metastorage;
-mod model;
-mod node;
-#[cfg(feature = "simulator")]
-mod outages;
-#[cfg(feature = "simulator")]
-pub mod plan;
-#[cfg(feature = "simulator")]
-mod records;
-#[cfg(feature = "program")]
-mod retry;
-#[cfg(feature = "program")]
-mod runtime;
-/// The part of the runtime that an embedded node needs.
-#[cfg(all(feature = "node", not(feature = "program")))]
-mod runtime {
-    pub mod bearer;
-    pub mod clock;
-    pub mod http_client;
-    pub mod node;
-    pub mod reload;
-    pub mod sockets;
-    pub mod tls;
-}
-#[cfg(feature = "program")]
-mod server;
-#[cfg(feature = "simulator")]
-mod sim;
-mod sketch;
-#[cfg(feature = "program")]
-mod timing;
-
-/// The private modules, for this crate's tests and benchmarks.
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod internals {
-    macro_rules! expose {
-        ($($name:ident)*) => {$(
-            pub mod $name {
-                pub use crate::$name::*;
-            }
-        )*};
-    }
-    expose!(codec exchange model node sketch);
-    #[cfg(feature = "simulator")]
-    expose!(catalog driver metastorage outages records sim);
-    #[cfg(feature = "program")]
-    expose!(runtime server timing);
-}
-
-#[cfg(feature = "program")]
-#[doc(hidden)]
-pub use crate::cli::main as run_program;
 
 // Leases and their byte formats.
-pub use crate::codec::{
+pub use leasehold_format::codec::{
     DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, LeaseBatchView,
     decode, decode_as, encode, naive_size,
 };
-pub use crate::model::batch::{BatchError, LeaseBatch};
-pub use crate::model::hlc::HybridTimestamp;
-pub use crate::model::identity::ClusterId;
-pub use crate::model::ids::{GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName};
-pub use crate::model::lease::{Lease, LeaseId, LeaseState};
-pub use crate::model::row::Row;
-pub use crate::model::rows::Rows;
+pub use leasehold_format::model::batch::{BatchError, LeaseBatch};
+pub use leasehold_format::model::hlc::HybridTimestamp;
+pub use leasehold_format::model::identity::ClusterId;
+pub use leasehold_format::model::ids::{
+    GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName,
+};
+pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
+pub use leasehold_format::model::row::Row;
+pub use leasehold_format::model::rows::Rows;
 
 // A node in a program of one's own.
 #[cfg(feature = "node")]
-pub use crate::runtime::node::{
+pub use leasehold_embed::{
     NodeError,
+    bearer::BearerTokens,
     embedded::{EmbeddedNode, NodeOptions, RequestGuard, Route},
     events::{LeaseEvent, LeaseEvents},
-};
-#[cfg(feature = "node")]
-pub use crate::runtime::{
-    bearer::BearerTokens,
     reload::CredentialsError,
     tls::{Tls, TlsFiles},
 };
 
 // Stores.
 #[cfg(feature = "simulator")]
-pub use crate::metastorage::memory::MemoryStore;
+pub use leasehold_driver::records::{ReadError, StoredState, read as read_leases};
+#[cfg(feature = "simulator")]
+pub use leasehold_metastorage::{
+    memory::MemoryStore,
+    store::{Metastorage, StoreError},
+};
 #[cfg(feature = "program")]
-pub use crate::metastorage::sled::{SledOptions, SledStore};
-#[cfg(feature = "simulator")]
-pub use crate::metastorage::store::{Metastorage, StoreError};
-#[cfg(feature = "simulator")]
-pub use crate::records::{ReadError, StoredState, read as read_leases};
+pub use leasehold_stores::sled::{SledOptions, SledStore};
 
-// Simulation.
-pub use crate::model::timings::Timings;
+// Simulations and forecasts.
+pub use leasehold_driver::catalog::timings::Timings;
 #[cfg(feature = "simulator")]
-pub use crate::sim::check::{Checker, Invariant, Violation};
+pub use leasehold_scenario::{Scenario, ScenarioError};
 #[cfg(feature = "simulator")]
-pub use crate::sim::cluster::Cluster;
-#[cfg(feature = "simulator")]
-pub use crate::sim::measure::{Distribution, MetricsCollector, RunMetrics};
-#[cfg(feature = "simulator")]
-pub use crate::sim::scenario::{Scenario, ScenarioError};
-#[cfg(feature = "simulator")]
-pub use crate::sim::{Observer, Simulation, SimulationError};
+pub use leasehold_sim::{
+    Observer, Simulation, SimulationError,
+    check::{Checker, Invariant, Violation},
+    cluster::Cluster,
+    measure::{Distribution, MetricsCollector, RunMetrics},
+    plan,
+};
+
+// Dumps of Apache Ignite 3.
+#[cfg(feature = "program")]
+pub use leasehold_cli::import;

@@ -1,5 +1,5 @@
 //! Entry point of the `leasehold` program.
 
 fn main() -> std::process::ExitCode {
-    leasehold::run_program()
+    leasehold_cli::main(env!("LEASEHOLD_COMMIT"))
 }

@@ -1,49 +1,46 @@
-//! The rules of the module structure: a module imports only from the layers below it, the lower layers
-//! are pure, and no two files import each other, directly or through others.
+//! The rules of the structure that Cargo can't enforce: the order of the modules within a crate, the absence of I/O and of
+//! unordered maps in the protocol, and the independence of the safety rules from policy.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-/// Layer of each module. Where one path contains another, the longer one counts.
+/// The layers within a crate: a module must not import from a higher layer of its crate. Where one path contains another,
+/// the longer one counts.
 const LAYERS: &[(&str, u8)] = &[
-    ("injected_bugs", 0),
-    ("bom", 0),
-    ("counted", 0),
-    ("retry", 0),
-    ("model", 1),
-    ("codec", 2),
-    ("sketch", 3),
-    ("exchange", 4),
-    ("metastorage::store", 4),
-    ("metastorage::mvcc", 4),
-    ("metastorage::faulty", 4),
-    ("metastorage::backup", 4),
-    ("catalog", 5),
-    ("outages", 6),
-    // Of the same layer, so that a node imports neither `records` nor `driver`.
-    ("node", 7),
-    ("records", 7),
-    ("driver", 8),
-    ("sim::cluster", 9),
-    ("sim::scenario", 9),
-    ("sim::settings", 9),
-    ("sim", 10),
-    ("metastorage", 10),
-    ("timing", 10),
-    ("runtime", 11),
-    ("plan", 11),
-    ("import", 12),
-    ("server", 12),
-    ("cli", 13),
+    ("format::model", 0),
+    ("format::codec", 1),
+    ("driver::catalog", 0),
+    ("driver::settings", 0),
+    ("driver::outages", 1),
+    ("driver::records", 2),
+    ("driver", 3),
+    ("sim::cluster", 0),
+    ("sim", 1),
+    ("sim::plan", 2),
+    ("daemon", 0),
+    ("daemon::server", 1),
 ];
 
-/// The highest layer that is pure: time is an argument, randomness comes from a seed.
-const PURE: u8 = 9;
+/// The protocol and its simulated surroundings. Their code must give the same trace for the same seed.
+const DETERMINISTIC: &[&str] = &[
+    "exchange",
+    "metastorage::store",
+    "metastorage::mvcc",
+    "metastorage::faulty",
+    "node",
+    "driver",
+    "scenario",
+    "sim::cluster",
+];
 
-/// What pure layers must not name, and why.
+/// The other code without I/O. It may use hash maps, because no trace depends on their order.
+const FORMATS: &[&str] = &["format", "sketch", "stores::backup"];
+
+/// What code without I/O must not name, and why.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "async runtimes belong to the daemon"),
     ("async fn", "async runtimes belong to the daemon"),
@@ -58,14 +55,14 @@ const IMPURE: &[(&str, &str)] = &[
     ("rand::rng()", "the global random source is not seeded"),
 ];
 
-/// What layers from the exchange to the cluster must not name either: the order of iteration
+/// What deterministic code must not name either: the order of iteration
 /// differs from run to run, and so would the trace.
 const UNORDERED: &[&str] = &["HashMap", "HashSet"];
 
 /// The safety rules. They import only each other and [`TRUSTED`].
 const SAFETY_RULES: &[&str] = &[
     "driver::ledger",
-    "records::commit",
+    "driver::records::commit",
     "node::right",
     "node::stale",
     "node::clock",
@@ -74,12 +71,12 @@ const SAFETY_RULES: &[&str] = &[
 /// Data types, codecs and the store's interface. None of them is a policy.
 const TRUSTED: &[&str] = &[
     "injected_bugs",
-    "model",
-    "codec",
+    "format",
     "metastorage::store",
-    "catalog::rules",
-    "records::keys",
-    "records::request",
+    "driver::catalog::rules",
+    "driver::catalog::timings",
+    "driver::records::keys",
+    "driver::records::request",
 ];
 
 /// The ways to make a lease or to change a batch. In a driver, only the safety rules have them.
@@ -92,7 +89,8 @@ const LEASE_CHANGES: &[&str] = &[
     ".set_common_expiration(",
 ];
 
-/// A source file: its module path, such as `codec::naive`, and its code without comments and tests.
+/// A source file: its module path, such as `format::codec::naive`, and its code without comments and tests. In the
+/// code, each path of the workspace begins with `crate::` and the name of its crate.
 struct Source {
     module: String,
     code: String,
@@ -102,13 +100,17 @@ impl Source {
     fn new(module: &str, text: &str) -> Self {
         let text = text.split("#[cfg(test)]\nmod ").next().unwrap();
         let lines = text.lines().map(|line| line.split("//").next().unwrap());
+        let code = lines.collect::<Vec<_>>().join("\n");
+        let own_crate = format!("crate::{}::", first(module));
         Self {
             module: module.to_owned(),
-            code: lines.collect::<Vec<_>>().join("\n"),
+            code: code
+                .replace("crate::", &own_crate)
+                .replace("leasehold_", "crate::"),
         }
     }
 
-    /// What it re-exports by `pub use`, and what else it names, as paths from the crate's root.
+    /// What it re-exports by `pub use`, and what else it names, as paths from the root of the workspace.
     fn paths(&self) -> (Vec<String>, Vec<String>) {
         let is_re_export = |statement: &&str| {
             statement.trim().starts_with("pub") && statement.contains(" use crate::")
@@ -151,46 +153,47 @@ fn innermost<'a, T>(path: &str, modules: impl Iterator<Item = (&'a str, T)>) -> 
     Some(value)
 }
 
-/// Imports that go up or sideways, and impure code.
+fn is_in(modules: &[&str], path: &str) -> bool {
+    innermost(path, modules.iter().map(|module| (*module, ()))).is_some()
+}
+
+/// Imports of a higher layer, policy in a safety rule, and I/O where there must be none.
 fn violations(source: &Source) -> Vec<String> {
     let (module, code) = (&source.module, &source.code);
-    let Some(layer) = layer_of(module) else {
-        return vec![format!("{module} has no layer: add it to LAYERS")];
-    };
     let mut found = Vec::new();
     for path in paths_in(code) {
-        match layer_of(&path) {
-            Some(other) if other > layer => {
-                found.push(format!(
-                    "{module} (layer {layer}) imports {path} of layer {other}"
-                ));
-            }
-            Some(other) if other == layer && first(&path) != first(module) => {
-                found.push(format!("{module} imports {path} of the same layer"));
-            }
-            _ => {}
+        if first(&path) == first(module)
+            && let (Some(layer), Some(other)) = (layer_of(module), layer_of(&path))
+            && other > layer
+        {
+            found.push(format!(
+                "{module} (layer {layer}) imports {path} of layer {other}"
+            ));
+        }
+        if is_in(SAFETY_RULES, module) && !is_in(SAFETY_RULES, &path) && !is_in(TRUSTED, &path) {
+            found.push(format!("{module} is a safety rule, but imports {path}"));
         }
     }
-    let is_in =
-        |list: &[&str], path: &str| innermost(path, list.iter().map(|it| (*it, ()))).is_some();
-    if is_in(SAFETY_RULES, module) {
-        let others = paths_in(code)
-            .into_iter()
-            .filter(|it| !is_in(SAFETY_RULES, it) && !is_in(TRUSTED, it));
-        found.extend(others.map(|path| format!("{module} is a safety rule, but imports {path}")));
-    } else if first(module) == "driver" {
-        let changes = LEASE_CHANGES.iter().filter(|it| code.contains(**it));
-        found.extend(changes.map(|it| format!("{module} has `{it}`: use the ledger's draft")));
+    if layer_of(module) == layer_of("driver")
+        && first(module) == "driver"
+        && !is_in(SAFETY_RULES, module)
+    {
+        for change in LEASE_CHANGES
+            .iter()
+            .filter(|change| code.contains(**change))
+        {
+            found.push(format!("{module} has `{change}`: use the ledger's draft"));
+        }
     }
-    let impure = IMPURE.iter().filter(|_| layer <= PURE);
-    found.extend(
-        impure
-            .filter(|(word, _)| code.contains(word))
-            .map(|(word, reason)| format!("{module} (layer {layer}) names {word}: {reason}")),
-    );
-    if (4..=PURE).contains(&layer) {
-        let unordered = UNORDERED.iter().filter(|word| code.contains(**word));
-        found.extend(unordered.map(|word| format!("{module} names {word}: its order is random")));
+    if is_in(DETERMINISTIC, module) || is_in(FORMATS, module) {
+        for (word, reason) in IMPURE.iter().filter(|(word, _)| code.contains(word)) {
+            found.push(format!("{module} names {word}: {reason}"));
+        }
+    }
+    if is_in(DETERMINISTIC, module) {
+        for word in UNORDERED.iter().filter(|word| code.contains(**word)) {
+            found.push(format!("{module} names {word}: its order is random"));
+        }
     }
     let is_relative =
         |line: &str| line.starts_with("use super::") || line.starts_with("use self::");
@@ -259,13 +262,15 @@ fn read_sources(folder: &Path, module: &str, found: &mut Vec<Source>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        let inner = format!("{module}::{name}")
-            .trim_start_matches("::")
-            .to_owned();
+        let inner = format!("{module}::{name}");
         if path.is_dir() {
             read_sources(&path, &inner, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let module = if name == "mod" { module } else { &inner };
+            let module = if matches!(name, "mod" | "lib") {
+                module
+            } else {
+                &inner
+            };
             found.push(Source::new(module, &fs::read_to_string(&path).unwrap()));
         }
     }
@@ -274,41 +279,88 @@ fn read_sources(folder: &Path, module: &str, found: &mut Vec<Source>) {
 #[test]
 fn modules_import_only_from_lower_layers_and_never_each_other() {
     let mut sources = Vec::new();
-    read_sources(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        "",
-        &mut sources,
-    );
-    // The crate's root declares all layers; `metastorage` declares modules of two.
-    let roots = ["lib", "main", "build", "metastorage"];
-    sources
-        .retain(|source| !roots.contains(&&*source.module) && !source.module.ends_with("_tests"));
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap() {
+        let folder = entry.unwrap().path();
+        if folder.is_dir() {
+            let name = folder.file_name().unwrap().to_str().unwrap();
+            read_sources(&folder.join("src"), &name.replace('-', "_"), &mut sources);
+        }
+    }
+    for rule in SAFETY_RULES {
+        assert!(
+            sources.iter().any(|source| source.module == *rule),
+            "{rule}"
+        );
+    }
     let mut found: Vec<String> = sources.iter().flat_map(violations).collect();
     found.extend(circles(&sources));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
+/// The names of all packages that a crate needs.
+fn packages_of(name: &str) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args([
+            "tree",
+            "--locked",
+            "--edges",
+            "normal,build",
+            "--prefix",
+            "none",
+        ])
+        .args(["--package", &format!("leasehold-{name}")])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let names = tree.lines().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
+}
+
+#[test]
+fn crates_do_not_depend_on_what_they_must_not_use() {
+    let io = ["tokio", "sled", "clap"];
+    for (name, forbidden) in [
+        // `cc` runs a C compiler.
+        ("format", &["cc", "tokio", "sled", "clap"][..]),
+        ("node", &["leasehold-driver", "tokio", "sled", "clap"]),
+        ("driver", &["leasehold-node", "tokio", "sled", "clap"]),
+        ("sim", &io),
+        ("embed", &["leasehold-driver", "sled", "clap"]),
+        ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
+    ] {
+        let packages = packages_of(name);
+        assert!(
+            packages.contains("leasehold-format"),
+            "{name}: {packages:?}"
+        );
+        for package in forbidden {
+            assert!(!packages.contains(*package), "{name} depends on {package}");
+        }
+    }
+}
+
 #[test]
 fn violations_are_found() {
     for (module, text) in [
-        ("model::batch", "use crate::codec::Format;"),
-        ("codec::naive", "use super::Format;"),
-        ("driver::ledger::lost", "use crate::driver::roster::Roster;"),
-        ("driver::renewal", "batch.edit(changes);"),
-        ("driver::placement", "use crate::{codec, sim::cluster};"),
+        ("format::model::batch", "use crate::codec::Format;"),
+        ("format::codec::naive", "use super::Format;"),
+        ("driver::ledger::lost", "use crate::roster::Roster;"),
         (
-            "exchange::packet",
-            "use crate::metastorage::store::Revision;",
+            "node::right",
+            "use leasehold_exchange::config::BatchingConfig;",
         ),
+        ("driver::renewal", "batch.edit(changes);"),
+        (
+            "driver::records::write",
+            "use crate::{catalog, placement::PlacementDriver};",
+        ),
+        ("exchange::packet", "use std::collections::HashMap;"),
         (
             "sim::cluster::context",
             "let t = std::time::Instant::now();",
         ),
-        (
-            "metastorage::store",
-            "use crate::metastorage::sled::SledStore;",
-        ),
-        ("unknown", "fn nothing() {}"),
+        ("daemon::view", "use crate::server::Service;"),
     ] {
         assert!(
             !violations(&Source::new(module, text)).is_empty(),
@@ -317,14 +369,14 @@ fn violations_are_found() {
     }
     for (module, text) in [
         (
-            "codec::naive",
+            "format::codec::naive",
             "use crate::{model::batch::Row, codec::Format};",
         ),
         (
-            "metastorage::sled::open",
-            "use crate::metastorage::store::Watch;",
+            "driver::ledger::lost",
+            "use leasehold_metastorage::store::Revision;",
         ),
-        ("model::hlc", "// crate::cli is far above"),
+        ("format::model::hlc", "// crate::codec is above"),
     ] {
         assert_eq!(violations(&Source::new(module, text)), Vec::<String>::new());
     }
@@ -335,17 +387,17 @@ fn circles_are_found_also_through_re_exports() {
     let source = |module, text| Source::new(module, text);
     let sources = [
         source(
-            "a",
+            "x::a",
             "mod b;\npub use crate::a::b::B;\npub struct A;\nfn f() {}",
         ),
-        source("a::b", "use crate::c::C;\npub struct B;"),
-        source("c", "use crate::a::B;\npub struct C;"),
+        source("x::a::b", "use crate::c::C;\npub struct B;"),
+        source("x::c", "use crate::a::B;\npub struct C;"),
     ];
-    assert_eq!(circles(&sources), ["a::b imports c imports a::b"]);
+    assert_eq!(circles(&sources), ["x::a::b imports x::c imports x::a::b"]);
     let sources = [
-        source("a", "mod b;\npub use crate::a::b::B;"),
-        source("a::b", "pub struct B;"),
-        source("c", "use crate::a::B;"),
+        source("x::a", "mod b;\npub use crate::a::b::B;"),
+        source("x::a::b", "pub struct B;"),
+        source("x::c", "use crate::a::B;"),
     ];
     assert_eq!(circles(&sources), Vec::<String>::new());
 }

@@ -8,10 +8,15 @@
 //! echo 3 | nc -N 127.0.0.1 9001    # "ok 1", or "ask 127.0.0.1:9002"
 //! ```
 
-use std::collections::{HashMap, hash_map::Entry};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::error::Error;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::{
+    File, {self},
+};
+use std::io::{
+    Read, Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

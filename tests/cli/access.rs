@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold::internals::runtime::http_client::{BlockingHttpClient, HttpError};
 use leasehold::{BearerTokens, Tls};
+use leasehold_embed::http_client::{BlockingHttpClient, HttpError};
+use leasehold_test_util::{TIMEOUT, send_signal, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::processes::{Node, start_run};
-use crate::support::{TIMEOUT, send_signal, wait_until};
 use crate::tls::{assert_output, leasehold};
 
 const ROLES: [&str; 4] = ["anonymous", "reader", "node", "admin"];

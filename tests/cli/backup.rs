@@ -6,16 +6,17 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
-use leasehold::internals::metastorage::store::{Entry, Metastorage, Range};
-use leasehold::internals::records::SIZE_PREFIX;
-use leasehold::internals::runtime::recovery::store_path;
+use leasehold_daemon::recovery::store_path;
+use leasehold_driver::records::SIZE_PREFIX;
+use leasehold_metastorage::store::{Entry, Metastorage, Range};
+use leasehold_stores::sled::{SledOptions, SledStore};
+use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::Value;
 
-use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
+use crate::support::{program, wait_for_instance};
 
 pub fn command(folder: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(arguments).current_dir(folder);
     command.stdin(Stdio::null());
     command

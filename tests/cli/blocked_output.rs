@@ -1,18 +1,20 @@
 //! `leasehold run` with outputs that are not read.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::process::Command;
 
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::view::Status;
+use leasehold_test_util::{RunningProcess, eventually, send_signal, wait_until};
 use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Action, tcflow};
 
-use crate::support::{RunningProcess, eventually, send_signal, wait_for_instance, wait_until};
+use crate::support::{program, wait_for_instance};
 
 /// A pipe in which each write blocks.
 fn full_pipe() -> (io::PipeReader, OwnedFd) {
@@ -28,7 +30,7 @@ fn full_pipe() -> (io::PipeReader, OwnedFd) {
 
 /// Starts a process that writes both outputs to `output`. Returns when it has stored 20 batches.
 fn start(data: &Path, output: OwnedFd, arguments: &[&str]) -> (RunningProcess, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(["run", "--listen", "127.0.0.1:0", "--tables", "1", "--data"]);
     command.arg(data).args(arguments);
     command.env_remove("RUST_LOG").env("TERM", "xterm");

@@ -7,7 +7,7 @@ use crate::check::{folder, leasehold, stdout_of};
 #[test]
 fn all_readers_of_text_skip_the_mark() {
     let here = std::path::Path::new(".");
-    let lines = stdout_of(here, 0, "decode tests/data/live/restart-storm.bin");
+    let lines = stdout_of(here, 0, "decode src/format/samples/restart-storm.bin");
     let dump = fs::read_to_string("tests/data/metastorage/head-tables.ldb.txt").unwrap();
     let latency = r#"{"write_latency_us": {"p50": 1000, "p99": 2000, "max": 3000}}"#;
     for (command, content) in [

@@ -1,17 +1,20 @@
 //! `leasehold check` and `leasehold scenarios`.
 
+use std::io::BufRead;
 #[cfg(unix)]
-use std::io::{BufRead, BufReader};
+use std::io::BufReader;
 use std::path::Path;
+use std::process::Output;
 #[cfg(unix)]
 use std::process::Stdio;
-use std::process::{Command, Output};
 
+#[cfg(unix)]
+use leasehold_test_util::send_signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 #[cfg(unix)]
-use crate::support::send_signal;
+use crate::support::program;
 
 /// A small swarm: faults for 35 seconds, two tables.
 const SMALL: &str = "heal = '50s'\n[cluster]\ntables = 2\npartitions = 2\ndrivers = 2\n\
@@ -25,7 +28,7 @@ pub fn folder() -> TempDir {
 }
 
 pub fn leasehold(folder: &Path, arguments: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     // A `+` stands for a space within an argument.
     command
         .current_dir(folder)
@@ -146,7 +149,7 @@ fn sled_and_memory_stores_have_the_same_trace() {
 #[test]
 fn missing_temporary_directory_is_not_a_violation() {
     let folder = folder();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.current_dir(folder.path()).env("TMPDIR", "nowhere");
     let output = command
         .args(["check", "small.toml", "--store", "sled"])
@@ -284,7 +287,7 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
 fn interrupted_check_exits_like_a_killed_process() {
     let folder = folder();
     for (signal, code) in [("INT", 130), ("TERM", 143)] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command.args(["check", "--for", "100h", "--replay", "1", "--trace"]);
         command.current_dir(folder.path()).stdout(Stdio::piped());
         let mut running = command.stderr(Stdio::null()).spawn().unwrap();

@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
+
+use crate::support::program;
 
 fn run(folder: &Path, settings: &str, arguments: &[&str]) -> (Output, String) {
     let file = folder.join("leasehold.toml");
     fs::write(&file, settings).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.arg("run").arg("--config").arg(&file);
     command.args(arguments).current_dir(folder);
     command.env_remove("RUST_LOG");
@@ -97,7 +99,7 @@ fn errors_name_the_line_of_the_config_file() {
         );
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     let refused = command.args(["run", "--config", "none.toml"]);
     assert_eq!(refused.output().unwrap().status.code(), Some(2));
 }

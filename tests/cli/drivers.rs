@@ -1,10 +1,10 @@
 //! Processes that share an etcd.
 
-use leasehold::internals::records::cluster::read_catalog;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_test_util::etcd::Etcd;
+use leasehold_test_util::{eventually, wait_until};
 
-use crate::support::etcd::Etcd;
 use crate::support::processes::{Instance, Node};
-use crate::support::{eventually, wait_until};
 
 #[test]
 #[ignore = "needs etcd"]
@@ -112,9 +112,11 @@ fn health_of_all_drivers_follows_the_store() {
 #[test]
 #[ignore = "needs etcd"]
 fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
+    use leasehold_driver::records::cluster::RECORD_KEY;
+    use leasehold_driver::records::copy::COPY_KEY;
+    use leasehold_metastorage::store::{Metastorage, Transaction};
+
     use crate::queries::{failure, run, text};
-    use leasehold::internals::metastorage::store::{Metastorage, Transaction};
-    use leasehold::internals::records::{cluster::RECORD_KEY, copy::COPY_KEY};
 
     let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
     let (store, [old, new]) = (etcd.open("new"), ["old", "new"].map(|it| etcd.address(it)));

@@ -1,11 +1,13 @@
 //! `leasehold driver --store etcd://…`, and the queries that read such a store.
 
-use std::process::{Command, Output};
+use std::process::Output;
+
+use crate::support::program;
 
 /// Runs a command in an empty directory, which must stay empty.
 fn leasehold(arguments: &[&str]) -> Output {
     let directory = tempfile::tempdir().unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_leasehold"))
+    let output = program()
         .args(arguments)
         .current_dir(directory.path())
         .env_remove("ETCDCTL_USER")
@@ -61,7 +63,7 @@ fn invalid_store_arguments_are_refused() {
 }
 
 #[cfg(feature = "etcd")]
-use crate::support::etcd;
+use leasehold_test_util::etcd;
 
 #[cfg(feature = "etcd")]
 #[test]
@@ -76,7 +78,7 @@ fn cluster_in_etcd_is_continued_and_queried() {
     // A naive batch of 25,000 leases exceeds the request limit. The error names formats that fit.
     let naive = server.address("naive");
     assert!(run(&["--store", &naive, "--nodes", "1"]).status.success());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command
         .args([
             "driver",

@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::view::Status;
+use leasehold_test_util::eventually;
 use serde_json::Value;
 
 use crate::check::{folder, json, stdout_of};
-use crate::support::eventually;
 use crate::support::processes::start_run;
+use crate::support::program;
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0";
 
@@ -28,7 +28,7 @@ fn assert_close(name: &str, expected: f64, values: &[f64]) {
 
 /// Starts an instance, and returns two statuses of its steady state that are many renewals apart.
 fn statuses(folder: &Path, arguments: &str) -> [Status; 2] {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     let (_process, url, _) = start_run(command.current_dir(folder).args(arguments.split(' ')));
     let after = |renewals| {
         eventually("leases are renewed", || {

@@ -3,16 +3,16 @@
 //! `cargo test --test cli forecast -- --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
 
 use std::path::Path;
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::view::Status;
+use leasehold_test_util::{RunningProcess, eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::processes::start_run;
-use crate::support::{RunningProcess, eventually, wait_until};
+use crate::support::program;
 
 const LATENCY_MS: i64 = 600;
 const TICK_MS: i64 = 500;
@@ -39,7 +39,7 @@ impl RealRun {
     /// Returns when all partitions are served.
     fn start(flags: &str) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         let arguments = format!(
             "run --log error --allow-faults --listen 127.0.0.1:0 --tables {} {flags} --data",
             tables()

@@ -4,15 +4,19 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::vectors::{malformed, vectors};
-use leasehold::internals::codec::samples::Sample;
-use leasehold::internals::codec::{self, Format};
-use leasehold::internals::model::lease::Lease;
-use leasehold::internals::model::workload::Workload;
+use leasehold_format::codec::samples::Sample;
+use leasehold_format::codec::{
+    Format, {self},
+};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::workload::Workload;
+use leasehold_test_util::vectors::{malformed, vectors};
 use serde_json::Value;
 
+use crate::support::program;
+
 fn leasehold(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(arguments);
     command
 }
@@ -470,7 +474,7 @@ fn output_can_be_a_link_or_a_pipe() {
         \"accepted\":true,\"prolongable\":true,\"proposed_candidate\":null}\n";
     std::fs::write(at("leases"), leases).unwrap();
     let encode = |output: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command.args(["encode", "--format", "compact-v2", "--force"]);
         command.arg(at("leases")).arg("-o").arg(at(output));
         command

@@ -1,15 +1,19 @@
 //! `leasehold import --ignite`, with the recorded answers of whole clusters.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
+use std::fs::{
+    File, {self},
+};
+use std::io::{
+    BufRead, BufReader, Write, {self},
+};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold::internals::catalog::record::ClusterRecord;
-use leasehold::internals::records::cluster::read_catalog;
+use leasehold_driver::catalog::record::ClusterRecord;
+use leasehold_driver::records::cluster::read_catalog;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 

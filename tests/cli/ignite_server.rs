@@ -1,17 +1,19 @@
 //! `leasehold import` with a real server of Apache Ignite 3.
 
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use leasehold_test_util::{RunningProcess, send_signal};
 use serde_json::json;
 
 use crate::backup::{command, failure_of, output};
 use crate::ignite::record;
 use crate::import::json_of;
-use crate::support::{RunningProcess, send_signal};
 
 /// Longest wait for a step of the server. It shares the processors with the other tests.
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -5,21 +5,22 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold::internals::codec::record::decode_record;
-use leasehold::internals::codec::{Format, encode};
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::model::batch::LeaseBatch;
-use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::ids::{Incarnation, NodeId};
-use leasehold::internals::model::lease::Lease;
-use leasehold::internals::model::topology::{Assignment, Replica};
-use leasehold::internals::records::BATCH_KEY;
-use leasehold::internals::records::cluster::read_catalog;
+use leasehold_driver::records::BATCH_KEY;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_format::codec::record::decode_record;
+use leasehold_format::codec::{Format, encode};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::topology::{Assignment, Replica};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
 use crate::backup::{command, failure_of, file_names, open, output, stdout_of};
-use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
+use crate::support::wait_for_instance;
 
 const LEASES: &str = "placementdriver.leases";
 const DATA: &str = "leasehold-data";

@@ -35,6 +35,7 @@ mod import;
 mod manual;
 #[cfg(unix)]
 mod nodes;
+mod operations_guide;
 mod outages;
 #[cfg(target_os = "linux")]
 mod overload;

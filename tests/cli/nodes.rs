@@ -7,11 +7,11 @@ mod refusals;
 
 use std::time::Duration;
 
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::view::Status;
+use leasehold_test_util::{eventually, wait_until};
 use serde_json::Value;
 
 use crate::support::processes::{Instance, Node, are_leases_held};
-use crate::support::{eventually, wait_until};
 
 fn leases(status: &Status, name: &str) -> u64 {
     let node = status.nodes.iter().find(|node| *node.name == *name);

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use leasehold_test_util::{RunningProcess, eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use crate::backup::{command, failure_of, output, stdout_of};
-use crate::support::{RunningProcess, eventually, wait_for_instance, wait_until};
+use crate::support::wait_for_instance;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::internals::runtime::view::{Renewal, Status};
+use leasehold_daemon::view::{Renewal, Status};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 

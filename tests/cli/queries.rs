@@ -5,16 +5,17 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::model::lease::Lease;
-use leasehold::internals::records::{BATCH_KEY, SizeRow, size_range};
-use leasehold::internals::runtime::recovery::{Instance, store_path};
-use leasehold::internals::runtime::view::{LeaseInfo, LiveEvent, View};
+use leasehold_daemon::recovery::{Instance, store_path};
+use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
+use leasehold_driver::records::{BATCH_KEY, SizeRow, size_range};
+use leasehold_format::model::lease::Lease;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_test_util::{send_signal, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::server::serve_simulation;
-use crate::support::{cluster, exchange, load, send_signal, wait_until};
+use crate::support::{cluster, exchange, load, program};
 
 /// A data directory with a cluster after two minutes.
 fn stored_cluster() -> TempDir {
@@ -25,7 +26,7 @@ fn stored_cluster() -> TempDir {
 }
 
 fn command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(arguments);
     command
 }
@@ -487,7 +488,7 @@ fn verify_finds_no_damage_and_changes_nothing() {
 /// Flips a bit in the middle of the selected rows. Returns their number.
 fn corrupt(data: &Path, is_selected: impl Fn(&[u8]) -> bool) -> usize {
     drop(cluster::open(data));
-    let db = cluster::open_database(&store_path(data));
+    let db = leasehold_test_util::database::open_database(&store_path(data));
     let rows: Vec<_> = db.iter().map(Result::unwrap).collect();
     let mut damaged = 0;
     for (key, record) in rows {

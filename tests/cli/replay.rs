@@ -1,14 +1,15 @@
 //! `leasehold replay` with a driver and nodes as processes, and `leasehold compare --exchange`.
 
 use std::io::Write;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::processes::{Instance, Node};
+use crate::support::program;
 use crate::support::server::serve_simulation;
-use crate::support::{eventually, send_signal, wait_until};
 
 /// The command, reading from standard input.
 struct Replay {
@@ -18,7 +19,7 @@ struct Replay {
 
 impl Replay {
     fn start(url: &str, more: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command
             .args(["replay", "-", "--json", "--url", url])
             .args(more);
@@ -236,7 +237,7 @@ fn simulated_cluster_is_refused() {
 
 #[test]
 fn comparison_has_each_encoding_of_leases_and_requests() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     let output = command
         .args(["compare", "--exchange", "--tables", "40", "--json"])
         .output()

@@ -5,17 +5,18 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use leasehold::internals::metastorage::backup;
-use leasehold::internals::metastorage::sled::SledStore;
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
-use leasehold::internals::runtime::recovery::{Instance, store_path};
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::recovery::{Instance, store_path};
+use leasehold_daemon::view::Status;
+use leasehold_driver::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_stores::backup;
+use leasehold_stores::sled::SledStore;
+use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 
-use crate::support::{RunningProcess, send_signal, wait_for_instance, wait_until};
+use crate::support::{program, wait_for_instance};
 
 fn run(data: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(["run", "--listen", "127.0.0.1:0", "--tables", "20", "--data"]);
     command.arg(data).args(arguments);
     command.stdin(Stdio::null());
@@ -31,7 +32,7 @@ fn output(mut command: Command) -> (Output, String) {
 }
 
 fn verify(data: &Path) -> (Output, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(["verify", "--data"]).arg(data);
     output(command)
 }
@@ -373,7 +374,7 @@ fn leases_in_a_stored_directory_are_read() {
     let data = folder.path().join("data");
     copy_folder(&stored.join("store"), &store_path(&data));
 
-    let mut leases = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut leases = program();
     leases.args(["leases", "--json", "--data"]).arg(&data);
     let expected = std::fs::read_to_string(stored.join("leases.json")).unwrap();
     assert!(output(leases).1 == expected);

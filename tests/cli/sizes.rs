@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::{Metastorage, Op, Range, Transaction};
-use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::sim::Simulation;
-use leasehold::internals::sim::scenario::Scenario;
+use leasehold_daemon::view::{Status, View};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Metastorage, Op, Range, Transaction};
+use leasehold_scenario::Scenario;
+use leasehold_sim::Simulation;
 use serde_json::Value;
 
 use crate::queries::{failure, json, run, run_on, text};

@@ -2,13 +2,14 @@
 
 use std::process::{Command, Output, Stdio};
 
+use leasehold_test_util::etcd::Etcd;
+use leasehold_test_util::{send_signal, wait_until};
 use serde_json::Value;
 
-use crate::support::etcd::Etcd;
-use crate::support::{send_signal, wait_until};
+use crate::support::program;
 
 fn store_bench(address: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command.args(["store-bench", "--store", address]);
     command.args(arguments).env_remove("ETCDCTL_USER");
     command

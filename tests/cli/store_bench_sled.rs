@@ -1,9 +1,9 @@
 //! `leasehold store-bench --store sled`.
 
+use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::Value;
 
 use crate::backup::{command, failure_of, file_names, stdout_of};
-use crate::support::{RunningProcess, send_signal, wait_until};
 
 #[test]
 fn batches_are_measured_and_leave_no_files() {

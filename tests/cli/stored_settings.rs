@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold::internals::catalog::record::ClusterRecord;
-use leasehold::internals::metastorage::sled::SledStore;
-use leasehold::internals::metastorage::store::{Metastorage, Transaction};
-use leasehold::internals::records::cluster::{RECORD_KEY, read_catalog};
-use leasehold::internals::records::size_range;
-use leasehold::internals::runtime::recovery::store_path;
+use leasehold_daemon::recovery::store_path;
+use leasehold_driver::catalog::record::ClusterRecord;
+use leasehold_driver::records::cluster::{RECORD_KEY, read_catalog};
+use leasehold_driver::records::size_range;
+use leasehold_metastorage::store::{Metastorage, Transaction};
+use leasehold_stores::sled::SledStore;
 use serde_json::{Value, json};
 
 use crate::check::{folder, json, leasehold, stdout_of, text};

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
+use leasehold_test_util::eventually;
 use serde_json::{Value, json};
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
-use crate::support::eventually;
 use crate::support::processes::start_run;
+use crate::support::program;
 
 const RUN: &str = "run --tables 4 --speed max --for 1m --listen 127.0.0.1:0";
 
@@ -225,7 +225,7 @@ fn summary_and_sizes_show_three_formats_whatever_is_stored() {
 #[test]
 fn running_cluster_is_compared_and_has_samples_and_metrics() {
     let folder = folder();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     let run = "run --tables 4 --data mine --lease-interval 8s --listen 127.0.0.1:0";
     let (_process, url, _) = start_run(command.current_dir(folder.path()).args(run.split(' ')));
     let get = |path: &str| {

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::support::program;
+
 pub fn leasehold(directory: &Path, arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = program();
     command
         .current_dir(directory)
         .args(arguments.split_whitespace());
@@ -34,14 +36,14 @@ fn plain_text_beyond_loopback_warns() {
 mod enabled {
     use std::net::TcpStream;
 
-    use leasehold::internals::runtime::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
-    use leasehold::internals::runtime::tls::{Tls, TlsFiles};
+    use leasehold_embed::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
+    use leasehold_embed::tls::{Tls, TlsFiles};
+    use leasehold_test_util::{TIMEOUT, wait_until};
     use tempfile::TempDir;
 
     use super::*;
     use crate::access::{SMALL_CLUSTER, assert_role_on_every_route, status};
     use crate::support::processes::{Node, start_run};
-    use crate::support::{TIMEOUT, wait_until};
 
     /// Creates the authorities `ca` and `other-ca`, and certificates of both.
     fn certificates() -> TempDir {

@@ -2,9 +2,10 @@
 //! current output exactly, on every machine.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use crate::support::golden::golden_file;
+use leasehold_test_util::golden::golden_file;
+
+use crate::support::program;
 
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sims/transcripts");
@@ -18,10 +19,7 @@ fn files() -> Vec<PathBuf> {
 fn rerun(text: &str) -> String {
     let command = text.lines().next().unwrap();
     let arguments = command.strip_prefix("$ leasehold ").expect("a command");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasehold"))
-        .args(arguments.split(' '))
-        .output()
-        .unwrap();
+    let output = program().args(arguments.split(' ')).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command}: {error}");
     format!("{command}\n{}", String::from_utf8(output.stdout).unwrap())

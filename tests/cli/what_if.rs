@@ -35,7 +35,7 @@ fn leases(folder: &Path) -> Vec<Lease> {
 fn run_prolongs_the_imported_leases() {
     for folder in [
         ignite(),
-        imported(include_bytes!("../data/live/forty-nodes.bin")),
+        imported(include_bytes!("../../src/format/samples/forty-nodes.bin")),
     ] {
         let before = leases(folder.path());
         for _ in 0..2 {

@@ -6,14 +6,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
-#[path = "../sketch/samples.rs"]
+#[path = "../../src/sketch/tests/sketch/samples.rs"]
 mod sketch_samples;
 mod table;
-#[path = "../support/vectors.rs"]
-#[allow(dead_code, reason = "only a part is used")]
-mod vectors;
 
-use leasehold::internals::model::workload::SplitMix64;
+use leasehold_format::model::workload::SplitMix64;
 use peak_alloc::PeakAlloc;
 
 use crate::table::{Decoder, decoders};

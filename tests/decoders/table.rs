@@ -2,32 +2,32 @@
 
 use std::sync::{Arc, LazyLock};
 
-use leasehold::internals::codec::delta::update_checksum;
-use leasehold::internals::codec::{
-    self, DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView,
-    record,
+use leasehold_driver::records::checksum::with_checksum;
+use leasehold_driver::records::request::{Cause, RecordKind};
+use leasehold_driver::records::sizes::{SizeSummary, SizeSums};
+use leasehold_driver::records::{SizeRow, size_key};
+use leasehold_exchange::chunk::Chunk;
+use leasehold_exchange::compression::{CompressionLevel, Locality};
+use leasehold_exchange::message::Encoding as ChunkEncoding;
+use leasehold_exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
+use leasehold_format::codec::delta::update_checksum;
+use leasehold_format::codec::{
+    DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView, record,
+    {self},
 };
-use leasehold::internals::exchange::chunk::Chunk;
-use leasehold::internals::exchange::compression::{CompressionLevel, Locality};
-use leasehold::internals::exchange::message::Encoding as ChunkEncoding;
-use leasehold::internals::exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
-use leasehold::internals::metastorage::store::Entry;
-use leasehold::internals::model::batch::LeaseBatch;
-use leasehold::internals::model::digest::Digest;
-use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::ids::GroupId;
-use leasehold::internals::model::lease::Request;
-use leasehold::internals::model::row::Row;
-use leasehold::internals::model::workload::Workload;
-use leasehold::internals::records::checksum::with_checksum;
-use leasehold::internals::records::request::{Cause, RecordKind};
-use leasehold::internals::records::sizes::{SizeSummary, SizeSums};
-use leasehold::internals::records::{SizeRow, size_key};
-use leasehold::internals::sketch::encoding::Encoding;
-use leasehold::internals::sketch::statistics::{KeyStatistics, StatisticsMode};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::digest::Digest;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::Request;
+use leasehold_format::model::row::Row;
+use leasehold_format::model::workload::Workload;
+use leasehold_metastorage::store::Entry;
+use leasehold_sketch::encoding::Encoding;
+use leasehold_sketch::statistics::{KeyStatistics, StatisticsMode};
+use leasehold_test_util::vectors::vectors;
 
 use crate::sketch_samples;
-use crate::vectors::vectors;
 
 pub struct Decoder {
     pub name: &'static str,
@@ -153,7 +153,7 @@ fn batches(format: Format) -> Vec<Vec<u8>> {
     if format == Format::Columnar {
         let names = ["small", "odd", "steady"];
         return names
-            .map(|name| read_data(&format!("columnar/v2-{name}.bin")))
+            .map(|name| read_data(&format!("src/format/tests/data/columnar/v2-{name}.bin")))
             .into();
     }
     const NAMES: [&str; 5] = [
@@ -169,7 +169,7 @@ fn batches(format: Format) -> Vec<Vec<u8>> {
 }
 
 fn read_data(path: &str) -> Vec<u8> {
-    std::fs::read(format!("{}/tests/data/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    std::fs::read(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
 fn reencode_batch(format: Format, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -233,7 +233,7 @@ fn deltas() -> Vec<Vec<u8>> {
     let mut state = SNAPSHOT.clone();
     let names = ["quiet", "grants", "answers", "objects"];
     let frames = names.map(|name| {
-        let golden = read_data(&format!("delta/v1-{name}.bin"));
+        let golden = read_data(&format!("src/format/tests/data/delta/v1-{name}.bin"));
         (state, _) = state.apply(&golden).unwrap();
         encode_delta(state.batch())
     });
@@ -310,7 +310,8 @@ fn reencode_statistics(encoding: Encoding, bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// A packet of each kind and version.
 fn packets() -> Vec<Vec<u8>> {
-    let transcripts = [0, 1].map(|version| read_data(&format!("exchange/version-{version}.txt")));
+    let transcripts =
+        [0, 1].map(|version| read_data(&format!("src/exchange/tests/data/version-{version}.txt")));
     let text = String::from_utf8(transcripts.concat()).unwrap();
     let packets = text
         .lines()

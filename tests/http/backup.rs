@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
-use leasehold::internals::metastorage::backup::{ReadError, Reader};
-use leasehold::internals::metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use leasehold_stores::backup::{ReadError, Reader};
+use leasehold_test_util::wait_until;
 
 use crate::client::open;
 use crate::support::server::{TestServer, serve_simulation};
-use crate::support::wait_until;
 
 fn read_entries(mut reader: Reader<impl Read>) -> Vec<Entry> {
     std::iter::from_fn(|| reader.next().unwrap()).collect()

@@ -1,10 +1,12 @@
 //! The dashboard in a real browser.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+
+use leasehold_test_util::RunningProcess;
 
 use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::server::serve_simulation;
-use crate::support::{RunningProcess, exchange, load, wait_for_instance};
+use crate::support::{exchange, load, program, wait_for_instance};
 
 /// The button that crashes or starts the second node.
 const KILL: &str = "document.querySelectorAll('.kill')[1]";
@@ -20,7 +22,7 @@ impl Cluster {
     fn start(arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        let mut process = Command::new(env!("CARGO_BIN_EXE_leasehold"))
+        let mut process = program()
             .args(["run", "--listen", "127.0.0.1:0", "--tables", "40", "--data"])
             .arg(&data)
             .args(arguments)

@@ -1,13 +1,13 @@
 //! The servers of `leasehold driver` and `leasehold node`.
 
-use leasehold::internals::runtime::sockets::CONNECT_PATH;
+use leasehold_embed::sockets::CONNECT_PATH;
+use leasehold_test_util::wait_until;
 use serde_json::json;
 
 use crate::client::{assert_errors, call, get};
 use crate::support::processes::{Instance, Node};
 use crate::support::server::serve_simulation;
 use crate::support::slow_clients::{connect, repeated_request};
-use crate::support::wait_until;
 
 #[test]
 fn simulated_cluster_refuses_nodes_and_driver_refuses_faults() {

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::model::ids::{GroupId, NodeId};
-use leasehold::internals::runtime::view::{LeaseInfo, LiveEvent};
+use leasehold_daemon::view::{LeaseInfo, LiveEvent};
+use leasehold_format::model::ids::{GroupId, NodeId};
 use serde_json::Value;
 
 use crate::client::open;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::internals::runtime::format_sampler::FormatSampler;
+use leasehold_daemon::format_sampler::FormatSampler;
 use serde_json::json;
 
 use crate::client::call;

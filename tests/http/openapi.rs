@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::BufRead;
 
-use leasehold::internals::sim::scenario::Action;
+use leasehold_scenario::Action;
 use serde_json::{Value, json};
 
 use crate::client::{call, get, open};
@@ -56,7 +56,7 @@ fn exactly_the_existing_methods_are_described() {
 
 #[test]
 fn all_actions_that_the_server_accepts_are_described() {
-    let document = include_str!("../../src/server/openapi.json");
+    let document = include_str!("../../src/daemon/src/server/openapi.json");
     let document: Value = serde_json::from_str(document).unwrap();
     let body = &document["components"]["requestBodies"]["Operation"]["content"];
     let action = &body["application/json"]["schema"]["properties"]["do"];

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::mvcc::Limits;
-use leasehold::internals::records::cluster::read_catalog;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::mvcc::Limits;
 use serde_json::{Value, json};
 
 use crate::client::{call, get};

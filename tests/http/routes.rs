@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::runtime::view::View;
+use leasehold_daemon::view::View;
+use leasehold_metastorage::memory::MemoryStore;
 use serde_json::{Value, json};
 
 use crate::client::{assert_errors, call, get, open};

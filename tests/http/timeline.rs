@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::runtime::view::{LiveEvent, NodeStatus, View};
+use leasehold_daemon::view::{LiveEvent, NodeStatus, View};
+use leasehold_metastorage::memory::MemoryStore;
 use serde_json::{Value, json};
 
 use crate::client::{call, get};

@@ -1,7 +1,9 @@
 //! The nine processes, and a proxy on each link between them. Drivers and nodes use TLS.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -10,16 +12,16 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{env, thread};
 
-use leasehold::internals::outages::Outage;
-use leasehold::internals::records::outages::OutageList;
-use leasehold::internals::runtime::http_client::BlockingHttpClient;
-use leasehold::internals::server::api::Nodes;
 use leasehold::{Tls, TlsFiles};
+use leasehold_daemon::server::api::Nodes;
+use leasehold_driver::outages::Outage;
+use leasehold_driver::records::outages::OutageList;
+use leasehold_embed::http_client::BlockingHttpClient;
+use leasehold_test_util::proxy::Proxy;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::proxy::Proxy;
 use crate::wait_until;
 
 pub const PARTITIONS: usize = 12;

@@ -16,16 +16,14 @@
 mod cluster;
 mod guide;
 mod observer;
-#[allow(dead_code, reason = "this binary uses a part")]
-#[path = "../support/proxy.rs"]
-mod proxy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::outages::OutageCause;
+use leasehold_driver::outages::OutageCause;
+use leasehold_test_util::proxy::Proxy;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -33,7 +31,6 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, Kind, LEASE_INTERVAL, ProcessId, get};
 use crate::observer::Observer;
-use crate::proxy::Proxy;
 
 /// Longest wait for anything. Busy machines are slow.
 const TIMEOUT: Duration = Duration::from_secs(90);

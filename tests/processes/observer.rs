@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use leasehold::internals::model::hlc::HybridTimestamp;
-use leasehold::internals::model::ids::GroupId;
-use leasehold::internals::model::lease::Lease;
-use leasehold::internals::runtime::node::statistics::ServedLeases;
+use leasehold_embed::statistics::ServedLeases;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::Lease;
 
 use crate::cluster::{Cluster, Kind, PARTITIONS, get};
 

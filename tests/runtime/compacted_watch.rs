@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::{
+use leasehold_daemon::clock::Speed;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{
     Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
 };
-use leasehold::internals::runtime::clock::Speed;
 
 use crate::event_loop::{open_store, run};
 

@@ -6,20 +6,19 @@
 mod counter;
 
 use std::collections::BTreeMap;
-use std::env;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{env, thread};
 
 use leasehold::{EmbeddedNode, LeaseEvent, NodeError, NodeOptions};
+use leasehold_test_util::{TIMEOUT, wait_until};
 use tokio::time::timeout;
 
 use crate::support::processes::Instance;
-use crate::support::{TIMEOUT, wait_until};
 
 const PARTITIONS: usize = 6;
 

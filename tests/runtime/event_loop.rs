@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::store_client::OpenStore;
-use leasehold::internals::runtime::view::{Status, View};
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::event_loop::EventLoop;
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::view::{Status, View};
+use leasehold_metastorage::store::Metastorage;
 
 use crate::support::live::recover_cluster;
 

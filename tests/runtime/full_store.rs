@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
-use leasehold::internals::model::ids::NodeId;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::store_client::OpenStore;
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::view::Status;
+use leasehold_format::model::ids::NodeId;
+use leasehold_stores::sled::{SledOptions, SledStore};
 
 use crate::event_loop;
 

@@ -1,16 +1,15 @@
 //! History pins: a reader of the history delays its compaction, for a limited time.
 
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::commands::Command;
-use leasehold::internals::runtime::view::HistoryPins;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::commands::Command;
+use leasehold_daemon::view::HistoryPins;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_test_util::wait_until;
 
 use crate::event_loop::{event_loop, open_store};
-use crate::support::wait_until;
 
 const SCENARIO: &str = "[cluster]\ntables = 2\npartitions = 5\n[store]\nretain = '1m'";
 

@@ -9,11 +9,15 @@
 mod compacted_watch;
 mod embedded;
 mod event_loop;
+mod examples;
 mod full_store;
 mod history_pins;
+#[cfg(unix)]
 mod key_statistics;
-mod node_and_drivers;
+mod migration;
 mod recovery;
+#[cfg(feature = "etcd")]
+mod shared_etcd;
 mod sidecar;
 mod slow_store;
 #[path = "../support/mod.rs"]

@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::internals::catalog::command::RecordChange;
-use leasehold::internals::catalog::record::ClusterKind;
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
-use leasehold::internals::records::cluster::{RECORD_KEY, read_catalog, swap_record};
-use leasehold::internals::runtime::DaemonError;
-use leasehold::internals::runtime::start::{Recovered, Start};
-use leasehold::internals::sim::Simulation;
-use leasehold::internals::sim::cluster::Cluster;
-use leasehold::internals::sim::scenario::Scenario;
-use leasehold::internals::sim::settings::stored::{continue_with, to_layer};
-use leasehold::internals::sim::settings::{Origin, Settings, SettingsFile};
+use leasehold_cli::simulated::SimulatedCluster;
+use leasehold_cli::start::{Start, StartError};
+use leasehold_daemon::state_machine::Recovered;
+use leasehold_driver::catalog::command::RecordChange;
+use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_driver::records::cluster::{RECORD_KEY, read_catalog, swap_record};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Metastorage, Op, Transaction};
+use leasehold_scenario::Scenario;
+use leasehold_scenario::settings::stored::{continue_with, to_layer};
+use leasehold_scenario::settings::{Origin, Settings, SettingsFile};
+use leasehold_sim::Simulation;
 
 /// Starts with the settings of a scenario file.
 fn start(
     store: &MemoryStore,
     text: &str,
     change_cluster: bool,
-) -> Result<Recovered<Cluster>, DaemonError> {
+) -> Result<Recovered<SimulatedCluster>, StartError> {
     let start = plan(store, text, change_cluster)?;
     assert!(start.commit(store)?);
     Ok(start.into_cluster())
 }
 
-fn plan(store: &MemoryStore, text: &str, change_cluster: bool) -> Result<Start, DaemonError> {
+fn plan(store: &MemoryStore, text: &str, change_cluster: bool) -> Result<Start, StartError> {
     let given = SettingsFile::parse(text, Origin::File, &[])
         .unwrap()
         .settings;
@@ -71,8 +71,8 @@ fn only_a_flag_or_a_settings_file_shortens_a_retention() {
 }
 
 /// Ids and partitions of the tables.
-fn tables(recovered: &Recovered<Cluster>) -> Vec<(i32, u32)> {
-    let objects = recovered.machine.catalog().tables().iter();
+fn tables(recovered: &Recovered<SimulatedCluster>) -> Vec<(i32, u32)> {
+    let objects = recovered.machine.cluster().catalog().tables().iter();
     objects
         .map(|((_, id), partitions)| (id, partitions))
         .collect()
@@ -114,11 +114,11 @@ fn stored_cluster_continues_with_the_settings_of_its_first_start_or_none() {
         let again = start(&store, text, false).unwrap();
         assert_eq!(tables(&again), PRESENT, "{text}");
         assert_eq!(
-            again.machine.catalog().tables().last_id,
+            again.machine.cluster().catalog().tables().last_id,
             5,
             "ids are not reused"
         );
-        let scenario = again.machine.scenario();
+        let scenario = again.machine.cluster().scenario();
         let cluster = scenario.cluster;
         assert_eq!((cluster.nodes, cluster.replicas, scenario.seed), (4, 2, 7));
     }
@@ -143,7 +143,7 @@ fn other_settings_are_refused_before_anything_is_written() {
             "nodes = 5, seed = 1",
         ),
     ] {
-        let Err(DaemonError::ClusterMismatch(error)) = start(&store, text, false) else {
+        let Err(StartError::ClusterMismatch(error)) = start(&store, text, false) else {
             panic!("{text}: not refused");
         };
         assert_eq!((&*error.stored, &*error.requested), (stored, requested));
@@ -152,7 +152,7 @@ fn other_settings_are_refused_before_anything_is_written() {
     let error = start(&store, "[cluster]\ntables = 4000000000", true)
         .err()
         .unwrap();
-    assert!(matches!(error, DaemonError::Scenario(_)), "{error}");
+    assert!(matches!(error, StartError::Scenario(_)), "{error}");
     assert_eq!(store.revision().unwrap(), revision);
 }
 
@@ -210,7 +210,7 @@ fn leases_without_a_record_are_not_replaced_by_another_cluster() {
         .unwrap();
     assert!(matches!(
         plan(&store, "", false),
-        Err(DaemonError::RecordMissing(6))
+        Err(StartError::RecordMissing(6))
     ));
     for (text, change_cluster) in [(FIRST, false), ("", true)] {
         assert!(plan(&store, text, change_cluster).unwrap().notes[0].contains("is lost"));

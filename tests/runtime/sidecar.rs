@@ -6,8 +6,9 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
+use leasehold_test_util::{RunningProcess, TIMEOUT, eventually, send_signal};
+
 use crate::support::processes::{Instance, Node};
-use crate::support::{RunningProcess, TIMEOUT, eventually, send_signal};
 
 const EXAMPLE: &str = include_str!("../../docs/examples/counter.py");
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold::internals::metastorage::faulty::FaultyStore;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::recovery::{StoreKind, open};
-use leasehold::internals::runtime::store_client::OpenStore;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::recovery::{StoreKind, open};
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_metastorage::faulty::FaultyStore;
+use leasehold_test_util::wait_until;
 
 use crate::support::live::Live;
-use crate::support::wait_until;
 
 const SCENARIO: &str = "[cluster]\ntables = 10\npartitions = 20";
 const LEASES: u64 = 200;

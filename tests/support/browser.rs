@@ -3,10 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
+use leasehold_test_util::{RunningProcess, eventually};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use super::{RunningProcess, eventually};
 
 /// WebDriver's code of the Tab key.
 pub const TAB: &str = "\u{e004}";

@@ -4,14 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::sled::{SledOptions, SledStore};
-use leasehold::internals::metastorage::store::{Metastorage, Op, Transaction};
-use leasehold::internals::runtime::recovery::store_path;
-use leasehold::internals::sim::scenario::Scenario;
-use leasehold::internals::sim::{Observer, Simulation};
-
-use super::eventually;
+use leasehold_daemon::recovery::store_path;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Metastorage, Op, Transaction};
+use leasehold_scenario::Scenario;
+use leasehold_sim::{Observer, Simulation};
+use leasehold_stores::sled::{SledOptions, SledStore};
 
 /// 48 partitions of tables and 4 of a zone on three nodes. One node restarts.
 pub const SCENARIO: &str = r#"
@@ -66,11 +64,4 @@ pub fn open(data: &Path) -> SledStore {
         ..SledOptions::create_if_missing()
     };
     SledStore::open(store_path(data), options).unwrap()
-}
-
-/// Opens the database of a closed store.
-pub fn open_database(store: &Path) -> sled::Db {
-    let config = sled::Config::new().path(store).segment_size(512 << 10);
-    // sled can release its lock some time after it is closed.
-    eventually("the lock is released", || config.open())
 }

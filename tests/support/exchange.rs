@@ -1,12 +1,10 @@
 //! Sample traffic between a driver and two nodes.
 
-use leasehold::internals::exchange::compression::{Compression, Locality};
-use leasehold::internals::exchange::packet::{PacketKind, SUPPORTED_VERSIONS, VersionRange};
-use leasehold::internals::exchange::stats::{
-    Direction, Label, PacketStats, Peer, PeerState, TrafficCounts,
-};
-use leasehold::internals::model::ids::NodeId;
-use leasehold::internals::runtime::view::View;
+use leasehold_daemon::view::View;
+use leasehold_exchange::compression::{Compression, Locality};
+use leasehold_exchange::packet::{PacketKind, SUPPORTED_VERSIONS, VersionRange};
+use leasehold_exchange::stats::{Direction, Label, PacketStats, Peer, PeerState, TrafficCounts};
+use leasehold_format::model::ids::NodeId;
 
 /// `node7`, connected from another machine, and `node8`, disconnected, on this machine.
 pub fn peers(now: u64) -> Vec<Peer> {

@@ -3,20 +3,23 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use leasehold::internals::catalog::record::ClusterKind;
-use leasehold::internals::metastorage::memory::MemoryStore;
-use leasehold::internals::metastorage::store::Metastorage;
-use leasehold::internals::runtime::clock::Speed;
-use leasehold::internals::runtime::commands::{self, CommandQueue};
-use leasehold::internals::runtime::event_loop::EventLoop;
-use leasehold::internals::runtime::start::{Recovered, Start};
-use leasehold::internals::runtime::store_client::OpenStore;
-use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::server::auth::Access;
-use leasehold::internals::sim::cluster::Cluster;
-use leasehold::internals::sim::settings::{Origin, SettingsFile};
+use leasehold_cli::simulated::SimulatedCluster;
+use leasehold_cli::start::Start;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::commands::{
+    CommandQueue, {self},
+};
+use leasehold_daemon::event_loop::EventLoop;
+use leasehold_daemon::server::auth::Access;
+use leasehold_daemon::state_machine::Recovered;
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::view::{Status, View};
+use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_scenario::settings::{Origin, SettingsFile};
+use leasehold_test_util::eventually;
 
-use super::eventually;
 use super::server::TestServer;
 
 pub struct Live {
@@ -108,7 +111,7 @@ impl Drop for Live {
 }
 
 /// Starts or continues the cluster of a scenario file.
-pub fn recover_cluster(store: &dyn Metastorage, scenario: &str) -> Recovered<Cluster> {
+pub fn recover_cluster(store: &dyn Metastorage, scenario: &str) -> Recovered<SimulatedCluster> {
     let given = SettingsFile::parse(scenario, Origin::File, &[])
         .unwrap()
         .settings;

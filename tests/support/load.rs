@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::model::ids::{Incarnation, NodeId};
-use leasehold::internals::model::lease::window_at;
-use leasehold::internals::node::load_meter::LoadMeter;
-use leasehold::internals::runtime::view::{NodeLoad, NodeStatus, View};
+use leasehold_daemon::view::{NodeLoad, NodeStatus, View};
+use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::lease::window_at;
+use leasehold_node::load_meter::LoadMeter;
 
 /// Total cost of the first two nodes in the last window.
 pub const COST: u64 = 900;

@@ -5,10 +5,11 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use leasehold::internals::runtime::view::Status;
+use leasehold_daemon::view::Status;
+use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 
-use super::{RunningProcess, eventually, send_signal};
+use super::program;
 
 /// Short timings keep the tests fast.
 const SCENARIO: &str = "
@@ -43,7 +44,7 @@ pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<V
 
 /// Creates the cluster for a driver with these flags, unless it exists. Removes the flags for its size.
 fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
-    let mut init = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut init = program();
     init.env_remove("ETCDCTL_USER")
         .args(["init", "--config"])
         .arg(config);
@@ -85,7 +86,7 @@ impl Instance {
         if more.contains(&"--store") && !more.contains(&"memory") {
             initialize(scenario.path(), &mut more);
         }
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command.env_remove("ETCDCTL_USER");
         command.args(["driver", "--config"]).arg(scenario.path());
         command.arg("--listen");
@@ -174,7 +175,7 @@ impl Node {
     }
 
     pub fn start_at(url: &str, name: &str, more: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command.args(["node", "--driver", url, "--name", name]);
         command.args(["--log-format", "json"]).args(more);
         command.stdout(Stdio::null()).stderr(Stdio::piped());

@@ -1,17 +1,18 @@
 //! An HTTP server in the test's own process.
 
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use leasehold::internals::model::diff::LeaseUpdate;
-use leasehold::internals::runtime::commands::CommandQueue;
-use leasehold::internals::runtime::view::{Status, View};
-use leasehold::internals::server::auth::Access;
-use leasehold::internals::server::{Service, serve};
-use leasehold::internals::sim::Observer;
-use leasehold::internals::sim::cluster::Cluster;
-use leasehold::internals::sim::cluster::event::ClusterEvent;
+use leasehold_cli::daemon_input::{parse_operation, process_settings};
+use leasehold_daemon::commands::CommandQueue;
+use leasehold_daemon::server::auth::Access;
+use leasehold_daemon::server::{Service, serve};
+use leasehold_daemon::view::{Status, View};
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_scenario::Scenario;
+use leasehold_sim::Observer;
+use leasehold_sim::cluster::Cluster;
+use leasehold_sim::cluster::event::ClusterEvent;
 use tokio::sync::oneshot;
 
 use super::cluster;
@@ -64,9 +65,11 @@ impl TestServer {
     /// `commands` are needed for the routes that change the cluster.
     pub fn start_with(view: View, commands: Option<CommandQueue>, access: Access) -> Self {
         let view = Arc::new(view);
+        view.set_settings(Arc::new(process_settings(&Scenario::default())));
         let service = Service {
             view: Arc::clone(&view),
             commands,
+            parse_operation,
             access,
         };
         let (shutdown, is_shutdown) = oneshot::channel();

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use leasehold_test_util::TIMEOUT;
 use tempfile::TempDir;
 
 use super::comparison::{INTERRUPT, Varying, corrected, matches};
 use super::terminal::TerminalCommand;
-use crate::support::TIMEOUT;
 
 /// The ports of the documents without their last digit. `leasehold run` has 7117. Another process may use them, so the
 /// commands get other ones.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use leasehold_test_util::eventually;
+
 use crate::queries::{run, text};
-use crate::support::eventually;
 use crate::support::processes::{Instance, Node};
 
 #[test]

@@ -1,9 +1,8 @@
 //! `leasehold init`, the id of a cluster, and its generations.
 
-use std::process::Command;
-
 use crate::queries::{failure, json, run, text};
 use crate::support::processes::{Instance, Node, start_run};
+use crate::support::program;
 
 #[test]
 fn driver_waits_until_its_cluster_is_created_once() {
@@ -29,13 +28,8 @@ fn driver_waits_until_its_cluster_is_created_once() {
         .status
         .success()
     );
-    let (_driver, url, _) = start_run(Command::new(env!("CARGO_BIN_EXE_leasehold")).args([
-        "driver",
-        "--listen",
-        "127.0.0.1:0",
-        "--data",
-        data,
-    ]));
+    let (_driver, url, _) =
+        start_run(program().args(["driver", "--listen", "127.0.0.1:0", "--data", data]));
     let node = Node::start_at(&url, "a", &[]);
     node.until("it logs the reason", |line| {
         line.to_string().contains("leasehold init")

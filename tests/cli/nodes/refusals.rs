@@ -2,12 +2,12 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::Duration;
 
-use leasehold::internals::runtime::sockets::{CONNECT_PATH, PROTOCOL};
+use leasehold_embed::sockets::{CONNECT_PATH, PROTOCOL};
 
 use crate::support::processes::{Instance, Node};
+use crate::support::program;
 
 #[test]
 fn refused_node_exits_with_the_reason() {
@@ -44,7 +44,7 @@ fn invalid_arguments_exit_with_code_2() {
         ),
         (&["--driver", "http://a,http://a"], "twice"),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = program();
         command.args(["node", "--name", "node1"]).args(arguments);
         let refused = command.output().unwrap();
         let printed = String::from_utf8_lossy(&refused.stderr);

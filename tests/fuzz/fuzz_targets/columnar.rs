@@ -1,8 +1,10 @@
 #![no_main]
 //! `columnar` with a corrected checksum: a view and the decoded batch have the same leases.
 
-use leasehold::internals::codec::{DecodeLimits, Format, LeaseBatchView, self};
-use leasehold::internals::model::ids::{GroupId, GroupKind};
+use leasehold_format::codec::{
+    DecodeLimits, Format, LeaseBatchView, {self},
+};
+use leasehold_format::model::ids::{GroupId, GroupKind};
 use libfuzzer_sys::fuzz_target;
 
 const HEADER_SIZE: usize = 13;
@@ -22,7 +24,9 @@ fn with_valid_header(data: &[u8]) -> Option<Vec<u8>> {
 }
 
 fuzz_target!(|data: &[u8]| {
-    let Some(bytes) = with_valid_header(data) else { return };
+    let Some(bytes) = with_valid_header(data) else {
+        return;
+    };
     let limits = DecodeLimits { max_leases: 10_000 };
     let decoded = codec::decode_with(&bytes, limits);
     let view = LeaseBatchView::open(&bytes);
@@ -49,7 +53,11 @@ fuzz_target!(|data: &[u8]| {
         let group = row.group();
         assert_eq!(view.row(group).expect("the batch is valid"), Some(*row));
         let of_object = view.leases_of(group.kind(), group.object());
-        assert!(of_object.expect("the batch is valid").contains(&batch.lease(row)));
+        assert!(
+            of_object
+                .expect("the batch is valid")
+                .contains(&batch.lease(row))
+        );
     }
     let again = codec::encode(Format::Columnar, &batch).expect("a decoded batch can be encoded");
     let decoded = codec::decode(&again).expect("the bytes are valid");

@@ -1,7 +1,9 @@
 #![no_main]
 //! Decodes arbitrary bytes in the detected format and encodes the result again.
 
-use leasehold::internals::codec::{self, DecodeLimits, EncodeError, breakdown, record};
+use leasehold_format::codec::{
+    DecodeLimits, EncodeError, breakdown, record, {self},
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -12,8 +14,13 @@ fuzz_target!(|data: &[u8]| {
     let Ok(decoded) = codec::decode_with(data, limits) else {
         return;
     };
-    let sizes = breakdown::analyze_sizes(None, data).expect("the batch can be decoded").sizes;
-    assert_eq!(sizes.iter().map(|(_, size)| size).sum::<usize>(), data.len());
+    let sizes = breakdown::analyze_sizes(None, data)
+        .expect("the batch can be decoded")
+        .sizes;
+    assert_eq!(
+        sizes.iter().map(|(_, size)| size).sum::<usize>(),
+        data.len()
+    );
     match codec::encode(decoded.format, &decoded.batch) {
         Ok(again) => {
             let again = codec::decode(&again).expect("the bytes are valid");

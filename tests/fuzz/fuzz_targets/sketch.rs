@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use leasehold::internals::sketch::encoding::{Decoder, Encoding, SketchError, chunks};
-use leasehold::internals::sketch::statistics::{KeySnapshot, KeyStatistics};
+use leasehold_sketch::encoding::{Decoder, Encoding, SketchError, chunks};
+use leasehold_sketch::statistics::{KeySnapshot, KeyStatistics};
 use libfuzzer_sys::fuzz_target;
 
 fn read(bytes: &[u8]) -> Result<Arc<KeySnapshot>, SketchError> {
@@ -29,7 +29,10 @@ fuzz_target!(|data: &[u8]| {
     };
     let bytes = written(&first);
     let again = read(&bytes).expect("the encoded statistics are valid");
-    assert!(written(&again) == bytes, "the statistics changed in a round trip");
+    assert!(
+        written(&again) == bytes,
+        "the statistics changed in a round trip"
+    );
     let mut all = KeyStatistics::new(first.keys.mode(), 10_000);
     (0..3).for_each(|_| all.merge(&first.keys));
     for table in first.keys.tables().keys() {

@@ -1,0 +1,211 @@
+//! [`Given`]: the settings of the scenario, the file of `--config` and the flags.
+//!
+//! Keys of a file that are no settings of a scenario, such as `listen`, become defaults of the command's flags.
+
+use std::path::{Path, PathBuf};
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, ArgMatches, Command};
+use leasehold_scenario::ScenarioError;
+use leasehold_scenario::settings::{FileError, Origin, OtherKey, Settings, SettingsFile};
+use toml::Value;
+
+use crate::args::settings::{COMMANDS, affects, given_flags};
+use crate::input::{MAX_SCENARIO_BYTES, read_text};
+use crate::output::CommandError;
+use crate::scenarios;
+
+/// The settings that the user has given.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Given {
+    pub settings: Settings,
+    /// Name or file of the scenario.
+    pub scenario: Option<String>,
+    /// The file of `--config`.
+    pub config: Option<String>,
+    /// Names and values of the flags for settings.
+    pub flags: Vec<(&'static str, String)>,
+}
+
+impl Given {
+    /// Reads each file once, because it may be a pipe. Its other keys become defaults in `program`.
+    pub(crate) fn read(program: &mut Command, matches: &ArgMatches) -> Result<Self, CommandError> {
+        let Some((command, matches)) = matches
+            .subcommand()
+            .filter(|(name, _)| COMMANDS.contains(name))
+        else {
+            return Ok(Self::default());
+        };
+        let mut given = Self {
+            scenario: matches.try_get_one("scenario").unwrap_or_default().cloned(),
+            flags: given_flags(matches),
+            ..Self::default()
+        };
+        let commands = COMMANDS
+            .iter()
+            .filter_map(|name| program.find_subcommand(name));
+        let flags = commands
+            .flat_map(Command::get_arguments)
+            .filter_map(Arg::get_long);
+        let flags: Vec<_> = flags.filter(|name| *name != "config").collect();
+        let mut files = Vec::new();
+        if let Some(path) = matches.get_one::<PathBuf>("config") {
+            let (file, scenario) = read_config(path, &flags)?;
+            if let Some((key, line)) = file.lines.iter().find(|(key, _)| !affects(key, command)) {
+                let (path, name) = (path.display(), key.name);
+                return Err(CommandError::Usage(format!(
+                    "{path}:{line}: `{name}` has no effect on `leasehold {command}`: remove it"
+                )));
+            }
+            given.scenario = given.scenario.or(scenario);
+            given.config = Some(path.display().to_string());
+            files.push((path.display().to_string(), file));
+        }
+        if let Some(name) = &given.scenario {
+            files.insert(0, (name.clone(), scenarios::load(name, &flags)?));
+        }
+        for (name, file) in files {
+            given.settings.add_layer(&file.settings)?;
+            // `--store` of `check` is not the store of the cluster.
+            for key in file
+                .others
+                .iter()
+                // In a file, `cluster-id` pins a driver. It must not make `init` begin a generation.
+                .filter(|key| command != "init" || !["cluster-id", "yes"].contains(&&*key.name))
+                .filter(|key| {
+                    key.name != "store"
+                        || ["run", "driver"].contains(&command)
+                        || (command == "init" && key.value.as_str() != Some("sled"))
+                })
+            {
+                set_default(program, command, key).map_err(|why| {
+                    CommandError::Usage(format!("{name}:{}: {}: {why}", key.line, key.name))
+                })?;
+            }
+        }
+        for (name, value) in &given.flags {
+            given.settings.set(name, value.as_str(), Origin::Flag)?;
+        }
+        Ok(given)
+    }
+
+    /// These settings once for each value of `--model`, or once without that flag.
+    pub(crate) fn for_each_model(&self) -> Result<Vec<Self>, CommandError> {
+        let mut all = Vec::new();
+        for (name, model) in self.flags.iter().filter(|(name, _)| *name == "model") {
+            if self
+                .flags
+                .iter()
+                .filter(|(_, value)| value == model)
+                .count()
+                > 1
+            {
+                return Err(CommandError::Usage(format!(
+                    "--model has {model} twice: remove one"
+                )));
+            }
+            let mut given = self.clone();
+            given.settings.set(name, model.as_str(), Origin::Flag)?;
+            all.push(given);
+        }
+        all.extend(all.is_empty().then(|| self.clone()));
+        Ok(all)
+    }
+
+    /// The error for invalid settings, with the name of their file.
+    pub(crate) fn error(&self, error: ScenarioError) -> CommandError {
+        CommandError::Usage(match (&self.scenario, &self.config) {
+            (Some(name), Some(file)) => format!("scenario {name} with {file}: {error}"),
+            (Some(name), None) => format!("scenario {name}: {error}"),
+            (None, Some(file)) => format!("{file}: {error}"),
+            (None, None) => error.to_string(),
+        })
+    }
+}
+
+impl From<ScenarioError> for CommandError {
+    fn from(error: ScenarioError) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
+/// Reads the file of `--config`, and the scenario that it names.
+fn read_config(
+    path: &Path,
+    flags: &[&str],
+) -> Result<(SettingsFile, Option<String>), CommandError> {
+    let usage = |why: String| CommandError::Usage(format!("{}:{why}", path.display()));
+    let text = read_text(path, MAX_SCENARIO_BYTES).map_err(|why| usage(format!(" {why}")))?;
+    let file = SettingsFile::parse(&text, Origin::Config, &[flags, &["scenario"]].concat());
+    let file = file.map_err(|FileError { line, reason }| usage(format!("{line}: {reason}")))?;
+    let scenario = file
+        .others
+        .iter()
+        .find(|key| key.name == "scenario")
+        .map(|key| {
+            let name = key.value.as_str().map(str::to_owned);
+            name.ok_or_else(|| usage(format!("{}: scenario: expected a name in quotes", key.line)))
+        });
+    Ok((file, scenario.transpose()?))
+}
+
+/// Makes the value of a key the default of its flag. Ignores the flags of other commands.
+fn set_default(program: &mut Command, command: &str, key: &OtherKey) -> Result<(), String> {
+    if let Some(command) = program.find_subcommand_mut(command) {
+        let flag = command
+            .get_arguments()
+            .find(|it| it.get_long() == Some(&key.name));
+        let Some(flag) = flag else { return Ok(()) };
+        let value = to_argument_value(flag, &key.value)?;
+        if flag.get_action().takes_values() {
+            check_value(command, &key.name, &value)?;
+        }
+        *command = command
+            .clone()
+            .mut_arg(flag.get_id(), |flag| flag.default_value(value));
+    }
+    Ok(())
+}
+
+/// Converts a TOML value to a value for the command line.
+fn to_argument_value(argument: &Arg, value: &Value) -> Result<String, String> {
+    let found = value.type_str();
+    match (argument.get_action().takes_values(), value) {
+        (false, Value::Boolean(on)) => Ok(on.to_string()),
+        (false, _) => Err(format!("expected true or false, got {found}")),
+        (true, Value::String(text)) => Ok(text.clone()),
+        (true, Value::Integer(number)) => Ok(number.to_string()),
+        (true, Value::Float(number)) => Ok(number.to_string()),
+        (true, _) => Err(format!("expected a string or a number, got {found}")),
+    }
+}
+
+/// Checks the value of an argument with the parser of the command.
+fn check_value(command: &Command, flag: &str, value: &str) -> Result<(), String> {
+    let line = [command.get_name(), &format!("--{flag}={value}")];
+    let Err(error) = command.clone().try_get_matches_from(line) else {
+        return Ok(());
+    };
+    match error.kind() {
+        // The final parse checks required and conflicting arguments.
+        ErrorKind::MissingRequiredArgument | ErrorKind::ArgumentConflict => Ok(()),
+        _ => Err(reason(&error)),
+    }
+}
+
+/// The reason of a clap error, without the usage text.
+fn reason(error: &clap::Error) -> String {
+    if let Some(source) = std::error::Error::source(error) {
+        return source.to_string();
+    }
+    let given = match error.get(ContextKind::InvalidValue) {
+        Some(ContextValue::String(given)) if !given.is_empty() => format!("`{given}`"),
+        _ => "an empty value".to_owned(),
+    };
+    match error.get(ContextKind::ValidValue) {
+        Some(ContextValue::Strings(valid)) if !valid.is_empty() => {
+            format!("{given} is not one of {}", valid.join(", "))
+        }
+        _ => format!("{given} is not valid"),
+    }
+}

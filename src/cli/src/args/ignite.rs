@@ -1,0 +1,78 @@
+//! Flags that select the REST API of Apache Ignite 3.
+//!
+//! clap prints the values that it refuses. So those that can have a password are parsed here.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_embed::http_client::ServerUrl;
+
+use crate::args::store::{env_variable, first_line};
+use crate::args::tls::{TlsFileArgs, server_url};
+use crate::import::rest::RestApi;
+use crate::output::{CommandError, warn};
+
+/// The address of a running cluster, and the credentials for it.
+#[derive(Debug, Args)]
+pub(crate) struct IgniteArgs {
+    /// Read the running cluster from the REST API of one of its nodes, such as http://HOST:10300
+    #[arg(long, value_name = "URL")]
+    ignite: Option<String>,
+    /// Ignite user, for basic authentication. Other users of this machine can read a password on the command line
+    #[arg(long, value_name = "NAME[:PASSWORD]", requires = "ignite")]
+    user: Option<String>,
+    /// File with the password on its first line [env, the password itself: LEASEHOLD_IGNITE_PASSWORD]
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+    /// Maximum time for each answer of the cluster
+    #[arg(long, value_name = "DURATION", default_value = "20s", requires = "ignite", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+impl IgniteArgs {
+    /// The API of `--ignite`, if that is given. Sends no request.
+    pub(crate) fn api(&self) -> Result<Option<RestApi>, CommandError> {
+        let usage = |why: &str| Err(CommandError::Usage(why.to_owned()));
+        let url = match &self.ignite {
+            None if self.tls.files()?.is_some() => {
+                return usage("--trusted-ca-file requires --ignite");
+            }
+            None => return Ok(None),
+            Some(url) if url.contains('@') => {
+                return usage(
+                    "the URL of --ignite must have no login: use --user and --password-file",
+                );
+            }
+            Some(url) if url.contains('#') || url.parse::<ServerUrl>().is_err() => {
+                return usage(
+                    "--ignite expects http://HOST:PORT or https://HOST:PORT, without a path",
+                );
+            }
+            Some(url) => url,
+        };
+        let tls = self.tls.load()?;
+        let url = server_url(url, None, &tls)?;
+        let user = self.user.as_deref().map(|it| self.login(it)).transpose()?;
+        if user.is_some() && !url.is_https() && !url.is_loopback() {
+            warn(format!(
+                "the password is sent to {url} in plain text: use https://"
+            ));
+        }
+        Ok(Some(RestApi::new(url, user, &tls, self.timeout)))
+    }
+
+    /// The name and the password.
+    fn login<'a>(&self, user: &'a str) -> Result<(&'a str, String), CommandError> {
+        let login = match (user.split_once(':'), &self.password_file) {
+            (Some((name, password)), _) => Some((name, password.to_owned())),
+            (None, Some(file)) => Some((user, first_line(file)?)),
+            (None, None) => env_variable("LEASEHOLD_IGNITE_PASSWORD").map(|it| (user, it)),
+        };
+        let why =
+            "--user has no password: set it with --password-file or LEASEHOLD_IGNITE_PASSWORD";
+        login.ok_or_else(|| CommandError::Usage(why.to_owned()))
+    }
+}

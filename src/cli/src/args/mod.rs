@@ -1,0 +1,285 @@
+//! Flags that several commands share: settings, store, listening address, token and TLS, protocol versions.
+
+pub(crate) mod environment;
+pub(crate) mod given;
+pub(crate) mod ignite;
+pub(crate) mod settings;
+pub(crate) mod store;
+pub(crate) mod tls;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use leasehold_daemon::server::auth::Access;
+use leasehold_embed::bearer::BearerTokens;
+use leasehold_embed::http_client::ServerUrl;
+use leasehold_embed::sockets::host_name;
+use leasehold_embed::tls::{Tls, TlsFiles};
+use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use tokio::net::TcpListener;
+
+use crate::args::tls::TlsArgs;
+use crate::output::{CommandError, Context, warn};
+
+/// Default port of `leasehold run`.
+const DEFAULT_PORT: u16 = 7117;
+
+/// Parses a name into the value of `all` that has it. The help lists the names.
+pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
+    all: [T; N],
+    name: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(all.map(name)).try_map(move |text| {
+        let value = all.into_iter().find(|value| name(*value) == text);
+        value.ok_or("unknown name")
+    })
+}
+
+/// The token files of a server, one for each role.
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgs {
+    /// File with the tokens of nodes and drivers. They allow to read, and to join as a node. Each line is TOKEN, or TOKEN
+    /// NAME for the log. This process sends the first one. Changes of token and TLS files need no restart
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// File with tokens that only allow to read, for example /metrics
+    #[arg(long, hide_short_help = true, value_name = "FILE")]
+    reader_token_file: Option<PathBuf>,
+    /// File with tokens that also allow to change the cluster and to take backups. A node needs none
+    #[arg(long, hide_short_help = true, value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+}
+
+/// Listening address and permissions of `run` and `driver`.
+#[derive(Debug, Args)]
+pub(crate) struct AccessArgs {
+    /// Address to serve HTTP on. Port 0 selects a free port [default: 127.0.0.1:7117]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
+    listen: Option<SocketAddr>,
+    #[command(flatten)]
+    tokens: TokenArgs,
+    /// Allow simulated faults over HTTP. Only `run` has them
+    #[arg(long)]
+    allow_faults: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+impl AccessArgs {
+    pub(crate) fn access(&self) -> Result<Access, CommandError> {
+        let access = access_for_address(self.address(), &self.tokens, &self.tls)?;
+        Ok(Access {
+            allow_faults: self.allow_faults,
+            ..access
+        })
+    }
+
+    /// Absolute path of the token file with the highest role, for commands on this machine.
+    pub(crate) fn token_file(&self) -> Option<PathBuf> {
+        let TokenArgs {
+            admin_token_file,
+            token_file,
+            reader_token_file,
+        } = &self.tokens;
+        let file = [admin_token_file, token_file, reader_token_file]
+            .into_iter()
+            .flatten()
+            .next()?;
+        Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
+    }
+
+    /// The flags that a node needs for this server, each after a space.
+    pub(crate) fn node_flags(&self) -> String {
+        let token = self
+            .tokens
+            .token_file
+            .as_ref()
+            .and_then(|file| std::path::absolute(file).ok())
+            .map(|file| format!(" --token-file {}", file.display()));
+        let tls = self
+            .tls_files()
+            .ok()
+            .flatten()
+            .map(|_| " --trusted-ca-file FILE --cert-file FILE --key-file FILE");
+        token.unwrap_or_default() + tls.unwrap_or_default()
+    }
+
+    /// Absolute paths of the TLS files.
+    pub(crate) fn tls_files(&self) -> Result<Option<TlsFiles>, CommandError> {
+        self.tls.files.files()
+    }
+
+    fn address(&self) -> SocketAddr {
+        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
+        self.listen.unwrap_or(default)
+    }
+
+    /// Listens on the address of `--listen`. Returns the URL for clients on this machine.
+    pub(crate) async fn listen(&self, tls: &Tls) -> Result<(TcpListener, String), CommandError> {
+        let (listener, address) = listen(self.address()).await?;
+        Ok((listener, local_url(address, tls)))
+    }
+}
+
+/// Permissions for requests to an address. An address that other machines can reach requires
+/// tokens or client certificates, and causes a warning without TLS.
+pub(crate) fn access_for_address(
+    listen: SocketAddr,
+    tokens: &TokenArgs,
+    tls: &TlsArgs,
+) -> Result<Access, CommandError> {
+    let read = |file: &Option<PathBuf>| file.as_deref().map(read_token).transpose();
+    let access = Access {
+        token: read(&tokens.token_file)?,
+        reader_tokens: read(&tokens.reader_token_file)?,
+        admin_tokens: read(&tokens.admin_token_file)?,
+        tls: tls.load()?,
+        local_only: listen.ip().is_loopback(),
+        ..Access::default()
+    };
+    for (role, tokens) in access.tokens() {
+        let tokens = tokens.current();
+        let mut roles = tokens.iter().filter_map(|it| access.find_token(&it.secret));
+        if let Some((other, _)) = roles.find(|(other, _)| *other != role) {
+            return Err(CommandError::Usage(format!(
+                "{} and {} have the same token: give each role its own",
+                other.token_flag(),
+                role.token_flag()
+            )));
+        }
+    }
+    if !access.local_only && !access.has_credentials() {
+        return Err(CommandError::Usage(format!(
+            "other machines can reach {listen}: set a token that requests must send, with \
+             --token-file (`openssl rand -hex 32 > token` creates one), or use --client-cert-auth"
+        )));
+    }
+    if !access.local_only && !access.tls.is_enabled() {
+        warn(format!(
+            "connections to {listen} are in plain text, with the token: --cert-file encrypts them"
+        ));
+    }
+    Ok(access)
+}
+
+/// Parses an address with a port. `localhost` means 127.0.0.1.
+pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
+    let address = match text.strip_prefix("localhost:") {
+        Some(port) => format!("{}:{port}", Ipv4Addr::LOCALHOST).parse(),
+        None => text.parse(),
+    };
+    address.map_err(|_| {
+        "expected an IP address and a port, for example 127.0.0.1:7117 or [::]:7117".to_owned()
+    })
+}
+
+/// Listens on an address. Returns the actual address: port 0 selects a free port.
+pub(crate) async fn listen(
+    requested: SocketAddr,
+) -> Result<(TcpListener, SocketAddr), CommandError> {
+    #[cfg(unix)]
+    raise_open_file_limit();
+    let listener = TcpListener::bind(requested).await;
+    let listener = listener.map_err(|error| listen_error(requested, &error))?;
+    let address = listener.local_addr().context("can't listen")?;
+    Ok((listener, address))
+}
+
+/// Raises the soft limit of open files to the hard limit. Each client connection uses one file;
+/// with the usual 1,024, clients could prevent the store from opening its files.
+#[cfg(unix)]
+fn raise_open_file_limit() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::debug!(%error, "can't raise the limit of open files");
+    }
+}
+
+/// The URL for clients on this machine. Replaces an unspecified address with loopback.
+pub(crate) fn local_url(mut address: SocketAddr, tls: &Tls) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address.ip() {
+            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    ServerUrl::new(address, tls).to_string()
+}
+
+fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {
+    let hint = match error.kind() {
+        std::io::ErrorKind::AddrInUse => {
+            ": is another instance running? Choose another address with --listen"
+        }
+        _ => "",
+    };
+    CommandError::Failed(format!("can't listen on {requested}: {error}{hint}"))
+}
+
+/// Reads a token file.
+pub(crate) fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
+    BearerTokens::load(file)
+        .map_err(|error| CommandError::Usage(format!("can't read the token file {error}")))
+}
+
+/// Exchange protocol versions and host name of this process. `driver`, `node` and `replay` have these flags.
+#[derive(Debug, Args)]
+pub(crate) struct ProtocolArgs {
+    /// Use exactly this version of the exchange protocol
+    #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version, conflicts_with = "max_exchange_version")]
+    exchange_version: Option<Version>,
+    /// Use no newer version of the exchange protocol. For upgrades, until all processes are
+    /// upgraded, and for rollbacks
+    #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version)]
+    max_exchange_version: Option<Version>,
+    /// Host name of this process. Packets between processes with the same host name are not
+    /// compressed [default: this machine's name]
+    #[arg(long, hide_short_help = true, value_name = "NAME", value_parser = parse_name)]
+    host: Option<String>,
+}
+
+impl ProtocolArgs {
+    /// The versions to offer: `default`, as limited by the flags.
+    pub(crate) fn versions(&self, default: VersionRange) -> VersionRange {
+        match (self.exchange_version, self.max_exchange_version) {
+            (Some(only), _) => VersionRange {
+                min: only,
+                max: only,
+            },
+            (None, Some(max)) => VersionRange {
+                min: default.min.min(max),
+                max,
+            },
+            (None, None) => default,
+        }
+    }
+
+    pub(crate) fn host(&self) -> String {
+        self.host.clone().unwrap_or_else(host_name)
+    }
+}
+
+fn parse_version(text: &str) -> Result<Version, String> {
+    let version = text.parse().ok();
+    let supported = version.filter(|version| SUPPORTED_VERSIONS.contains(*version));
+    supported.ok_or_else(|| format!("this release supports the versions {SUPPORTED_VERSIONS}"))
+}
+
+/// Parses a revision of a store.
+pub(crate) fn parse_revision(text: &str) -> Result<u64, String> {
+    let revision = text.parse().ok().filter(|revision| *revision > 0);
+    revision.ok_or_else(|| "a revision is a whole number from 1".to_owned())
+}
+
+/// Parses the name of a node or a host.
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
+    match is_name(text) {
+        true => Ok(text.to_owned()),
+        false => Err(NAME_RULES.to_owned()),
+    }
+}

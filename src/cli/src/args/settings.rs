@@ -1,0 +1,160 @@
+//! The flags of `run`, `init`, `driver`, `check`, `plan` and `compare` that are settings of a scenario.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, Command, value_parser};
+use leasehold_driver::catalog::setting::{Key, Scope};
+use leasehold_scenario::settings::{Origin, Settings};
+use leasehold_scenario::{Scenario, keys};
+use serde_json::Value;
+
+use crate::input::{MAX_SETTINGS_BYTES, read_text};
+
+const HEADING: &str = "Settings (a default applies if no file or stored cluster has a value)";
+
+/// The commands that take settings.
+pub(crate) const COMMANDS: &[&str] = &["run", "init", "driver", "check", "plan", "compare"];
+
+/// The commands that have a real or simulated store.
+const WITH_STORE: &[&str] = &["run", "init", "driver", "check", "plan"];
+
+/// The commands with a simulated network.
+const SIMULATIONS: &[&str] = &["check", "plan"];
+
+/// The flag of a setting. It has the name of the setting.
+struct Flag {
+    /// Name of its value in the help.
+    value_name: &'static str,
+    /// The commands that have it.
+    commands: &'static [&'static str],
+}
+
+/// The flag of a setting. `None` if only a file can have the setting.
+fn flag_of(key: &Key) -> Option<Flag> {
+    let (value_name, commands): (_, &[_]) = match key.name {
+        "tables" | "partitions" | "zones" | "zone-partitions" | "nodes" | "replicas" => {
+            ("N", COMMANDS)
+        }
+        "drivers" => ("N", &["run", "check", "plan", "compare"]),
+        "model" => ("MODEL", COMMANDS),
+        "lease-interval" | "max-skew" => ("DURATION", COMMANDS),
+        "snapshot-every" => ("K", COMMANDS),
+        "format" => ("FORMAT", WITH_STORE),
+        "layout" => ("LAYOUT", WITH_STORE),
+        "retain" | "detection" | "replace-after" => ("DURATION", WITH_STORE),
+        "balance" => ("BY", &["run", "init", "driver", "check"]),
+        "network-delay" | "clock-skew" => ("DURATION", SIMULATIONS),
+        "store-latency" => ("LATENCY", SIMULATIONS),
+        "seed" => ("SEED", &["run"]),
+        "requests" => ("N", &["run"]),
+        _ => return None,
+    };
+    Some(Flag {
+        value_name,
+        commands,
+    })
+}
+
+/// Whether a setting has an effect on one of the [`COMMANDS`].
+pub(crate) fn affects(key: &Key, command: &str) -> bool {
+    match key.scope {
+        Scope::Cluster | Scope::Shape => true,
+        Scope::Process => command != "compare",
+        Scope::StoredWorld => !matches!(command, "init" | "driver"),
+        Scope::World => !matches!(command, "init" | "driver" | "compare"),
+        Scope::Workload => matches!(command, "run" | "check"),
+        Scope::Check => command == "check",
+    }
+}
+
+/// Whether `-h` shows the flag of a setting.
+fn is_main_flag(command: &str, name: &str) -> bool {
+    match name {
+        "tables" | "partitions" | "nodes" | "replicas" => command != "driver",
+        "lease-interval" => true,
+        "format" | "layout" => command == "run",
+        "max-skew" | "replace-after" => matches!(command, "init" | "driver"),
+        "model" | "store-latency" => command == "plan",
+        _ => false,
+    }
+}
+
+/// Adds `--config` and the flags for settings to a command that takes them.
+pub(crate) fn add_flags(command: Command) -> Command {
+    let command_name = command.get_name().to_owned();
+    if !COMMANDS.contains(&&*command_name) {
+        return command;
+    }
+    let flag = |name: &'static str, value: &'static str, help: String| {
+        Arg::new(name)
+            .long(name)
+            .value_name(value)
+            .help(help)
+            .help_heading(HEADING)
+    };
+    let help = "TOML file with settings. The flag --x V is the key x = V. It overrides the scenario, and flags \
+                override it";
+    let config = flag("config", "FILE", help.to_owned()).value_parser(value_parser!(PathBuf));
+    let flags = keys().filter_map(|key| {
+        let flag = flag_of(key).filter(|flag| flag.commands.contains(&&*command_name))?;
+        Some((key, flag.value_name))
+    });
+    let defaults = serde_json::json!(Scenario::default());
+    command.arg(config).args(flags.map(|(key, value_name)| {
+        let name = key.name;
+        let only = if command_name == "driver" && key.scope == Scope::Shape {
+            ". Only with --store memory"
+        } else {
+            ""
+        };
+        let help = format!("{}{only} [default: {}]", key.help(), key.text(&defaults));
+        let is_list = command_name == "plan" && name == "model";
+        flag(name, value_name, help)
+            .hide_short_help(!is_main_flag(&command_name, name))
+            .value_delimiter(is_list.then_some(','))
+            .value_parser(move |text: &str| parse_value(name, text))
+    }))
+}
+
+/// The names and values of the given flags. A list has an entry for each value.
+pub(crate) fn given_flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
+    let names = keys()
+        .filter(|key| flag_of(key).is_some())
+        .map(|key| key.name);
+    let flags = names.flat_map(|name| {
+        let values = matches.try_get_many::<String>(name).unwrap_or_default();
+        values
+            .into_iter()
+            .flatten()
+            .map(move |value| (name, value.clone()))
+    });
+    flags.collect()
+}
+
+fn parse_value(name: &str, text: &str) -> Result<String, String> {
+    match Settings::default().set(name, text, Origin::Flag) {
+        Ok(()) => Ok(text.to_owned()),
+        Err(_) if name == "store-latency" && is_file_name(text) => read_latency(text),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn is_file_name(latency: &str) -> bool {
+    Path::new(latency).exists()
+        || !(latency.contains('=') || humantime::parse_duration(latency).is_ok())
+}
+
+/// The percentiles in a report of `store-bench`.
+fn read_latency(file: &str) -> Result<String, String> {
+    let text = read_text(Path::new(file), MAX_SETTINGS_BYTES).map_err(|error| {
+        format!("it is no duration, such as 20ms, and can't be read as a file: {error}")
+    })?;
+    let report: Value = serde_json::from_str(&text).unwrap_or_default();
+    match ["p50", "p99", "max"].map(|name| report["write_latency_us"][name].as_u64()) {
+        [Some(p50), Some(p99), Some(max)] => Ok(format!("p50={p50}us,p99={p99}us,max={max}us")),
+        _ => Err(
+            "the file has no `write_latency_us`: write it with `leasehold store-bench --json`"
+                .to_owned(),
+        ),
+    }
+}

@@ -1,0 +1,314 @@
+//! Flags that select the store: sled, memory or etcd.
+//!
+//! The flags for etcd have the names and environment variables of `etcdctl`.
+
+use std::fmt;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use clap::Args;
+use leasehold_daemon::DaemonError;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::recovery::{
+    StoreKind, {self},
+};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
+
+use crate::input::{MAX_SETTINGS_BYTES, read_text};
+use crate::output::CommandError;
+
+/// The store that `run` or `driver` writes to.
+#[derive(Debug, Args)]
+pub(crate) struct StoreArgs {
+    /// Store for the leases: sled (on disk, in the data directory), memory (lost when the process
+    /// ends) or, for `driver`, etcd://HOST:PORT,HOST:PORT/PREFIX
+    #[arg(long, value_name = "STORE", default_value = "sled")]
+    store: StoreChoice,
+    #[command(flatten)]
+    etcd: EtcdArgs,
+}
+
+/// An optional etcd to read from, instead of a data directory.
+#[derive(Debug, Args)]
+pub(crate) struct EtcdSource {
+    /// Read from this etcd: etcd://HOST:PORT,HOST:PORT/PREFIX
+    #[arg(long, value_name = "ADDRESS", group = "source")]
+    store: Option<EtcdAddress>,
+    #[command(flatten)]
+    etcd: EtcdArgs,
+}
+
+/// The store that `leasehold store-bench` measures.
+#[derive(Debug, Args)]
+pub(crate) struct BenchTarget {
+    /// sled, or an etcd and an unused key prefix: etcd://HOST:PORT[,HOST:PORT…]/PREFIX
+    #[arg(long, value_name = "STORE")]
+    store: StoreChoice,
+    #[command(flatten)]
+    etcd: EtcdArgs,
+}
+
+impl BenchTarget {
+    /// `None` for sled.
+    pub(crate) fn etcd_options(&self) -> Result<Option<EtcdOptions>, CommandError> {
+        match &self.store {
+            StoreChoice::Etcd(address) => self.etcd.options(address).map(Some),
+            StoreChoice::Sled => self.etcd.reject_if_given().map(|()| None),
+            StoreChoice::Memory => Err(CommandError::Usage(
+                "--store memory can't be measured: choose sled or etcd://HOST:PORT/PREFIX"
+                    .to_owned(),
+            )),
+        }
+    }
+}
+
+/// Heading of the flags for etcd in the help.
+const HEADING: &str = "With etcd";
+
+/// TLS files and credentials for etcd.
+#[derive(Debug, Args)]
+struct EtcdArgs {
+    /// CA certificates to verify the etcd members with. Selects TLS, as etcds://… does [env:
+    /// ETCDCTL_CACERT]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Client certificate [env: ETCDCTL_CERT]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// Private key of the client certificate [env: ETCDCTL_KEY]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// etcd user. Other users of this machine can read a password on the command line [env:
+    /// ETCDCTL_USER]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
+    user: Option<UserArg>,
+    /// File with the password on its first line [env, the password itself: ETCDCTL_PASSWORD]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum StoreChoice {
+    Sled,
+    Memory,
+    Etcd(EtcdAddress),
+}
+
+impl FromStr for StoreChoice {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "sled" => Ok(Self::Sled),
+            "memory" => Ok(Self::Memory),
+            _ if EtcdAddress::has_etcd_scheme(text) => {
+                let address = text.parse().map_err(|error| format!("{error}"));
+                address.map(Self::Etcd)
+            }
+            _ => Err("expected sled, memory or etcd://HOST:PORT/PREFIX".to_owned()),
+        }
+    }
+}
+
+/// `NAME` or `NAME:PASSWORD`. `Debug` hides the password.
+#[derive(Clone)]
+struct UserArg {
+    name: String,
+    password: Option<String>,
+}
+
+impl fmt::Debug for UserArg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl FromStr for UserArg {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, password) = match text.split_once(':') {
+            Some((name, password)) => (name, Some(password.to_owned())),
+            None => (text, None),
+        };
+        match name {
+            "" => Err("the user name is empty".to_owned()),
+            name => Ok(Self {
+                name: name.to_owned(),
+                password,
+            }),
+        }
+    }
+}
+
+impl StoreArgs {
+    /// Name of the store in `/v1/status`.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self.store {
+            StoreChoice::Sled => "sled",
+            StoreChoice::Memory => "memory",
+            StoreChoice::Etcd(_) => "etcd",
+        }
+    }
+
+    /// The data directory, if the store uses it.
+    pub(crate) fn directory<'a>(&self, data: &'a Path) -> Option<&'a Path> {
+        (self.store == StoreChoice::Sled).then_some(data)
+    }
+
+    pub(crate) fn kind(&self, data: &Path) -> Result<StoreKind, CommandError> {
+        match &self.store {
+            StoreChoice::Etcd(address) => self.etcd.kind(address),
+            StoreChoice::Sled => {
+                (self.etcd.reject_if_given()).map(|()| StoreKind::Sled(data.to_owned()))
+            }
+            StoreChoice::Memory => self.etcd.reject_if_given().map(|()| StoreKind::Memory),
+        }
+    }
+}
+
+impl EtcdSource {
+    pub(crate) const fn address(&self) -> Option<&EtcdAddress> {
+        self.store.as_ref()
+    }
+
+    /// The etcd of `--store`, if given.
+    pub(crate) fn kind(&self) -> Result<Option<StoreKind>, CommandError> {
+        match &self.store {
+            Some(address) => self.etcd.kind(address).map(Some),
+            None => self.etcd.reject_if_given().map(|()| None),
+        }
+    }
+
+    /// Opens it.
+    pub(crate) fn open(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
+        let opened = self
+            .kind()?
+            .map(|kind| recovery::open(&kind, Speed::Times(1.0)));
+        Ok(opened.transpose()?.map(|it| it.store))
+    }
+}
+
+impl EtcdArgs {
+    fn kind(&self, address: &EtcdAddress) -> Result<StoreKind, CommandError> {
+        Ok(StoreKind::Etcd(Box::new(self.options(address)?)))
+    }
+
+    fn options(&self, address: &EtcdAddress) -> Result<EtcdOptions, CommandError> {
+        if cfg!(not(feature = "etcd")) {
+            return Err(CommandError::Usage(
+                DaemonError::EtcdUnsupported.to_string(),
+            ));
+        }
+        let file = |flag: &Option<PathBuf>, variable| {
+            flag.clone()
+                .or_else(|| env_variable(variable).map(PathBuf::from))
+        };
+        let mut options = EtcdOptions::new(address.clone());
+        options.cacert = file(&self.cacert, "ETCDCTL_CACERT");
+        options.cert = file(&self.cert, "ETCDCTL_CERT");
+        options.key = file(&self.key, "ETCDCTL_KEY");
+        for file in [&options.cacert, &options.cert, &options.key]
+            .into_iter()
+            .flatten()
+        {
+            File::open(file).map_err(|error| {
+                CommandError::Usage(format!("can't read {}: {error}", file.display()))
+            })?;
+        }
+        options.user = self.user()?;
+        // A password in --user overrides the file.
+        let is_in_use = |file: &PathBuf| {
+            file.is_file()
+                && first_line(file).ok().as_ref() == options.user.as_ref().map(|it| &it.password)
+        };
+        options.password_file = self.password_file.clone().filter(is_in_use);
+        Ok(options)
+    }
+
+    /// Fails if a flag for etcd is given with another store.
+    fn reject_if_given(&self) -> Result<(), CommandError> {
+        for (name, given) in [
+            ("--cacert", self.cacert.is_some()),
+            ("--cert", self.cert.is_some()),
+            ("--user", self.user.is_some()),
+            ("--password-file", self.password_file.is_some()),
+        ] {
+            if given {
+                return Err(CommandError::Usage(format!(
+                    "{name} requires --store etcd://…"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn user(&self) -> Result<Option<User>, CommandError> {
+        let from_variable = || {
+            env_variable("ETCDCTL_USER")
+                .map(|user| user.parse())
+                .transpose()
+        };
+        let user = match &self.user {
+            Some(user) => Some(user.clone()),
+            None => from_variable()
+                .map_err(|why| CommandError::Usage(format!("ETCDCTL_USER: {why}")))?,
+        };
+        let Some(UserArg { name, password }) = user else {
+            return Ok(None);
+        };
+        let password = match (password, &self.password_file) {
+            (Some(password), _) => Some(password),
+            (None, Some(file)) => Some(first_line(file)?),
+            (None, None) => env_variable("ETCDCTL_PASSWORD"),
+        };
+        let password = password.ok_or_else(|| {
+            CommandError::Usage(format!(
+                "no password for user {name}: set it with --password-file or ETCDCTL_PASSWORD"
+            ))
+        })?;
+        Ok(Some(User { name, password }))
+    }
+}
+
+pub(super) fn env_variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+pub(super) fn first_line(file: &Path) -> Result<String, CommandError> {
+    let text = read_text(file, MAX_SETTINGS_BYTES);
+    let text = text.map_err(|error| {
+        let file = file.display();
+        CommandError::Usage(format!("can't read the password file {file}: {error}"))
+    })?;
+    Ok(text.lines().next().unwrap_or_default().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_store_addresses() {
+        assert_eq!("sled".parse(), Ok(StoreChoice::Sled));
+        assert_eq!("memory".parse(), Ok(StoreChoice::Memory));
+        assert!(matches!(
+            "etcd://localhost/x".parse(),
+            Ok(StoreChoice::Etcd(_))
+        ));
+        for bad in ["", "Sled", "etcd", "etcd://", "http://localhost:2379"] {
+            assert!(bad.parse::<StoreChoice>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn debug_output_hides_password() {
+        let user: UserArg = "root:se:cret".parse().unwrap();
+        assert_eq!(user.password.as_deref(), Some("se:cret"));
+        assert_eq!(format!("{user:?}"), "root");
+        assert!(":secret".parse::<UserArg>().is_err());
+    }
+}

@@ -1,0 +1,120 @@
+//! Flags for TLS. They have the names of the flags of etcd's server.
+
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+
+use clap::Args;
+use leasehold_embed::bearer::BearerTokens;
+use leasehold_embed::http_client::{ServerUrl, ServerUrlError};
+use leasehold_embed::tls::{Tls, TlsError, TlsFiles};
+
+use crate::output::{CommandError, warn};
+
+/// Heading of these flags in the help.
+const HEADING: &str = "TLS";
+
+/// TLS files of a command that connects to a server.
+#[derive(Debug, Args)]
+pub(crate) struct TlsFileArgs {
+    /// Certificate of this process (PEM), as a server and as a client
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    cert_file: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// CA certificates to verify other processes with. Required for TLS
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    trusted_ca_file: Option<PathBuf>,
+}
+
+impl TlsFileArgs {
+    /// The files with absolute paths, or `None` without flags. clap can't check which flags belong together: it
+    /// ignores those of a settings file.
+    pub(crate) fn files(&self) -> Result<Option<TlsFiles>, CommandError> {
+        let absolute = |file: &Path| std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+        let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
+        let why = match files.map(|file| file.as_deref().map(absolute)) {
+            [None, None, None] => return Ok(None),
+            [Some(_), None, _] | [None, Some(_), _] => {
+                "--cert-file and --key-file must be used together"
+            }
+            [_, _, None] => {
+                "--cert-file requires --trusted-ca-file, to verify other processes with"
+            }
+            [cert, key, Some(trusted_ca)] => {
+                let identity = cert.zip(key);
+                return Ok(Some(TlsFiles {
+                    trusted_ca,
+                    identity,
+                }));
+            }
+        };
+        Err(CommandError::Usage(why.to_owned()))
+    }
+
+    /// Reads the files, for a client.
+    pub(crate) fn load(&self) -> Result<Tls, CommandError> {
+        let tls = self.files()?.map(|files| Tls::load(&files, false));
+        Ok(tls.transpose()?.unwrap_or_default())
+    }
+}
+
+/// TLS flags of a command that has a server.
+#[derive(Debug, Args)]
+pub(crate) struct TlsArgs {
+    #[command(flatten)]
+    pub files: TlsFileArgs,
+    /// Require a certificate from each client, signed by a CA of --trusted-ca-file. Its subject gives the role:
+    /// O=leasehold:reader, O=leasehold:node or O=leasehold:admin
+    #[arg(long, hide_short_help = true, help_heading = HEADING)]
+    client_cert_auth: bool,
+}
+
+impl TlsArgs {
+    /// Reads the files, for a server and its clients.
+    pub(crate) fn load(&self) -> Result<Tls, CommandError> {
+        match self.files.files()? {
+            None if !self.client_cert_auth => Ok(Tls::default()),
+            Some(files) if files.identity.is_some() => {
+                Ok(Tls::load(&files, self.client_cert_auth)?)
+            }
+            _ => Err(CommandError::Usage(
+                "a server with TLS requires --cert-file, --key-file and --trusted-ca-file"
+                    .to_owned(),
+            )),
+        }
+    }
+}
+
+impl From<TlsError> for CommandError {
+    fn from(error: TlsError) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
+/// Parses the URL of a server to connect to. Its scheme must match `tls`. Warns once if a token would cross the
+/// network in plain text.
+pub(crate) fn server_url(
+    text: &str,
+    token: Option<&BearerTokens>,
+    tls: &Tls,
+) -> Result<ServerUrl, CommandError> {
+    static WARNING: Once = Once::new();
+    let url: ServerUrl =
+        (text.parse()).map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
+    let why = match (url.is_https(), tls.is_enabled()) {
+        (true, false) => "requires --trusted-ca-file, to verify the server with",
+        (false, true) => "is not encrypted: use https://, or remove the flags for TLS",
+        (is_https, _) => {
+            if !is_https && token.is_some() && !url.is_loopback() {
+                WARNING.call_once(|| {
+                    warn(format!(
+                        "the token is sent to {url} in plain text: use https://"
+                    ))
+                });
+            }
+            return Ok(url);
+        }
+    };
+    Err(CommandError::Usage(format!("{url} {why}")))
+}

@@ -1,0 +1,543 @@
+//! `leasehold backup` and `leasehold restore`.
+
+use std::fs::{
+    File, OpenOptions, {self},
+};
+use std::io::{
+    BufReader, IsTerminal, Read, Write, {self},
+};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::ProgressBar;
+use leasehold_daemon::recovery::store_path;
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_driver::records::cluster::{read_catalog, swap_record};
+use leasehold_driver::records::copy::copy_cluster;
+use leasehold_driver::records::{BATCH_KEY, DELTA_PREFIX, StoredState};
+use leasehold_embed::clock::wall_clock;
+use leasehold_embed::random_seed;
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_metastorage::store::{Entry, Revision};
+use leasehold_stores::backup::{BackupSummary, ReadError, Reader, WriteError, export};
+use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use crate::args::store::EtcdSource;
+use crate::init::confirm_drivers_stopped;
+use crate::input::Input;
+use crate::live;
+use crate::output::{
+    CommandError, Context, already_exists, count, counted, print_message, {self},
+};
+use crate::query::{Source, SourceArgs, TEMP_PREFIX};
+
+/// Copy the stored data at one revision into a file
+///
+/// Copies from the running instance, which continues to work, or from the data directory if no
+/// instance runs on it. The backup has the current value of each key with its revisions, but no
+/// earlier history. `leasehold restore` creates a data directory from it.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold backup leasehold.backup        copies ./leasehold-data
+  leasehold backup --url http://127.0.0.1:7117 - | ssh host 'cat > my.backup'
+  leasehold backup --data /var/lib/leasehold/data --force /backup/my.backup")]
+pub(crate) struct Backup {
+    /// Backup file to write. `-` is standard output
+    file: PathBuf,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Replace an existing file
+    #[arg(long)]
+    force: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Backup {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let to_stdout = self.file == Path::new("-");
+        if to_stdout && (self.json || io::stdout().is_terminal()) {
+            let why = match self.json {
+                true => "--json and the backup can't both use standard output: name a file",
+                false => "can't write a backup to a terminal: name a file, or use a pipe",
+            };
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        let mut target = match to_stdout {
+            true => BackupOutput::Stdout(io::stdout()),
+            false => BackupOutput::create(&self.file, self.force)?,
+        };
+        let name = self.file.display().to_string();
+        let contents = copy(&self.source.open()?, &mut target, &name)?;
+        let size = target.finish(&self.file, self.force)?;
+        if self.json {
+            let mut document = contents.json("file", &name);
+            if let Some(size) = size {
+                document["file_bytes"] = size.into();
+            }
+            return output::print_json(&document);
+        }
+        let size = size.map_or(String::new(), |size| {
+            format!("; {name} has {}", counted(size, "byte"))
+        });
+        let text = format!("{}{size}", contents.text());
+        match to_stdout {
+            true => print_message(&text),
+            false => output::print(&format!("{text}\n"))?,
+        }
+        Ok(())
+    }
+}
+
+/// Copies the data of a source. The data from an instance is verified during the copy.
+fn copy(source: &Source, target: &mut BackupOutput, name: &str) -> Result<Contents, CommandError> {
+    let mut progress = CopyProgress::new();
+    let client = match source {
+        Source::Store(store) => {
+            let result = export(&**store, &mut *target, |revision, entry| {
+                progress.add(revision, entry);
+            });
+            return match result {
+                Ok((summary, _)) => Ok(progress.finish(summary)),
+                Err(WriteError::Output(error)) => Err(target.write_error(name, error)),
+                Err(WriteError::Store(error)) => Err(CommandError::Failed(error.to_string())),
+            };
+        }
+        Source::Instance(client) => client,
+    };
+    let mut write_error = None;
+    let tee = Tee {
+        input: client.stream("/v1/backup")?,
+        output: &mut *target,
+        write_error: &mut write_error,
+    };
+    let read = || {
+        let mut reader = Reader::new(tee)?;
+        while let Some(entry) = reader.next()? {
+            progress.add(reader.revision(), &entry);
+        }
+        Ok(reader.summary())
+    };
+    let read: Result<_, ReadError> = read();
+    match (read, write_error) {
+        (_, Some(error)) => Err(target.write_error(name, error)),
+        (Ok(summary), None) => Ok(progress.finish(summary)),
+        (Err(error), None) => Err(CommandError::with_context(
+            client.url(),
+            format!("{error}: try again"),
+        )),
+    }
+}
+
+/// A reader that copies its input to `output`.
+struct Tee<'a, R, W> {
+    input: R,
+    output: W,
+    /// The first error of `output`. It also ends reading.
+    write_error: &'a mut Option<io::Error>,
+}
+
+impl<R: Read, W: Write> Read for Tee<'_, R, W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        let read = buffer.get(..count).unwrap_or_default();
+        self.output.write_all(read).map_err(|error| {
+            let kind = error.kind();
+            *self.write_error = Some(error);
+            io::Error::from(kind)
+        })?;
+        Ok(count)
+    }
+}
+
+enum BackupOutput {
+    Stdout(io::Stdout),
+    /// A device or a named pipe.
+    Device(File),
+    /// Gets its final name when the backup is complete.
+    TempFile(NamedTempFile),
+}
+
+impl BackupOutput {
+    fn create(file: &Path, force: bool) -> Result<Self, CommandError> {
+        let name = &file.display();
+        match std::fs::metadata(file) {
+            Ok(existing) if existing.is_dir() => {
+                return Err(CommandError::with_context(name, "this is a directory"));
+            }
+            Ok(existing) if !existing.is_file() => {
+                let opened = OpenOptions::new().write(true).open(file);
+                return opened.map(Self::Device).context(name);
+            }
+            Ok(_) if !force => return Err(already_exists(file)),
+            _ => {}
+        }
+        let folder = match file.parent() {
+            Some(folder) if !folder.as_os_str().is_empty() => folder,
+            _ => Path::new("."),
+        };
+        let mut prefix = std::ffi::OsString::from(".");
+        prefix.push(file.file_name().unwrap_or_default());
+        let temporary = tempfile::Builder::new()
+            .prefix(&prefix)
+            .suffix(".part")
+            .tempfile_in(folder)
+            .context(name)?;
+        live::remove_on_signal(temporary.path(), None)?;
+        Ok(Self::TempFile(temporary))
+    }
+
+    /// Syncs the file and gives it its final name. Returns its size, unless it is a device or a
+    /// pipe.
+    fn finish(self, file: &Path, force: bool) -> Result<Option<u64>, CommandError> {
+        let Self::TempFile(temporary) = self else {
+            return Ok(None);
+        };
+        let name = &file.display();
+        temporary.as_file().sync_all().context(name)?;
+        let size = temporary.as_file().metadata().context(name)?.len();
+        let renamed = match force {
+            true => temporary.persist(file),
+            false => temporary.persist_noclobber(file),
+        };
+        renamed.map_err(|error| match error.error.kind() {
+            io::ErrorKind::AlreadyExists => already_exists(file),
+            _ => CommandError::with_context(name, error.error),
+        })?;
+        Ok(Some(size))
+    }
+
+    fn write_error(&self, name: &str, error: io::Error) -> CommandError {
+        match self {
+            Self::Stdout(_) => CommandError::from_output_error(error),
+            _ => CommandError::with_context(name, error),
+        }
+    }
+
+    fn writer(&mut self) -> &mut dyn Write {
+        match self {
+            Self::Stdout(out) => out,
+            Self::Device(file) => file,
+            Self::TempFile(file) => file,
+        }
+    }
+}
+
+impl Write for BackupOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.writer().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.writer().flush()
+    }
+}
+
+/// Restore a backup into a new data directory or etcd prefix
+///
+/// The history before the backup is not available. In a directory all keys keep their revisions. In
+/// etcd they get new ones, and the sizes of batches are merged into buckets of 10 minutes.
+///
+/// A cluster of real processes comes back with its id, in a new generation. Its old drivers must be
+/// stopped. Its nodes may continue to run: the drivers wait for the lease interval of the backup,
+/// or for that of their flags if it is longer.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold restore leasehold.backup --data leasehold-again
+  leasehold restore leasehold.backup --store etcd://10.0.0.1:2379/prod
+  leasehold restore leasehold.backup --dry-run      verifies the backup
+  ssh host cat leasehold.backup | leasehold restore - --data leasehold-again")]
+#[command(mut_arg("store", |flag| flag.help("Restore into this empty prefix: etcd://HOST:PORT,HOST:PORT/PREFIX")))]
+pub(crate) struct Restore {
+    /// Backup file to read. `-` is standard input
+    file: PathBuf,
+    /// Data directory to create. An existing directory must be empty
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = "leasehold-data",
+        group = "source"
+    )]
+    data: PathBuf,
+    #[command(flatten)]
+    etcd: EtcdSource,
+    /// Confirm without a question that all drivers of the cluster are stopped
+    #[arg(long, short)]
+    yes: bool,
+    /// Verify the backup without creating a data directory
+    #[arg(long, conflicts_with_all = ["data", "store"])]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Restore {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let input = Input::new(self.file);
+        let name = input.name();
+        let backup = Reader::new(BufReader::new(input.open()?)).context(&name)?;
+        if self.dry_run {
+            let contents = check_backup(backup).context(&name)?;
+            let text = format!("{}; the backup is complete and valid\n", contents.text());
+            return match self.json {
+                true => output::print_json(&contents.json("file", &name)),
+                false => output::print(&text),
+            };
+        }
+        // For etcd the backup is first restored into a temporary directory, so that a damaged one writes nothing.
+        let etcd = self.etcd.open()?;
+        let temporary = std::env::temp_dir().join(format!("leasehold-restore-{:x}", random_seed()));
+        let directory = NewDataDirectory::prepare(if etcd.is_some() {
+            &temporary
+        } else {
+            &self.data
+        })?;
+        let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
+        let old = read_catalog(&store).unwrap_or_else(|error| {
+            output::warn(error);
+            None
+        });
+        let mut record = old
+            .as_ref()
+            .map(|it| it.record().clone())
+            .unwrap_or_default();
+        let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
+        if is_real {
+            confirm_drivers_stopped(
+                record.identity.id,
+                &old.as_ref()
+                    .map(|it| it.settings().timings)
+                    .unwrap_or_default(),
+                self.yes,
+            )?;
+            record.begin_generation(wall_clock() / MICROS_PER_MILLI);
+        }
+        let (identity, catalog) = (record.identity, Catalog::new(record));
+        let (flag, place) = match etcd.zip(self.etcd.address()) {
+            Some(_) if old.is_none() => {
+                return Err(CommandError::with_context(
+                    name,
+                    "the backup has no valid cluster record: use `leasehold init --cluster-id`",
+                ));
+            }
+            Some((etcd, address)) => {
+                copy_cluster(&store, &catalog, &*etcd).context(address)?;
+                ("store", address.to_string())
+            }
+            None => {
+                if is_real {
+                    swap_record(&store, old.map(|it| it.encoded().clone()), &catalog)?;
+                }
+                drop(store);
+                directory.finish()?;
+                ("data", self.data.display().to_string())
+            }
+        };
+        if self.json {
+            let mut document = contents.json(flag, &place);
+            if is_real {
+                (document["cluster_id"], document["generation"]) =
+                    (json!(identity.id), json!(identity.generation));
+            }
+            return output::print_json(&document);
+        }
+        let contents = contents.text();
+        output::print(&match (is_real, flag) {
+            (true, _) => format!(
+                "{contents}\ncluster {}, generation {}\ncontinue with `leasehold driver --{flag} {place}`\n",
+                identity.id, identity.generation
+            ),
+            (_, "store") => format!(
+                "{contents}\ncontinue with `leasehold init --change-cluster --store {place}`\n"
+            ),
+            _ => format!("{contents}; continue with `leasehold run --data {place}`\n"),
+        })
+    }
+}
+
+fn check_backup(mut backup: Reader<impl Read>) -> Result<Contents, ReadError> {
+    let mut progress = CopyProgress::new();
+    while let Some(entry) = backup.next()? {
+        progress.add(backup.revision(), &entry);
+    }
+    Ok(progress.finish(backup.summary()))
+}
+
+/// Restores a backup into a new store.
+fn restore_backup(
+    backup: Reader<impl Read>,
+    store: &Path,
+    name: &str,
+) -> Result<(SledStore, Contents), CommandError> {
+    let mut progress = CopyProgress::new();
+    let options = SledOptions::create_if_missing();
+    let restored = SledStore::restore(store, options, backup, |entry, summary| {
+        progress.add(summary.revision, entry);
+    });
+    let (store, summary) = restored.map_err(|error| match error {
+        RestoreError::Backup(error) => CommandError::with_context(name, error),
+        RestoreError::Store(error) => error.into(),
+    })?;
+    Ok((store, progress.finish(summary)))
+}
+
+/// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.
+pub(crate) struct NewDataDirectory {
+    data: PathBuf,
+    /// Whether this process has created the directory and must remove it.
+    created: bool,
+    temp_directory: Option<tempfile::TempDir>,
+}
+
+impl NewDataDirectory {
+    pub(crate) fn prepare(data: &Path) -> Result<Self, CommandError> {
+        let name = &data.display();
+        let created = !data.exists();
+        if created {
+            fs::create_dir_all(data).context(name)?;
+        }
+        let mut directory = Self {
+            data: data.to_owned(),
+            created,
+            temp_directory: None,
+        };
+        if let Some(entry) = fs::read_dir(data).context(name)?.next() {
+            let entry = entry.context(name)?.file_name();
+            let entry = entry.to_string_lossy();
+            let hint = match entry.starts_with(TEMP_PREFIX) {
+                true => " of another restore or import: if that is not running any more, delete it",
+                false => ": choose an empty or a new directory",
+            };
+            let why = format!("the directory contains `{entry}`{hint}");
+            return Err(CommandError::with_context(name, why));
+        }
+        let temporary = tempfile::Builder::new()
+            .prefix(TEMP_PREFIX)
+            .tempdir_in(data)
+            .context(name)?;
+        live::remove_on_signal(temporary.path(), created.then_some(data))?;
+        directory.temp_directory = Some(temporary);
+        Ok(directory)
+    }
+
+    /// Path for the new store.
+    pub(crate) fn store(&self) -> PathBuf {
+        let folder = self.temp_directory.as_ref().map(tempfile::TempDir::path);
+        store_path(folder.unwrap_or(&self.data))
+    }
+
+    /// Gives the store its final name and syncs the directory.
+    pub(crate) fn finish(mut self) -> Result<(), CommandError> {
+        let name = &self.data.display();
+        fs::rename(self.store(), store_path(&self.data)).context(name)?;
+        self.created = false;
+        if cfg!(unix) {
+            let synced = File::open(&self.data).and_then(|data| data.sync_all());
+            synced.context(name)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for NewDataDirectory {
+    fn drop(&mut self) {
+        drop(self.temp_directory.take());
+        if self.created {
+            // Fails if the directory is not empty, and then it is kept.
+            let _ = fs::remove_dir(&self.data);
+        }
+    }
+}
+
+/// Keys between two updates of the progress line.
+const KEYS_PER_UPDATE: u64 = 256;
+
+/// Shows the progress of a copy, and collects the records of the leases.
+struct CopyProgress {
+    bar: ProgressBar,
+    keys: u64,
+    bytes: u64,
+    /// The snapshot (or `None`) and its deltas.
+    leases: Vec<Option<Entry>>,
+}
+
+impl CopyProgress {
+    fn new() -> Self {
+        let bar = live::progress_bar("{spinner} {msg}");
+        bar.enable_steady_tick(Duration::from_millis(200));
+        Self {
+            bar,
+            keys: 0,
+            bytes: 0,
+            leases: vec![None],
+        }
+    }
+
+    fn add(&mut self, revision: Revision, entry: &Entry) {
+        self.keys += 1;
+        self.bytes += (entry.key.len() + entry.value.len()) as u64;
+        if *entry.key == *BATCH_KEY {
+            self.leases = vec![Some(entry.clone())];
+        } else if entry.key.starts_with(DELTA_PREFIX) {
+            self.leases.push(Some(entry.clone()));
+        }
+        if self.keys.is_multiple_of(KEYS_PER_UPDATE) {
+            let (keys, bytes) = (count(self.keys), count(self.bytes));
+            self.bar
+                .set_message(format!("revision {revision}: {keys} keys, {bytes} bytes"));
+        }
+    }
+
+    /// Clears the progress line and decodes the leases. Unreadable leases are a warning.
+    fn finish(self, summary: BackupSummary) -> Contents {
+        self.bar.finish_and_clear();
+        let leases = match StoredState::from_entries(&self.leases) {
+            Ok(state) => Some(state.map_or(0, |state| state.delta_log.batch().len() as u64)),
+            Err(error) => {
+                output::warn(format!(
+                    "{error}: the backup contains the damaged data unchanged; `leasehold verify` \
+                     lists all damage"
+                ));
+                None
+            }
+        };
+        Contents { summary, leases }
+    }
+}
+
+/// Counts of the data in a backup.
+struct Contents {
+    summary: BackupSummary,
+    /// `None` if the leases are unreadable.
+    leases: Option<u64>,
+}
+
+impl Contents {
+    fn text(&self) -> String {
+        let leases = self.leases.map(|leases| counted(leases, "lease"));
+        format!(
+            "revision {}: {}, {}, {}",
+            self.summary.revision,
+            counted(self.summary.keys, "key"),
+            counted(self.summary.bytes, "byte"),
+            leases.unwrap_or_else(|| "unreadable leases".to_owned()),
+        )
+    }
+
+    /// `path` is the value of the key `path_key`.
+    fn json(&self, path_key: &str, path: &str) -> Value {
+        json!({
+            "revision": self.summary.revision,
+            "keys": self.summary.keys,
+            "bytes": self.summary.bytes,
+            "leases": self.leases,
+            path_key: path,
+        })
+    }
+}

@@ -1,0 +1,293 @@
+//! [`Basis`]: the settings on which an answer of `check`, `plan` or `compare` rests.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::record::ClusterRecord;
+use leasehold_driver::catalog::setting::Key;
+use leasehold_driver::records::LEASE_PREFIX;
+use leasehold_driver::records::cluster::RECORD_KEY;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_scenario::settings::{Origin, Settings};
+use leasehold_scenario::{Scenario, key_named};
+use leasehold_stores::backup::Reader;
+use serde_json::Value;
+
+use crate::args::tls::TlsFileArgs;
+use crate::live;
+use crate::output::{
+    CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
+};
+use crate::query::{Client, LOCK_TIMEOUT, open_directory};
+use crate::start::stored_scenario::{load_scenario, scenario_of_entries};
+
+/// The settings that the answers of simulations name.
+pub(crate) const SIMULATED: &[&str] = &[
+    "model",
+    "nodes",
+    "replicas",
+    "drivers",
+    "lease-interval",
+    "max-skew",
+    "tick",
+    "takeover",
+    "detection",
+    "election",
+    "format",
+    "layout",
+    "snapshot-every",
+    "retain",
+    "store-latency",
+    "network-delay",
+    "clock-skew",
+];
+
+/// The settings that follow from stored leases. Those of a file describe a new cluster, and don't override them.
+const SIZE: [&str; 7] = [
+    "tables",
+    "partitions",
+    "zones",
+    "zone-partitions",
+    "nodes",
+    "node-names",
+    "replicas",
+];
+
+/// Selects the existing cluster that `check` or `plan` begins with.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ClusterArgs {
+    /// Begin with the nodes, tables, settings and leases of this data directory. It is not changed
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
+    data: Option<PathBuf>,
+    /// Begin with those of the running driver at this URL, as if all its nodes were up
+    #[arg(long, value_name = "URL", conflicts_with_all = ["data", "tables", "partitions", "nodes"])]
+    url: Option<String>,
+    /// File with an admin token of this driver: the command reads a backup
+    #[arg(long, value_name = "FILE", hide_short_help = true, requires = "url")]
+    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+impl ClusterArgs {
+    /// Name and value of the flag that selects a cluster, if one does.
+    pub(crate) fn flag(&self) -> Option<(&'static str, String)> {
+        let data = self
+            .data
+            .as_ref()
+            .map(|it| ("data", it.display().to_string()));
+        self.url.clone().map(|url| ("url", url)).or(data)
+    }
+
+    /// As [`Basis::load`].
+    pub(crate) fn load(&self) -> Result<Basis, CommandError> {
+        let Some(url) = &self.url else {
+            return Basis::load(self.data.as_deref());
+        };
+        let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
+        // A backup has the record and the leases of one revision.
+        let mut backup = Reader::new(client.stream("/v1/backup")?).context(url)?;
+        let mut entries = Vec::new();
+        while let Some(entry) = backup.next().context(url)? {
+            if entry.key.starts_with(LEASE_PREFIX) || *entry.key == *RECORD_KEY {
+                entries.push(entry);
+            }
+        }
+        Basis::of_stored(scenario_of_entries(&entries)?, url)
+    }
+}
+
+/// A scenario, and the origins of its settings.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Basis {
+    pub scenario: Scenario,
+    pub settings: Settings,
+}
+
+impl Basis {
+    /// The cluster of a data directory, which is not changed, or the defaults. Afterwards the caller must handle
+    /// signals.
+    pub(crate) fn load(data: Option<&Path>) -> Result<Self, CommandError> {
+        let Some(data) = data else {
+            return Ok(Self::default());
+        };
+        Self::of_store(open_directory(data, LOCK_TIMEOUT)?, &data.to_string_lossy())
+    }
+
+    /// The cluster of the data directory with this name. Closes the store. Afterwards the caller must handle signals.
+    pub(crate) fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
+        let stored = load_scenario(&*store)?;
+        drop(store);
+        live::forget_temporary_files();
+        Self::of_stored(stored, name)
+    }
+
+    fn of_stored(stored: Option<(Scenario, Settings)>, name: &str) -> Result<Self, CommandError> {
+        let why = "its latest revision has no leases: start the nodes of its driver, or create a directory with `leasehold import` or `leasehold run`";
+        let (scenario, settings) = stored.ok_or_else(|| CommandError::with_context(name, why))?;
+        Ok(Self { scenario, settings })
+    }
+
+    /// This cluster with the given settings. The caller must validate the scenario.
+    pub(crate) fn with(&self, given: &Settings) -> Result<Self, CommandError> {
+        let (mut settings, mut layer) = (self.settings.clone(), given.clone());
+        let mut state = self.scenario.initial_state.clone();
+        if let Some(state) = &mut state {
+            let is_flag = |name: &&str| given.origin(name) == Origin::Flag;
+            match SIZE.into_iter().find(is_flag) {
+                Some("replicas") => {
+                    let mut record = ClusterRecord {
+                        replicas: given.to_scenario()?.cluster.replicas,
+                        has_assumed_replicas: true,
+                        pinned: Arc::default(),
+                        ..state.catalog.record().clone()
+                    };
+                    record.pin_holders(&state.leases);
+                    Arc::make_mut(state).catalog = Arc::new(Catalog::new(record));
+                }
+                Some(name) => {
+                    let why = format!(
+                        "--{name} can't change the cluster of a data directory or a URL: remove it, or `data` and `url`"
+                    );
+                    return Err(CommandError::Usage(why));
+                }
+                None => {}
+            }
+            let in_file = given.to_scenario()?;
+            for key in SIZE.into_iter().filter_map(key_named) {
+                if matches!(given.origin(key.name), Origin::File | Origin::Config)
+                    && key.value(&in_file) != key.value(&self.scenario)
+                {
+                    warn(format_args!(
+                        "`{}` of the file is not used: the cluster exists already",
+                        key.name
+                    ));
+                }
+            }
+            layer.remove(|key| SIZE.contains(&key.name) && !is_flag(&key.name));
+        }
+        settings.add_layer(&layer)?;
+        let mut scenario = settings.to_scenario()?;
+        settings.check_size_flags(&scenario)?;
+        scenario.initial_state = state;
+
+        Ok(Self { scenario, settings })
+    }
+
+    /// The lines with which an answer begins: these settings, with a mark on the assumed ones.
+    pub(crate) fn to_text(&self, names: &[&str]) -> String {
+        let items = self
+            .values(names)
+            .map(|(name, value)| format!("{name} {value}"));
+        let notes: String = self.notes(names).map(|note| note + "\n").collect();
+        format!("settings (* assumed):\n{}\n{notes}\n", wrapped_list(items))
+    }
+
+    /// The name and the value of these settings, with a mark on the assumed ones.
+    pub(crate) fn values(&self, names: &[&str]) -> impl Iterator<Item = (&'static str, String)> {
+        self.keys(names).map(|(key, is_drawn)| {
+            let value = match key.text(&self.scenario) {
+                _ if is_drawn => "random".to_owned(),
+                _ if key.name == "replicas" && !self.different_replicas().is_empty() => {
+                    "mixed".to_owned()
+                }
+                text if self.settings.is_assumed(key.name) => text + "*",
+                text => text,
+            };
+            (key.name, value)
+        })
+    }
+
+    /// The names of the tables and zones for each number of replicas. Empty if all have the same number.
+    fn different_replicas(&self) -> Vec<(usize, Vec<String>)> {
+        let Some(state) = &self.scenario.initial_state else {
+            return Vec::new();
+        };
+        let by_replicas = Some(state.catalog.objects_by_replicas()).filter(|it| it.len() > 1);
+        let names = |objects: Vec<_>| {
+            objects
+                .into_iter()
+                .map(|it| state.catalog.object_name(it))
+                .collect()
+        };
+        by_replicas
+            .into_iter()
+            .flatten()
+            .rev()
+            .map(|(replicas, objects)| (replicas, names(objects)))
+            .collect()
+    }
+
+    /// The replicas if they differ, and what else is assumed for an answer with these settings.
+    pub(crate) fn notes(&self, names: &[&str]) -> impl Iterator<Item = String> {
+        let scenario = &self.scenario;
+        let caveat = scenario
+            .model
+            .caveat()
+            .filter(|_| names.contains(&"election"));
+        let assumes_table_leases = scenario.rules().shares_zone_leases
+            && scenario.cluster.tables > 0
+            && scenario.initial_state.is_none();
+        let tables =
+            "Assumed: each table has leases. In new Ignite clusters only zones do (--zones).";
+        let assumes_holders = scenario
+            .initial_state
+            .as_ref()
+            .is_some_and(|it| it.catalog.record().ignite.has_assumed_holders);
+        let holders =
+            "Assumed: the leases are spread evenly. Ignite's REST API shows no leaseholders.";
+        let replicas = self
+            .different_replicas()
+            .into_iter()
+            .filter(|_| names.contains(&"replicas"))
+            .map(|(replicas, objects)| {
+                wrapped_text(&format!(
+                    "{}: {}",
+                    counted(replicas as u64, "replica"),
+                    first_names(&objects)
+                ))
+            });
+        let assumptions = [
+            caveat,
+            assumes_table_leases.then_some(tables),
+            assumes_holders.then_some(holders),
+        ];
+        replicas.chain(assumptions.into_iter().flatten().map(str::to_owned))
+    }
+
+    /// Adds the same to an answer in JSON, as `values`, `assumed` and `notes` in its `settings`.
+    pub(crate) fn add_to_json(&self, names: &[&str], mut answer: Value) -> Value {
+        let mut assumed = Vec::new();
+        for (key, is_drawn) in self.keys(names) {
+            answer["settings"]["values"][key.name] =
+                key.value(&self.scenario).filter(|_| !is_drawn).into();
+            assumed.extend((self.settings.is_assumed(key.name) && !is_drawn).then_some(key.name));
+        }
+        for (replicas, objects) in self
+            .different_replicas()
+            .into_iter()
+            .filter(|_| names.contains(&"replicas"))
+        {
+            answer["settings"]["values"]["replicas"] = Value::Null;
+            answer["settings"]["by_replicas"][replicas.to_string()] = objects.into();
+        }
+        answer["settings"]["assumed"] = assumed.into();
+        answer["settings"]["notes"] = self.notes(names).map(|it| it.replace('\n', " ")).collect();
+        answer
+    }
+
+    /// The keys with these names, and whether each seed draws their value.
+    fn keys(&self, names: &[&str]) -> impl Iterator<Item = (&'static Key, bool)> {
+        let keys = names.iter().filter_map(|name| key_named(name));
+        keys.map(|key| {
+            (
+                key,
+                self.scenario
+                    .swarm
+                    .as_ref()
+                    .is_some_and(|swarm| swarm.draws(key.name)),
+            )
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! The results of a scenario's expectations as a table and as an error.
+
+use leasehold_scenario::{Limit, Measure, Unit};
+use leasehold_sim::campaign::Summary;
+use leasehold_sim::expectations::ExpectationResult;
+
+use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
+
+pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
+    if results.is_empty() {
+        return String::new();
+    }
+    Table::of(results)
+        .left("expectation", name)
+        .left("limit", limit)
+        .right("measured", measured)
+        .left("", |it| {
+            if it.is_met { "met" } else { "NOT MET" }.to_owned()
+        })
+        .text()
+}
+
+/// An error with a line for each expectation that is not met.
+pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
+    let describe = |it| {
+        format!(
+            "{} is {}, but must be {}",
+            name(it),
+            measured(it),
+            limit(it)
+        )
+    };
+    let unmet: Vec<_> = results
+        .iter()
+        .filter(|it| !it.is_met)
+        .map(describe)
+        .collect();
+    match unmet.is_empty() {
+        true => Ok(()),
+        false => Err(CommandError::Failed(unmet.join("\n       "))),
+    }
+}
+
+/// Warns of expectations that are met, but may say less than was intended.
+pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &Summary) {
+    for result in results.iter().filter(|it| it.is_met) {
+        let (name, rest) = (name(result), 100.0 - result.percentile);
+        match (result.measure, result.limit) {
+            (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
+                warn(format!(
+                    "{name}: a run ended during an outage, which counts only until then"
+                ));
+            }
+            (Measure::Margin, Limit::AtLeast(_)) if rest < 50.0 => {
+                warn(format!(
+                    "{name} allows most margins to be lower: did you mean percentile = {rest:.1}?"
+                ));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn name(result: &ExpectationResult) -> String {
+    let measure = result.measure.name();
+    match result.percentile {
+        0.0 => format!("{measure} (min)"),
+        100.0 => format!("{measure} (max)"),
+        percentile => format!("{measure} (p{percentile})"),
+    }
+}
+
+fn limit(result: &ExpectationResult) -> String {
+    match result.limit {
+        Limit::AtLeast(min) => format!("at least {}", quantity(min, result.unit)),
+        Limit::AtMost(max) => format!("at most {}", quantity(max, result.unit)),
+    }
+}
+
+fn measured(result: &ExpectationResult) -> String {
+    (result.measured).map_or("unknown (no renewal)".to_owned(), |value| {
+        quantity(value, result.unit)
+    })
+}
+
+fn quantity(value: u64, unit: Unit) -> String {
+    match unit {
+        Unit::Microseconds => precise_duration(value),
+        Unit::Bytes => bytes(value as f64),
+        Unit::Leases => count(value),
+    }
+}

@@ -1,0 +1,382 @@
+//! Measured values of a campaign as tables, histograms and JSON.
+
+use std::cmp::Reverse;
+use std::fmt::Write;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_format::model::ids::GroupKind;
+use leasehold_sim::measure::{Distribution, RunMetrics};
+use serde_json::{Value, json};
+
+use crate::output::{Table, count, counted, more_in_json, precise_duration, wrapped_list};
+
+/// Characters.
+const MAX_BAR_WIDTH: u64 = 40;
+/// Rows of the table of affected tables and zones.
+const MAX_OBJECT_ROWS: usize = 10;
+
+/// Label, JSON key and values (microseconds) of each distribution.
+fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 6] {
+    [
+        ("not served, each time", "unserved_us", &measures.unserved),
+        (
+            "not served, per partition",
+            "unserved_per_group_us",
+            &measures.unserved_per_group,
+        ),
+        (
+            "planned move of a lease",
+            "planned_moves_us",
+            &measures.planned_moves,
+        ),
+        (
+            "until first served",
+            "first_served_us",
+            &measures.first_served,
+        ),
+        (
+            "lease end to next lease",
+            "lease_gaps_us",
+            &measures.lease_gaps,
+        ),
+        (
+            "margin of a renewal",
+            "margins_us",
+            &measures.renewal_margins,
+        ),
+    ]
+}
+
+/// A label, the JSON key and the value of a count.
+type Count = (&'static str, &'static str, u64);
+
+/// Counts of any cluster.
+fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
+    [
+        ("batches written", "batches", measures.batches),
+        ("bytes written", "written_bytes", measures.written_bytes),
+        (
+            "bytes in the naive format",
+            "naive_bytes",
+            measures.naive_bytes,
+        ),
+        ("messages", "messages", measures.traffic.messages),
+        (
+            "events streamed by the store",
+            "streamed",
+            measures.traffic.streamed,
+        ),
+        (
+            "leases that went to another node",
+            "holder_changes",
+            measures.holder_changes,
+        ),
+        (
+            "leases moved for balance or a drain",
+            "moved",
+            measures.moved_leases,
+        ),
+        (
+            "load of the busiest node, % of average",
+            "busiest_percent",
+            measures.busiest_percent,
+        ),
+        (
+            "the same at the end, %",
+            "busiest_at_end",
+            measures.busiest_at_end,
+        ),
+    ]
+}
+
+/// Counts that are 0 in a cluster without faults.
+fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
+    [
+        (
+            "partitions without a majority at the end",
+            "without_majority",
+            measures.without_majority,
+        ),
+        (
+            "partitions not served at the end",
+            "unserved_at_end",
+            measures.unserved_at_end,
+        ),
+        (
+            "client requests not served",
+            "unserved_requests",
+            measures.unserved_requests,
+        ),
+        (
+            "leases that ended while their holder was up",
+            "false_expiries",
+            measures.false_expiries,
+        ),
+        (
+            "leases that expired on a running holder",
+            "expiries",
+            measures.expiries,
+        ),
+        (
+            "renewals that were missed or too late",
+            "missed_renewals",
+            measures.missed_renewals,
+        ),
+        (
+            "other renewals without a margin",
+            "close_renewals",
+            measures.close_renewals,
+        ),
+        (
+            "writes that another write had overtaken",
+            "conflicts",
+            measures.conflicts,
+        ),
+        (
+            "writes with an unknown outcome",
+            "unknown_outcomes",
+            measures.unknown_outcomes,
+        ),
+        (
+            "writes that the store refused",
+            "failed_writes",
+            measures.failed_writes,
+        ),
+        (
+            "operations that were refused",
+            "refusals",
+            measures.refusals,
+        ),
+        ("messages lost", "messages_lost", measures.traffic.lost),
+        (
+            "messages duplicated",
+            "messages_doubled",
+            measures.traffic.duplicated,
+        ),
+    ]
+}
+
+/// A table of times and tables of counts. Rows without a value are left out.
+pub(crate) fn to_text(measures: &RunMetrics) -> String {
+    let time = |micros: Option<u64>| micros.map_or("-".to_owned(), precise_duration);
+    let distributions = distributions(measures);
+    let measured = distributions.iter().filter(|(_, key, values)| {
+        // A row of zeros is left out, except for the margin, where 0 is the worst result.
+        values
+            .max()
+            .is_some_and(|max| max > 0 || *key == "margins_us")
+    });
+    let mut text = Table::of(&measured.collect::<Vec<_>>())
+        .left("time", |(name, ..)| (*name).to_owned())
+        .right("count", |(.., values)| count(values.count()))
+        .right("min", |(.., values)| time(values.min()))
+        .right("p50", |(.., values)| time(values.percentile(50.0)))
+        .right("p99", |(.., values)| time(values.percentile(99.0)))
+        .right("max", |(.., values)| time(values.max()))
+        .text();
+    for (title, counts) in [
+        ("counted", &usual_counts(measures)[..]),
+        ("because of faults", &fault_counts(measures)),
+    ] {
+        let counts: Vec<_> = counts.iter().filter(|(.., value)| *value > 0).collect();
+        if !counts.is_empty() {
+            let counts = Table::of(&counts)
+                .left(title, |(name, ..)| format!("{name:<48}"))
+                .right("", |(.., value)| count(*value));
+            let _ = write!(text, "\n{}", counts.text());
+        }
+    }
+    if let Some(first) = &measures.first_refusal {
+        let _ = write!(text, "\nREFUSED: {first}\n");
+    }
+    text
+}
+
+/// One sentence on how often and for how long partitions were not served.
+pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
+    const LONG_WAIT_US: u64 = 30_000_000;
+    match measures.unserved.max() {
+        None if measures.unserved_at_end > 0 => {
+            let partitions = counted(measures.unserved_at_end, "partition");
+            format!("{partitions} had not been served yet at the end.")
+        }
+        None => match measures
+            .first_served
+            .max()
+            .filter(|wait| *wait > LONG_WAIT_US)
+        {
+            Some(wait) => format!(
+                "No outage, but new partitions waited up to {} for a lease.",
+                precise_duration(wait)
+            ),
+            None => match measures.planned_moves.max() {
+                Some(max) => format!(
+                    "No outage. A planned move of a lease took at most {}.",
+                    precise_duration(max)
+                ),
+                None => "All partitions were served all the time.".to_owned(),
+            },
+        },
+        Some(max) => format!(
+            "Partitions were not served {}, for at most {}.{}",
+            match measures.unserved.count() {
+                1 => "once".to_owned(),
+                times => format!("{} times", count(times)),
+            },
+            precise_duration(max),
+            match measures.unserved_at_end {
+                0 => String::new(),
+                partitions => format!(
+                    "\nThis counts only until the end, which left {} unserved.",
+                    counted(partitions, "partition")
+                ),
+            }
+        ),
+    }
+}
+
+/// The longest outage for each number of replicas. Empty if all tables and zones have the same number.
+pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> String {
+    let by_replicas = catalog.objects_by_replicas();
+    let lines = by_replicas
+        .iter()
+        .rev()
+        .filter(|_| by_replicas.len() > 1)
+        .filter_map(|(replicas, objects)| {
+            let outages = objects
+                .iter()
+                .filter_map(|it| measures.object_outages.get(it));
+            let longest = precise_duration(outages.map(|it| it.longest).max()?);
+            let note = match replicas {
+                1 => ". They can't fail over",
+                2 => ", if they need no majority. In Ignite they do",
+                _ => "",
+            };
+            Some(format!(
+                "With {}: at most {longest}{note}.\n",
+                counted(*replicas as u64, "replica")
+            ))
+        });
+    lines.collect()
+}
+
+/// The ids of all affected tables and zones, and a table of the most affected ones.
+pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>) -> String {
+    let mut objects: Vec<_> = measures.object_outages.iter().collect();
+    let mut text = String::new();
+    if measures.without_majority > 0 {
+        text.push_str(
+            "Some partitions have no majority at the end: in a database they can't commit.\n",
+        );
+    }
+    for kind in [GroupKind::Table, GroupKind::Zone] {
+        let ids: Vec<_> = objects
+            .iter()
+            .filter(|((it, _), _)| *it == kind)
+            .map(|((_, id), _)| *id)
+            .collect();
+        let ranges = ids
+            .chunk_by(|a, b| a + 1 == *b)
+            .filter_map(|ids| match ids {
+                [first, .., last] => Some(format!("{first}-{last}")),
+                _ => ids.first().map(i32::to_string),
+            });
+        if !ids.is_empty() {
+            let title = format!("{} affected:", counted(ids.len() as u64, &kind.to_string()));
+            let _ = writeln!(
+                text,
+                "\n{}",
+                wrapped_list([title].into_iter().chain(ranges))
+            );
+        }
+    }
+    if objects.is_empty() {
+        return text;
+    }
+    objects.sort_by_key(|(_, it)| Reverse((it.unserved_at_end, it.affected, it.longest)));
+    let (shown, others) = objects.split_at(objects.len().min(MAX_OBJECT_ROWS));
+    let table = Table::of(shown)
+        .left("most affected", |((kind, id), _)| {
+            catalog.map_or(format!("{kind} {id}"), |it| it.object_name((*kind, *id)))
+        })
+        .right("partitions", |(_, it)| match it.partitions {
+            0 => "dropped".to_owned(),
+            partitions => count(partitions.into()),
+        })
+        .right("not served", |(_, it)| count(it.affected.into()))
+        .right("for at most", |(_, it)| match it.longest {
+            ..1_000_000 => precise_duration(it.longest),
+            longest => format!("{:.1} s", longest as f64 / 1e6),
+        })
+        .right("still at the end", |(_, it)| {
+            count(it.unserved_at_end.into())
+        })
+        .only_if(measures.unserved_at_end > 0);
+    let _ = write!(text, "\n{}", table.text());
+    text + &more_in_json(others.len())
+}
+
+/// Histograms with a bucket per power of two.
+pub(crate) fn histograms(measures: &RunMetrics) -> String {
+    let mut text = String::new();
+    for (name, _, values) in distributions(measures) {
+        let buckets = values.buckets();
+        let max = buckets.iter().map(|(_, count)| *count).max().unwrap_or(0);
+        let _ = writeln!(text, " {name}: {}", counted(values.count(), "value"));
+        let mut empty_buckets = 0;
+        for (bound, number) in buckets {
+            empty_buckets = if number == 0 { empty_buckets + 1 } else { 0 };
+            if empty_buckets > 1 {
+                if empty_buckets == 2 {
+                    text.push_str("          …\n");
+                }
+                continue;
+            }
+            let length = (number * MAX_BAR_WIDTH).div_ceil(max.max(1)) as usize;
+            let bound = precise_duration(bound);
+            let bar = "#".repeat(length);
+            let line = format!(" up to {bound:>9}  {bar:<40}  {}", count(number));
+            let _ = writeln!(text, "{}", line.trim_end());
+        }
+        text.push('\n');
+    }
+    text
+}
+
+pub(crate) fn to_json(measures: &RunMetrics) -> Value {
+    let mut document = serde_json::Map::new();
+    for (_, name, values) in distributions(measures) {
+        let buckets: Vec<Value> = (values.buckets().into_iter())
+            .map(|(bound, count)| json!({ "up_to": bound, "count": count }))
+            .collect();
+        let distribution = json!({
+            "count": values.count(),
+            "min": values.min(),
+            "mean": values.mean(),
+            "p50": values.percentile(50.0),
+            "p90": values.percentile(90.0),
+            "p99": values.percentile(99.0),
+            "max": values.max(),
+            "histogram": buckets,
+        });
+        document.insert(name.to_owned(), distribution);
+    }
+    for (_, name, value) in usual_counts(measures)
+        .into_iter()
+        .chain(fault_counts(measures))
+    {
+        document.insert(name.to_owned(), value.into());
+    }
+    let objects = measures.object_outages.iter().map(|((kind, id), it)| {
+        json!({
+            "kind": kind,
+            "object_id": id,
+            "partitions": it.partitions,
+            "affected": it.affected,
+            "unserved_at_end": it.unserved_at_end,
+            "longest_us": it.longest,
+        })
+    });
+    document.insert("affected_objects".to_owned(), objects.collect());
+    document.into()
+}

@@ -1,0 +1,612 @@
+//! `leasehold check`: simulates a scenario with many seeds and checks its invariants.
+
+mod expectations;
+mod metrics;
+mod outages;
+mod progress;
+mod report;
+mod stores;
+
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_driver::catalog::duration::duration_text;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::time::Micros;
+use leasehold_scenario::settings::Origin;
+use leasehold_scenario::{Action, Operation, Scenario};
+use leasehold_sim::campaign::{
+    Campaign, DEFAULT_SEEDS, RunResult, Summary, run_duration, set_run_duration,
+};
+use leasehold_sim::check::Budgets;
+use leasehold_sim::expectations::evaluate;
+use leasehold_sim::first_renewal_ms;
+use leasehold_sim::shrink::shrink;
+use leasehold_sim::transcript::Filter;
+
+use crate::args::given::Given;
+use crate::basis::{Basis, ClusterArgs, SIMULATED};
+use crate::check::progress::{Progress, explain, print_transcript};
+use crate::check::report::{CampaignInfo, ViolationReport};
+use crate::check::stores::SimulatedStore;
+use crate::output::{
+    CommandError, print_message, warn, {self},
+};
+use crate::signals::EndSignal;
+use crate::{live, scenarios};
+
+/// Check under simulated faults that no lease is lost or held twice
+///
+/// Simulates many clusters. Each seed is one cluster with its own random faults, simulated as fast as possible. After each
+/// event the checker verifies all invariants. The first violation ends the command with exit code
+/// 1, after it has printed the violation, shortened the schedule of faults that leads to it, and
+/// saved that schedule as a scenario file, which can be replayed.
+///
+/// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
+/// scenario.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold check                              600 seeds of the scenario swarm
+  leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
+  leasehold check --for 1h --seeds 10          ten seeds of an hour each
+  leasehold check --time-limit 10m             as many seeds as fit in that time
+  leasehold check day                          a scenario with a fixed schedule
+  leasehold check failover --histograms        how long partitions were unserved
+  leasehold check --store sled                 on disk instead of in memory
+  leasehold check --replay 17 --save 17.toml   saves the faults of seed 17
+  leasehold check --replay 17 --trace --group table/1/0 --from 90s
+  leasehold check --nodes 5 --lease-interval 10s
+  leasehold check my.toml --json
+  leasehold check --data mine --do 'crash-node node-2'
+  leasehold check --url http://127.0.0.1:7117 --do 'crash-node a'
+  leasehold check --do 'pause-driver for 3s at 1m every 61s'")]
+pub(crate) struct Check {
+    /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
+    /// or --config a cluster without other faults]
+    scenario: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Add an operation: an action, then its process and its settings as in a scenario file. It happens
+    /// when the partitions are served, unless it has `at`. Can be repeated
+    #[arg(long = "do", value_name = "OPERATION")]
+    operations: Vec<String>,
+    /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 600, or the
+    /// scenario's seed if its faults are not random]
+    #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
+        conflicts_with_all = ["replay", "trace", "group", "node", "from", "until", "all", "save", "force"])]
+    seeds: Option<Range<u64>>,
+    /// Simulate this cluster time in each run, for example 90s or 1h. The scenario's faults end
+    /// shortly before the run [default: the scenario's, or 10m]
+    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    run_for: Option<Duration>,
+    /// Start no more runs after this real time, for example 90s or 10m. Without --seeds, as many as
+    /// possible run until then
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
+        conflicts_with = "replay")]
+    time_limit: Option<Duration>,
+    /// Number of threads [default: the number of CPU cores]
+    #[arg(long, value_name = "N", conflicts_with = "replay",
+        value_parser = clap::value_parser!(u16).range(1..=1024))]
+    jobs: Option<u16>,
+    /// Store of the simulated clusters
+    #[arg(long, hide_short_help = true, value_enum, default_value_t = SimulatedStore::Memory)]
+    store: SimulatedStore,
+    /// Run only this seed. Each replay has exactly the same events
+    #[arg(long, value_name = "SEED")]
+    replay: Option<u64>,
+    /// Print a transcript, one line per event
+    #[arg(long, requires = "replay", conflicts_with = "json")]
+    trace: bool,
+    /// Limit the transcript to this group, for example table/7/3 or zone/1/0
+    #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "trace")]
+    group: Option<GroupId>,
+    /// Limit the transcript to this process, for example node2, driver1 or store
+    #[arg(long, hide_short_help = true, value_name = "NODE", requires = "trace")]
+    node: Option<String>,
+    /// Start the transcript at this cluster time, for example 90s
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    from: Option<Duration>,
+    /// End the transcript before this cluster time
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    until: Option<Duration>,
+    /// Include routine events in the transcript: ticks, heartbeats, idle progress
+    #[arg(long, hide_short_help = true, requires = "trace")]
+    all: bool,
+    /// Save the schedule of the replayed seed as a scenario file
+    #[arg(long, value_name = "FILE", requires = "replay")]
+    save: Option<PathBuf>,
+    /// Let --save replace an existing file
+    #[arg(long, hide_short_help = true, requires = "save")]
+    force: bool,
+    /// Maximum number of runs to shorten the schedule of a violation. 0 disables shortening
+    #[arg(long, hide_short_help = true, value_name = "N", default_value_t = 2000)]
+    shrink: u32,
+    /// Also print histograms of the measured values
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["json", "trace"])]
+    histograms: bool,
+    /// Also print how often each invariant was checked on an event that could violate it
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["json", "trace"])]
+    invariants: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[arg(skip)]
+    given: Given,
+}
+
+/// Name in messages of the scenario that has only the operations of `--do`.
+const UNNAMED: &str = "what-if";
+
+impl Check {
+    pub(crate) fn run(mut self, given: Given) -> Result<(), CommandError> {
+        self.given = given;
+        let basis = self.basis()?;
+        match self.replay {
+            Some(seed) => self.replay(&basis, seed),
+            None => self.run_campaign(&basis),
+        }
+    }
+
+    /// Name or file of the scenario. `None` if there are only the operations of `--do`.
+    fn scenario_name(&self) -> Option<&str> {
+        let file = self
+            .given
+            .scenario
+            .as_deref()
+            .or(self.given.config.as_deref());
+        file.or(self.default_scenario())
+    }
+
+    /// The scenario of a command line without a file and without operations.
+    fn default_scenario(&self) -> Option<&'static str> {
+        let has_file = self.given.scenario.is_some() || self.given.config.is_some();
+        (!has_file && self.operations.is_empty()).then_some("swarm")
+    }
+
+    /// Adds the operations of `--do`.
+    fn add_operations(&self, scenario: &mut Scenario) -> Result<(), CommandError> {
+        for text in &self.operations {
+            let invalid = |error| CommandError::Usage(format!("--do '{text}': {error}"));
+            let mut operation: Operation = text.parse().map_err(invalid)?;
+            operation
+                .validate(&scenario.process_names())
+                .map_err(invalid)?;
+            if !text.split_whitespace().any(|word| word == "at") {
+                operation.at = match scenario.initial_state {
+                    // A new cluster has no leases yet.
+                    None => Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000)),
+                    // A driver must become active first, and nodes with connections must confirm its term.
+                    Some(_) => {
+                        let renewal_ms =
+                            first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms();
+                        // A node of Ignite that stops before this renewal has its shortest outage.
+                        Duration::from_millis(
+                            renewal_ms + u64::from(scenario.rules().nodes_watch_store),
+                        )
+                    }
+                };
+            }
+            if let Some(reason) = why_ineffective(&operation, scenario) {
+                return Err(CommandError::Usage(format!("--do '{text}': {reason}")));
+            }
+            scenario.operations.push(operation);
+        }
+        Ok(())
+    }
+
+    /// The scenario with the settings of the command line, validated.
+    fn basis(&self) -> Result<Basis, CommandError> {
+        let default = self
+            .default_scenario()
+            .map(|name| scenarios::load(name, &[]));
+        let mut given = default.transpose()?.unwrap_or_default().settings;
+        given.add_layer(&self.given.settings)?;
+        let Basis {
+            mut scenario,
+            settings,
+        } = self.cluster.load()?.with(&given)?;
+        let name = self.scenario_name().unwrap_or(UNNAMED);
+        // The limits of a built-in scenario are those of its own settings.
+        if settings.origin("expect") == Origin::BuiltIn && !self.scenario_flags().is_empty() {
+            scenario.expectations.clear();
+        }
+        let invalid = |error| self.given.error(error);
+        scenario.validate_cluster_settings().map_err(invalid)?;
+        if let Some(duration) = self.run_for {
+            set_run_duration(&mut scenario, duration).map_err(|min| {
+                let min = output::short_duration(min);
+                CommandError::Usage(format!(
+                    "--for is too short for the scenario {name}: it needs at least {min}"
+                ))
+            })?;
+        }
+        self.store.restrict(&mut scenario);
+        scenario.validate().map_err(invalid)?;
+        self.add_operations(&mut scenario)?;
+        (scenario
+            .validate()
+            .and_then(|()| self.store.validate(&scenario)))
+        .map_err(invalid)?;
+        let end = end_of_operations(&scenario);
+        for operation in scenario.operations.iter().filter(|it| it.at >= end) {
+            warn(format!(
+                "the run ends before {}: this operation never happens: {operation}",
+                output::short_duration(operation.at)
+            ));
+        }
+        let bound = scenario.clock_bound_ms();
+        if scenario.operations.iter().any(|it| {
+            it.action == Action::StepClock
+                && it.step_ms.is_some_and(|step| step.unsigned_abs() > bound)
+        }) {
+            warn(format!(
+                "clocks stay within {bound} ms: for a larger step, set `clock-bound` in a scenario"
+            ));
+        }
+        Ok(Basis { scenario, settings })
+    }
+
+    fn seeds(&self, scenario: &Scenario) -> Range<u64> {
+        match &self.seeds {
+            Some(seeds) => seeds.clone(),
+            None if self.time_limit.is_some() => 0..u64::MAX,
+            None if scenario.swarm.is_some() => 0..DEFAULT_SEEDS,
+            None => scenario.seed..scenario.seed.saturating_add(1),
+        }
+    }
+
+    fn run_campaign(&self, basis: &Basis) -> Result<(), CommandError> {
+        let scenario = &basis.scenario;
+        let interrupt = Interrupt::on_signal()?;
+        let seeds = self.seeds(scenario);
+        if seeds.is_empty() {
+            return Err(CommandError::Usage(format!(
+                "the highest seed can only be replayed: add --replay {}",
+                seeds.start
+            )));
+        }
+        let seed_count = seeds.end - seeds.start;
+        let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
+        let max_jobs = usize::try_from(seed_count).unwrap_or(usize::MAX);
+        let jobs = self.jobs.map_or_else(cores, usize::from).min(max_jobs);
+        let campaign = Campaign {
+            scenario,
+            store_factory: self.store.factory(),
+            jobs,
+            stop: &interrupt.is_set,
+        };
+        let is_bounded = self.time_limit.is_none() || self.seeds.is_some();
+        let mut progress = Progress::start(is_bounded.then_some(seed_count), self.time_limit);
+        let summary = campaign.run(seeds, |summary| {
+            progress.show(summary);
+            !progress.is_time_up()
+        });
+        let elapsed = progress.finish();
+        let summary = summary?;
+        let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
+        let failed = summary.failed.clone();
+        let violation = failed.map(|result| self.investigate(scenario, result, &interrupt.is_set));
+        self.print(basis, &info, &summary, violation.as_ref())?;
+        exit_result(&info, &interrupt, violation.as_ref())
+    }
+
+    fn campaign_info(
+        &self,
+        scenario: &Scenario,
+        summary: &Summary,
+        jobs: usize,
+        elapsed: Duration,
+        interrupt: &Interrupt,
+    ) -> CampaignInfo<'_> {
+        CampaignInfo {
+            scenario: self.scenario_name().unwrap_or(UNNAMED),
+            data_flags: self.data_flags(),
+            model: scenario.model,
+            nodes: scenario.cluster.nodes,
+            store_majority: scenario.store_majority(summary.measures.most_nodes_down),
+            first_driver_host: scenario
+                .driver_hosts()
+                .into_iter()
+                .next()
+                .filter(|_| scenario.swarm.is_none()),
+            catalog: scenario.initial_state.as_ref().map(|it| it.catalog.clone()),
+            show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
+            expectations: match summary.seeds > 0 && summary.failed.is_none() {
+                true => evaluate(&scenario.expectations, summary),
+                false => Vec::new(),
+            },
+            has_random_schedule: scenario.swarm.is_some(),
+            arguments: self
+                .scenario
+                .as_deref()
+                .or(self.default_scenario())
+                .map(|name| format!(" {name}"))
+                .unwrap_or_default()
+                + &self.scenario_flags(),
+            store_flag: match self.store {
+                SimulatedStore::Memory => "",
+                SimulatedStore::Sled => " --store sled",
+            },
+            jobs,
+            elapsed,
+            is_interrupted: interrupt.signal().is_some(),
+            show_histograms: self.histograms,
+            show_invariants: self.invariants,
+        }
+    }
+
+    /// The given flags that change the scenario, as on the command line, each after a space.
+    fn scenario_flags(&self) -> String {
+        let mut flags = self.given.flags.clone();
+        flags.extend(self.given.config.clone().map(|file| ("config", file)));
+        flags.extend(self.cluster.flag());
+        flags.extend(self.run_for.map(|time| ("for", duration_text(time))));
+        flags.extend(self.operations.iter().map(|text| ("do", text.clone())));
+        flags
+            .iter()
+            .map(|(name, value)| flag(name, value))
+            .collect()
+    }
+
+    /// Those of them that a saved scenario can't replace.
+    fn data_flags(&self) -> String {
+        let Some((source, place)) = self.cluster.flag() else {
+            return String::new();
+        };
+        let replicas = self
+            .given
+            .flags
+            .iter()
+            .find(|(name, _)| *name == "replicas");
+        let replicas = replicas.map(|(name, value)| flag(name, value));
+        flag(source, &place) + &replicas.unwrap_or_default()
+    }
+
+    fn print(
+        &self,
+        basis: &Basis,
+        info: &CampaignInfo<'_>,
+        summary: &Summary,
+        violation: Option<&ViolationReport>,
+    ) -> Result<(), CommandError> {
+        expectations::warn_of_weak_results(&info.expectations, summary);
+        match self.json {
+            true => output::print_json(
+                &basis.add_to_json(SIMULATED, report::to_json(info, summary, violation)),
+            ),
+            false => output::print(&match violation {
+                Some(violation) => violation.to_text(info),
+                None => basis.to_text(SIMULATED) + &report::to_text(info, summary),
+            }),
+        }
+    }
+
+    fn replay(&self, basis: &Basis, seed: u64) -> Result<(), CommandError> {
+        let scenario = &basis.scenario;
+        let drawn = scenario.for_seed(seed);
+        if let Some(file) = &self.save {
+            report::save_scenario(&drawn, file, self.force)?;
+        }
+        let interrupt = Interrupt::on_signal()?;
+        let campaign = Campaign {
+            scenario,
+            store_factory: self.store.factory(),
+            jobs: 1,
+            stop: &interrupt.is_set,
+        };
+        let progress = Progress::start(Some(1), None);
+        let result = match self.trace {
+            true => print_transcript(&campaign, seed, self.filter(&drawn)?)?,
+            false => campaign.run_seed(seed, &mut ())?,
+        };
+
+        let mut summary = Summary::default();
+        if !result.is_stopped_early {
+            summary.add(result.clone());
+        }
+        let info = self.campaign_info(scenario, &summary, 1, progress.finish(), &interrupt);
+        let violation = result.violation.is_some().then(|| ViolationReport {
+            explanation: explain(&drawn, self.store.factory(), &result),
+            result,
+            shrunk: None,
+            scenario_file: None,
+        });
+        if !self.trace {
+            self.print(basis, &info, &summary, violation.as_ref())?;
+        }
+        exit_result(&info, &interrupt, violation.as_ref())
+    }
+
+    /// The filter for the transcript.
+    fn filter(&self, scenario: &Scenario) -> Result<Filter, CommandError> {
+        let target = self
+            .node
+            .as_ref()
+            .map(|name| scenario.process_names().select(name));
+        if let (Some(from), Some(until)) = (self.from, self.until)
+            && from >= until
+        {
+            return Err(CommandError::Usage(
+                "--from must be before --until".to_owned(),
+            ));
+        }
+        if let Some(group) = self.group.filter(|group| !may_exist(*group, scenario)) {
+            return Err(CommandError::Usage(format!(
+                "--group: the cluster has no {group}; tables count from 1, partitions from 0"
+            )));
+        }
+        Ok(Filter {
+            group: self.group,
+            target: target.transpose().map_err(CommandError::Usage)?,
+            from: self.from.map_or(0, micros),
+            until: self.until.map(micros),
+            include_routine: self.all,
+        })
+    }
+
+    /// Shortens the schedule of a violation, and explains the shortened run.
+    fn investigate(
+        &self,
+        scenario: &Scenario,
+        result: RunResult,
+        stop: &AtomicBool,
+    ) -> ViolationReport {
+        let drawn = scenario.for_seed(result.seed);
+
+        let shrunk = if self.shrink > 0 {
+            print_message(&format!(
+                "seed {} violates an invariant: shortening its schedule",
+                result.seed
+            ));
+            shrink(&drawn, self.store.factory(), self.shrink, stop)
+        } else {
+            None
+        };
+        let shortest = shrunk.as_ref().map_or(&drawn, |shrunk| &shrunk.scenario);
+        ViolationReport {
+            scenario_file: Some(report::save_violation(shortest, &result)),
+            explanation: explain(
+                shortest,
+                self.store.factory(),
+                shrunk.as_ref().map_or(&result, |it| &it.outcome),
+            ),
+            result,
+            shrunk,
+        }
+    }
+}
+
+/// The time from which no operation runs.
+fn end_of_operations(scenario: &Scenario) -> Duration {
+    run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
+}
+
+/// Why an operation would change nothing if it were added to the schedule of a scenario.
+fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
+    let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
+    let slows_clock = operation.action != Action::WrongClock
+        && (operation.step_ms.or(operation.ppm)).is_some_and(i64::is_negative);
+    if operation.at >= end_of_operations(scenario) {
+        Some("it is too late for this run: give an earlier `at` or a longer --for")
+    } else if is_first && operation.action == Action::StartNode {
+        Some("all nodes are up: put a `crash-node` before it")
+    } else if is_first && slows_clock && scenario.clocks.max_offset_ms == 0 {
+        Some("a simulated clock is never behind true time: set the other clocks forward instead")
+    } else {
+        None
+    }
+}
+
+/// Whether a group exists at the start, or an operation may create it.
+fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
+    match scenario.objects().get(&(group.kind(), group.object())) {
+        Some(partitions) => group.partition() < *partitions,
+        None => (scenario.operations.iter()).any(|it| it.action == Action::CreateTables),
+    }
+}
+
+fn exit_result(
+    info: &CampaignInfo<'_>,
+    interrupt: &Interrupt,
+    violation: Option<&ViolationReport>,
+) -> Result<(), CommandError> {
+    match (violation, interrupt.signal()) {
+        (Some(violation), _) => Err(violation.to_error()),
+        (None, Some(signal)) => Err(CommandError::Stopped(signal)),
+        (None, None) => expectations::to_result(&info.expectations),
+    }
+}
+
+/// A flag and its value for a shell command, after a space.
+fn flag(name: &str, value: &str) -> String {
+    match value
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-./".contains(c))
+    {
+        true => format!(" --{name} {value}"),
+        false => format!(" --{name} '{}'", value.replace('\'', r"'\''")),
+    }
+}
+
+fn micros(time: Duration) -> Micros {
+    Micros::try_from(time.as_micros()).unwrap_or(Micros::MAX)
+}
+
+/// Set by the first signal. The second one ends the process.
+#[derive(Default)]
+struct Interrupt {
+    /// Stops the runs. Also set if the output is closed.
+    is_set: AtomicBool,
+    signal: OnceLock<EndSignal>,
+}
+
+impl Interrupt {
+    fn on_signal() -> Result<Arc<Self>, CommandError> {
+        let interrupt = Arc::new(Self::default());
+        let set = interrupt.clone();
+        live::handle_signals(|mut signals| async move {
+            let signal = signals.wait().await;
+            print_message(&format!("{signal}, ending"));
+            let _ = set.signal.set(signal);
+            set.is_set.store(true, Ordering::Relaxed);
+            signals.wait().await.exit()
+        })?;
+        Ok(interrupt)
+    }
+
+    fn signal(&self) -> Option<EndSignal> {
+        self.signal.get().copied()
+    }
+}
+
+/// Parses `N` (0 to N - 1), `A..B` (without B) or `A..=B` (with B).
+fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
+    let number = |text: &str| {
+        text.parse::<u64>().map_err(|_| {
+            format!("`{text}` is not a number: write for example 1000, 7..20 or 7..=19")
+        })
+    };
+    let (first, end) = match text.split_once("..") {
+        None => (0, Some(number(text)?)),
+        Some((first, last)) => match last.strip_prefix('=') {
+            Some(last) => (number(first)?, number(last)?.checked_add(1)),
+            None => (number(first)?, Some(number(last)?)),
+        },
+    };
+    match end {
+        Some(end) if end > first => Ok(first..end),
+        Some(_) => Err("the range is empty".to_owned()),
+        None => Err("the last seed is too large".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_seed_ranges() {
+        assert_eq!(parse_seeds("3..7"), Ok(3..7));
+        assert_eq!(parse_seeds("3..=7"), Ok(3..8));
+        assert_eq!(parse_seeds("3"), Ok(0..3));
+        for text in [
+            "",
+            "..",
+            "7..3",
+            "3..3",
+            "a..4",
+            "-1..4",
+            "1...4",
+            "0",
+            "7..=18446744073709551615",
+        ] {
+            assert!(parse_seeds(text).is_err(), "{text}");
+        }
+    }
+}

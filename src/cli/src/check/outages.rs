@@ -1,0 +1,111 @@
+//! What `check` prints of the recorded outages: their list for one run, and how they compare with the truth.
+
+use std::fmt::Write;
+
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_sim::START_TIME_US;
+use leasehold_sim::campaign::Summary;
+use leasehold_sim::outages::{OutageScore, fits};
+use serde_json::{Value, json};
+
+use crate::outage_table::outage_table;
+use crate::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
+
+/// Number of outages of a single run that are printed.
+const MAX_ROWS: usize = 10;
+
+pub(crate) fn to_text(summary: &Summary) -> String {
+    let (outages, score) = (&summary.measures.outages, &summary.measures.outage_score);
+    if score.recorded + score.long_periods == 0 {
+        return String::new();
+    }
+    if summary.seeds > 1 {
+        return format!(
+            "\n{}\n{}",
+            wrapped_text(&describe(score)),
+            cause_table(score)
+        );
+    }
+    let start = START_TIME_US / MICROS_PER_MILLI;
+    let since_start = |time: u64| format!("{:.1} s", time.saturating_sub(start) as f64 / 1e3);
+    let (shown, others) = outages.split_at(outages.len().min(MAX_ROWS));
+    let end = start + summary.elapsed_us / MICROS_PER_MILLI;
+    let table = outage_table(shown, ("began", &since_start), end);
+    let text = format!("\noutages, as the driver has recorded them:\n{table}");
+    text + &more_in_json(others.len())
+}
+
+fn describe(score: &OutageScore) -> String {
+    let percent = |part: u64, all: u64| decimal(100.0 * part as f64 / all.max(1) as f64, 1);
+    let mut text = format!("Drivers recorded {}", counted(score.recorded, "outage"));
+    if score.spurious > 0 {
+        let _ = write!(
+            text,
+            ", {} of them while all was served",
+            count(score.spurious)
+        );
+    }
+    if score.without_operation > 0 {
+        let _ = write!(
+            text,
+            ", {} before any operation",
+            count(score.without_operation)
+        );
+    }
+    if score.long_periods > 0 {
+        let _ = write!(
+            text,
+            ". They list {} % of the {} in which a partition was not served for over a second",
+            percent(score.listed, score.long_periods),
+            counted(score.long_periods, "period"),
+        );
+    }
+    if let (all @ 1.., fitting) = score.fitting() {
+        let (fitting, all) = (count(fitting), counted(all, "cause"));
+        let _ = write!(
+            text,
+            ". After a single operation, {fitting} of {all} fit it"
+        );
+    }
+    text + "."
+}
+
+/// The long periods of runs with a single operation, by operation and cause.
+fn cause_table(score: &OutageScore) -> String {
+    let rows: Vec<_> = score.causes.iter().collect();
+    let by_action: Vec<_> = rows.chunk_by(|a, b| a.0.0 == b.0.0).collect();
+    if by_action.is_empty() {
+        return String::new();
+    }
+    let mut lines = Vec::new();
+    for rows in by_action {
+        let causes = rows.iter().map(|((action, cause), number)| match cause {
+            Some(cause) if fits(*action, *cause) => format!("{cause} {number}"),
+            Some(cause) => format!("{cause} {number} (!)"),
+            None => format!("not listed {number} (!)"),
+        });
+        let causes: Vec<_> = causes.collect();
+        let names = rows.first().map(|((action, _), _)| action.name());
+        let names = names.into_iter().chain(std::iter::repeat(""));
+        lines.extend(names.zip(causes.chunks(3).map(|causes| causes.join(", "))));
+    }
+    let table = Table::of(&lines)
+        .left("operation", |(name, _)| (*name).to_owned())
+        .left("periods by cause; (!) does not fit", |(_, it)| it.clone());
+    format!("\n{}", table.text())
+}
+
+pub(crate) fn to_json(score: &OutageScore) -> Value {
+    let causes = score.causes.iter().map(|((action, cause), periods)| {
+        let fits = cause.is_some_and(|cause| fits(*action, cause));
+        json!({ "operation": action, "cause": cause, "fits": fits, "periods": periods })
+    });
+    json!({
+        "recorded": score.recorded,
+        "spurious": score.spurious,
+        "without_operation": score.without_operation,
+        "long_periods": score.long_periods,
+        "listed": score.listed,
+        "causes": causes.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,513 @@
+//! Report of a campaign as text and JSON, and scenario files of violations.
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::rules::{Model, StoreMajority};
+use leasehold_format::model::ids::NodeName;
+use leasehold_scenario::{Action, Scenario};
+use leasehold_sim::campaign::{RunResult, Summary};
+use leasehold_sim::check::{Invariant, Omission, Violation};
+use leasehold_sim::expectations::ExpectationResult;
+use leasehold_sim::explanation::{Entry, Explanation};
+use leasehold_sim::shrink::ShrinkResult;
+use serde_json::{Value, json};
+
+use crate::build_info;
+use crate::check::{expectations, metrics, outages};
+use crate::output::{
+    CommandError, Context, Table, count, counted, decimal, misread_warning, short_duration,
+    wrapped_list, wrapped_text, {self},
+};
+
+/// Settings and duration of a campaign.
+pub(crate) struct CampaignInfo<'a> {
+    pub scenario: &'a str,
+    /// Whether each seed has faults at other times.
+    pub has_random_schedule: bool,
+    /// The scenario and the flags that change it, each after a space.
+    pub arguments: String,
+    /// The flags for a stored cluster, each after a space. A scenario file does not contain its leases.
+    pub data_flags: String,
+    pub model: Model,
+    /// Number of nodes of the cluster.
+    pub nodes: u32,
+    /// Whether the model's store could write while the most nodes were down. The simulated one always can.
+    pub store_majority: StoreMajority,
+    /// The node on which the active driver runs at the start, if drivers run on nodes.
+    pub first_driver_host: Option<NodeName>,
+    /// The tables and replicas of a stored cluster.
+    pub catalog: Option<Arc<Catalog>>,
+    pub expectations: Vec<ExpectationResult>,
+    /// Whether to name the affected tables and zones.
+    pub show_objects: bool,
+    /// The flag that selects the store, after a space. Empty for the default.
+    pub store_flag: &'static str,
+    pub jobs: usize,
+    pub elapsed: Duration,
+    pub is_interrupted: bool,
+    pub show_histograms: bool,
+    pub show_invariants: bool,
+}
+
+/// A violation and how to reproduce it.
+pub(crate) struct ViolationReport {
+    pub result: RunResult,
+    /// Of the shortened run, if there is one.
+    pub explanation: Explanation,
+    pub shrunk: Option<ShrinkResult>,
+    /// The file with the schedule, or why it could not be written. `None` for a replay.
+    pub scenario_file: Option<Result<PathBuf, String>>,
+}
+
+/// Maximum number of lines of a violation's report. Standard error adds two.
+const MAX_LINES: usize = 23;
+
+/// Number of these lines that the faults leave to the timeline.
+const MIN_TIMELINE_LINES: usize = 5;
+
+impl ViolationReport {
+    /// The violation in the run that the report shows and that its command replays.
+    fn violation(&self) -> Option<&Violation> {
+        self.shrunk
+            .as_ref()
+            .map_or(&self.result, |it| &it.outcome)
+            .violation
+            .as_ref()
+    }
+
+    /// What has happened, the faults, the assumptions that they break, and a timeline.
+    pub(crate) fn to_text(&self, info: &CampaignInfo<'_>) -> String {
+        let Some(violation) = self.violation() else {
+            return String::new();
+        };
+        let shortened = if self.shrunk.is_some() {
+            ", shortened"
+        } else {
+            ""
+        };
+        let head = format!(
+            "{}\nfaults of seed {}{shortened}:\n",
+            describe_violation(violation),
+            self.result.seed
+        );
+        let assumptions = match self.explanation.broken_assumptions().join("; ") {
+            none if none.is_empty() => {
+                "No assumption about clocks or restores is broken.".to_owned()
+            }
+            broken => wrapped_text(&format!("BROKEN ASSUMPTION: {broken}")),
+        };
+        let subject = violation
+            .group
+            .map_or("the drivers".to_owned(), |it| it.to_string());
+        let middle = format!("{assumptions}\n\ntimeline of {subject}:\n");
+        let mut tail = match &self.scenario_file {
+            Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
+            _ => String::new(),
+        };
+        let _ = writeln!(
+            tail,
+            "\n{}",
+            wrapped_text(&format!("replay: {}", self.replay_command(info))).replace('\n', " \\\n")
+        );
+
+        let room = MAX_LINES.saturating_sub(
+            [&head, &middle, &tail]
+                .iter()
+                .map(|it| it.lines().count())
+                .sum(),
+        );
+        let faults = last_lines(
+            self.explanation.operations.iter(),
+            room.saturating_sub(MIN_TIMELINE_LINES),
+            true,
+        );
+        let timeline = last_lines(
+            self.explanation.timeline.iter(),
+            room.saturating_sub(faults.lines().count()),
+            false,
+        );
+        [head, faults, middle, timeline, tail].concat()
+    }
+
+    pub(crate) fn to_error(&self) -> CommandError {
+        let invariant = invariant_name(&self.result);
+        CommandError::Failed(format!("seed {} violates {invariant}", self.result.seed))
+    }
+
+    /// The command that replays the violation: the shortened file if there is one, else the seed.
+    fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
+        let seed = self.result.seed;
+        match &self.scenario_file {
+            Some(Ok(file)) => {
+                let (file, store) = (file.display(), info.store_flag);
+                format!(
+                    "leasehold check {file}{}{store} --replay {seed} --trace",
+                    info.data_flags
+                )
+            }
+            _ => {
+                let (arguments, store) = (&info.arguments, info.store_flag);
+                format!("leasehold check{arguments}{store} --replay {seed} --trace")
+            }
+        }
+    }
+}
+
+/// The last entries in at most `max` lines of 80 columns.
+fn last_lines<'a>(
+    entries: impl ExactSizeIterator<Item = &'a Entry>,
+    max: usize,
+    counts_omitted: bool,
+) -> String {
+    let (mut text, omitted) = match entries.len().saturating_sub(max) {
+        _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
+        omitted @ 1.. if counts_omitted => (
+            format!("  {} earlier ones: see --json\n", omitted + 1),
+            omitted + 1,
+        ),
+        omitted => (String::new(), omitted),
+    };
+    for entry in entries.skip(omitted) {
+        let (millis, what) = (entry.elapsed_us / 1_000, &entry.text);
+        let line = format!("{:>5}.{:03} s  {what}", millis / 1_000, millis % 1_000);
+        let _ = match line.chars().count() {
+            ..=80 => writeln!(text, "{line}"),
+            _ => writeln!(text, "{line:.79}…"),
+        };
+    }
+    text
+}
+
+fn invariant_name(result: &RunResult) -> &'static str {
+    let violation = result.violation.as_ref();
+    violation.map_or("nothing", |violation| violation.invariant.name())
+}
+
+/// With fewer faults per run, the longest outage is probably shorter than the longest possible one.
+const MIN_FAULTS: u64 = 5;
+
+const REPEAT_HINT: &str =
+    "A fault at another moment can take longer: repeat it with `every = \"61s 900ms\"`.\n";
+
+const PLAN_HINT: &str =
+    "A fault at another moment can take longer: `leasehold plan` finds the worst one.\n";
+
+/// The report of a campaign without a violation.
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
+    let mut text = String::new();
+    let seconds = info.elapsed.as_secs_f64().max(1e-3);
+    let cluster_time = Duration::from_secs(summary.elapsed_us / 1_000_000);
+    let verdict = match summary.seeds {
+        0 => "interrupted during the first run",
+        _ if info.is_interrupted => "no violation before the interrupt",
+        _ if info.expectations.iter().any(|it| !it.is_met) => {
+            "no violation, but an expectation is NOT MET"
+        }
+        _ if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) => {
+            "no violation, but a part was NOT CHECKED"
+        }
+        _ => "no violation",
+    };
+    let _ = writeln!(
+        text,
+        "{}: {}, {verdict}\n{} of cluster time, {}; {} s on {}\n\
+         trace {:016x}\n",
+        info.scenario,
+        counted(summary.seeds, "seed"),
+        short_duration(cluster_time),
+        counted(summary.events, "event"),
+        decimal(seconds, 1),
+        counted(info.jobs as u64, "thread"),
+        summary.trace_hash,
+    );
+    for (omission, seeds) in omissions(info, summary) {
+        let line = format!(
+            "NOT CHECKED in {}: {}.",
+            counted(seeds, "seed"),
+            omission.description()
+        );
+        let _ = writeln!(text, "{}", wrapped_text(&line));
+    }
+    let time = summary.partition_time;
+    if time.total_ms > 0 {
+        let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
+        let _ = writeln!(
+            text,
+            "The checker demanded service for {percent} % of partition time, from the first fault\n\
+             until healing. For the rest, faults allowed an interruption."
+        );
+    }
+    if summary.seeds > 0 {
+        let _ = writeln!(text, "{}", metrics::describe_outages(&summary.measures));
+        text.extend(
+            info.catalog
+                .iter()
+                .map(|it| metrics::describe_by_replicas(&summary.measures, it)),
+        );
+        if let Some(node) = &info.first_driver_host {
+            let _ = writeln!(
+                text,
+                "Assumed: the driver is on {node} at first, and fails with that node."
+            );
+        }
+        text.push_str(&describe_store_majority(info, summary));
+        text.push_str(&describe_misread_batches(summary));
+        if !info.has_random_schedule && has_few_outages(summary) {
+            text.push_str(if info.show_objects {
+                PLAN_HINT
+            } else {
+                REPEAT_HINT
+            });
+        }
+        text.push_str(&outages::to_text(summary));
+        if info.show_objects {
+            text.push_str(&metrics::describe_objects(
+                &summary.measures,
+                info.catalog.as_deref(),
+            ));
+        }
+        let _ = writeln!(text, "\n{}", metrics::to_text(&summary.measures));
+    }
+    for (title, is_fault) in [("injected faults", true), ("other operations", false)] {
+        let operations = operation_counts(summary, |action| action.is_fault() == is_fault);
+        if !operations.is_empty() {
+            let _ = writeln!(text, "{title}:\n{operations}\n");
+        }
+    }
+    if info.show_invariants {
+        text.push_str(&checks_table(summary));
+        text.push('\n');
+    }
+    let unchecked = unchecked_invariants(summary);
+    if !unchecked.is_empty() && summary.seeds > 0 {
+        let _ = writeln!(
+            text,
+            "not checked, because no event could violate them:\n{}\n",
+            wrapped_list(unchecked.into_iter().map(str::to_owned))
+        );
+    }
+    let exempt: Vec<_> = exemptions(info.model).collect();
+    if !exempt.is_empty() {
+        let title = format!("not kept by {}", info.model.name());
+        let table = Table::of(&exempt)
+            .left(&title, |(name, _)| (*name).to_owned())
+            .left("reason (none of them concerns safety)", |(_, reason)| {
+                (*reason).to_owned()
+            });
+        let _ = writeln!(text, "{}", table.text());
+    }
+    if info.show_histograms {
+        text.push_str(&metrics::histograms(&summary.measures));
+    }
+    text.push_str(&expectations::to_text(&info.expectations));
+
+    text
+}
+
+/// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
+fn omissions(info: &CampaignInfo<'_>, summary: &Summary) -> impl Iterator<Item = (Omission, u64)> {
+    let all = summary
+        .omissions
+        .iter()
+        .map(|(omission, seeds)| (*omission, *seeds));
+    all.filter(|(it, _)| *it != Omission::NoTrigger || !info.has_random_schedule)
+}
+
+/// A warning if the real store would have stopped. Otherwise empty.
+fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String {
+    let verb = match info.store_majority {
+        StoreMajority::Kept => return String::new(),
+        StoreMajority::Uncertain => "can stop",
+        StoreMajority::Lost => "stops",
+    };
+    format!(
+        "NOT SIMULATED: the store of {} {verb} if {} of {} nodes are down.\n\
+         All leases then lapse, until a majority of the store's nodes is up again.\n",
+        info.model.name(),
+        summary.measures.most_nodes_down,
+        info.nodes
+    )
+}
+
+/// A warning if real nodes would have read wrong holders. Otherwise empty.
+fn describe_misread_batches(summary: &Summary) -> String {
+    let Some(first) = summary.measures.first_misread else {
+        return String::new();
+    };
+    let batches = format!(
+        "{}, the first after {} s",
+        counted(summary.measures.misread_batches, "batch"),
+        decimal(first as f64 / 1e6, 1),
+    );
+    misread_warning(&batches) + "\n"
+}
+
+/// Whether partitions were not served, but the runs had few faults.
+fn has_few_outages(summary: &Summary) -> bool {
+    let faults = summary
+        .operations
+        .iter()
+        .filter(|(action, _)| action.is_fault());
+    let faults: u64 = faults.map(|(_, (times, _))| times).sum();
+    summary.measures.unserved.count() > 0
+        && !summary.operations.is_empty()
+        && faults < MIN_FAULTS * summary.seeds
+}
+
+/// How often each of the selected operations was executed.
+pub(crate) fn operation_counts(summary: &Summary, is_selected: impl Fn(Action) -> bool) -> String {
+    let operations = summary.operations.iter();
+    let selected = operations.filter(|(action, _)| is_selected(**action));
+    wrapped_list(selected.map(|(action, (times, _))| format!("{action} {}", count(*times))))
+}
+
+/// How often each invariant was checked on an event that could violate it.
+fn checks_table(summary: &Summary) -> String {
+    let percent = |seeds: u64| seeds as f64 * 100.0 / summary.seeds.max(1) as f64;
+    Table::of(&summary.checks.iter().collect::<Vec<_>>())
+        .left("invariant", |(invariant, _)| invariant.name().to_owned())
+        .right("times", |(_, (times, _))| count(*times))
+        .right("seeds", |(_, (_, seeds))| count(*seeds))
+        .right("% of seeds", |(_, (_, seeds))| decimal(percent(*seeds), 1))
+        .text()
+}
+
+/// The names of the invariants that a model does not keep, and why.
+fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
+    (Invariant::ALL.iter()).filter_map(move |it| Some((it.name(), it.exemption(model.rules())?)))
+}
+
+/// The invariants that no event of any run could violate.
+fn unchecked_invariants(summary: &Summary) -> Vec<&'static str> {
+    let unchecked = summary.checks.iter().filter(|(_, (times, _))| *times == 0);
+    unchecked.map(|(invariant, _)| invariant.name()).collect()
+}
+
+/// The violated invariant, and the two events that contradict each other.
+pub(crate) fn describe_violation(violation: &Violation) -> String {
+    let Violation {
+        invariant,
+        first,
+        second,
+        ..
+    } = violation;
+    let seconds = (violation.elapsed_us / 1_000) as f64 / 1e3;
+    let group = violation
+        .group
+        .map(|group| format!(" in {group}"))
+        .unwrap_or_default();
+    format!(
+        "VIOLATION of {invariant}{group} at {seconds:.3} s\n{}\n{}\n",
+        wrapped_text(&format!("{first}, but {second}.")),
+        wrapped_text(&format!("Rule: {}.", invariant.rule()))
+    )
+}
+
+pub(crate) fn to_json(
+    info: &CampaignInfo<'_>,
+    summary: &Summary,
+    found: Option<&ViolationReport>,
+) -> Value {
+    let operations: Vec<Value> = (summary.operations.iter())
+        .map(|(action, (times, seeds))| {
+            json!({
+                "do": action.name(),
+                "fault": action.is_fault(),
+                "times": times,
+                "seeds": seeds,
+            })
+        })
+        .collect();
+    let checks: Vec<Value> = (summary.checks.iter())
+        .map(|(invariant, (times, seeds))| {
+            json!({ "invariant": invariant, "times": times, "seeds": seeds })
+        })
+        .collect();
+    json!({
+        "scenario": info.scenario,
+        "version": env!("CARGO_PKG_VERSION"),
+        "commit": build_info::commit(),
+        "seeds": summary.seeds,
+        "jobs": info.jobs,
+        "interrupted": info.is_interrupted,
+        "real_us": info.elapsed.as_micros() as u64,
+        "cluster_us": summary.elapsed_us,
+        "events": summary.events,
+        "trace_hash": format!("{:016x}", summary.trace_hash),
+        "operations": operations,
+        "checks": checks,
+        "partition_time": summary.partition_time,
+        "omissions": omissions(info, summary).collect::<std::collections::BTreeMap<_, _>>(),
+        "not_kept": exemptions(info.model).collect::<Value>(),
+        "store_majority": info.store_majority,
+        "misread_batches": summary.measures.misread_batches,
+        "first_misread_us": summary.measures.first_misread,
+        "measures": metrics::to_json(&summary.measures),
+        "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
+        "outage_score": outages::to_json(&summary.measures.outage_score),
+        "expectations": info.expectations,
+        "violation": found.map(|found| report_to_json(info, found)),
+    })
+}
+
+fn report_to_json(info: &CampaignInfo<'_>, found: &ViolationReport) -> Value {
+    let file = found
+        .scenario_file
+        .as_ref()
+        .and_then(|file| file.as_ref().ok());
+    let violation = found.violation();
+    json!({
+        "seed": found.result.seed,
+        "rule": violation.map(|violation| violation.invariant.rule()),
+        "what": violation,
+        "faults": found.explanation.operations,
+        "broken_assumptions": found.explanation.broken_assumptions(),
+        "timeline": found.explanation.timeline,
+        "operations": found.shrunk.as_ref().map(|shrunk| shrunk.scenario.operations.len()),
+        "shrink_runs": found.shrunk.as_ref().map(|shrunk| shrunk.runs),
+        "file": file.map(|file| file.display().to_string()),
+        "replay": found.replay_command(info),
+    })
+}
+
+/// Writes a scenario file. Replaces an existing one only with `force`.
+pub(crate) fn save_scenario(
+    scenario: &Scenario,
+    file: &Path,
+    force: bool,
+) -> Result<(), CommandError> {
+    let text = scenario.to_toml().context(file.display())?;
+    output::write_file(file, text.as_bytes(), force)
+}
+
+/// Writes the schedule of a violation as a scenario file in the current directory. Existing files
+/// are kept: the new file gets a number.
+pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<PathBuf, String> {
+    let (seed, invariant) = (result.seed, invariant_name(result));
+    let mut scenario = scenario.clone();
+    scenario.expectations.clear();
+    scenario.description = format!("seed {seed} violates {invariant}");
+    let text = scenario.to_toml().map_err(|error| error.to_string())?;
+    let name = format!("violation-{invariant}-{seed}");
+    let numbered = (2..1000).map(|number| format!("{name}.{number}.toml"));
+    for file in [format!("{name}.toml")].into_iter().chain(numbered) {
+        let path = PathBuf::from(&file);
+        // An earlier run may have found the same violation.
+        if std::fs::read_to_string(&path).is_ok_and(|existing| existing == text) {
+            return Ok(path);
+        }
+        if !path.exists() {
+            let written = output::write_atomically(&path, text.as_bytes());
+            return written
+                .map(|()| path)
+                .map_err(|error| format!("{file}: {error}"));
+        }
+    }
+    Err(format!(
+        "{name}.toml and 998 numbered files exist already: delete some"
+    ))
+}

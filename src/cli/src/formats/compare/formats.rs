@@ -1,0 +1,363 @@
+//! [`Comparison`]: the size of one batch in several formats, and the times to write and to read it.
+
+use std::hint::black_box;
+use std::time::Duration;
+
+use leasehold_driver::catalog::rules::Rules;
+use leasehold_format::codec::{
+    Format, breakdown, naive_size, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_scenario::Scenario;
+use serde_json::{Value, json};
+
+use crate::formats::compare::holes::check_measurable;
+use crate::formats::compare::subject::Subject;
+use crate::formats::compare::times::{measure, micros, micros_json, widest_that_fits};
+use crate::output::{Table, bytes, count, decimal, fraction_of_naive, wrapped_text};
+use crate::timing::{Task, Timing, task};
+
+const ZSTD_LEVEL: i32 = 1;
+
+/// For the rounds of one variant. A comparison has this time for each of its variants.
+const MEASURING_TIME: Duration = Duration::from_millis(350);
+
+/// For reports on a batch that needs `compact-v2`.
+pub(super) const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
+     more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
+
+/// A format, with or without zstd compression.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct FormatVariant {
+    format: Format,
+    zstd: bool,
+}
+
+impl FormatVariant {
+    pub(crate) fn all() -> Vec<Self> {
+        let both = |format| [false, true].map(|zstd| Self { format, zstd });
+        Format::ALL.into_iter().flat_map(both).collect()
+    }
+
+    /// `naive`, the variant of `compact` for this batch, and `columnar`.
+    pub(crate) fn compared(batch: &LeaseBatch) -> Vec<Self> {
+        let formats = Format::COMPARED.map(|format| Self::plain(format.variant_for(batch)));
+        formats.into()
+    }
+
+    const fn plain(format: Format) -> Self {
+        Self {
+            format,
+            zstd: false,
+        }
+    }
+
+    fn name(self) -> String {
+        format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
+    }
+
+    fn serialize(self, batch: &LeaseBatch) -> Result<Vec<u8>, String> {
+        let bytes = codec::encode(self.format, batch).map_err(|error| error.to_string())?;
+        if self.zstd {
+            zstd::bulk::compress(&bytes, ZSTD_LEVEL).map_err(|error| error.to_string())
+        } else {
+            Ok(bytes)
+        }
+    }
+
+    /// `size` is that of the uncompressed payload.
+    fn deserialize(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
+        let payload;
+        let bytes = if self.zstd {
+            payload = zstd::bulk::decompress(bytes, size).ok()?;
+            &payload
+        } else {
+            bytes
+        };
+        Some(codec::decode_as(self.format, bytes).ok()?.batch)
+    }
+}
+
+/// The measurements of one batch.
+pub(super) struct Comparison {
+    pub leases: usize,
+    pub naive_bytes: usize,
+    /// Estimated lower limit for the size of this batch.
+    pub entropy_bytes: u64,
+    pub writes_per_day: f64,
+    pub rules: Rules,
+    /// The oldest variant of `compact` that can store the batch.
+    pub compact: Format,
+    /// One copy of the rows.
+    pub copy: Timing,
+    /// For the ticket's batch: `compact` from a list of `Lease` values and back to one, as in Java.
+    pub with_objects: Option<Entry>,
+    /// Each variant with its result, or why it can't store the batch.
+    pub entries: Vec<(FormatVariant, Result<Entry, String>)>,
+}
+
+/// The result of one variant.
+#[derive(Clone, Copy)]
+pub(super) struct Entry {
+    pub bytes: usize,
+    pub serialize: Timing,
+    pub deserialize: Timing,
+}
+
+impl Comparison {
+    /// A variant with zstd must follow the same format without it.
+    pub(crate) fn measure(
+        subject: &Subject,
+        variants: Vec<FormatVariant>,
+        scenario: &Scenario,
+    ) -> Self {
+        let batch = &subject.batch;
+        let compact = Format::Compact.variant_for(batch);
+        let serialize = |variant: FormatVariant| {
+            if variant.format.is_compact() {
+                check_measurable(batch)?;
+            }
+            variant.serialize(batch)
+        };
+        let serialized: Vec<_> = variants
+            .into_iter()
+            .map(|variant| (variant, serialize(variant)))
+            .collect();
+        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
+        let mut size = 0;
+        for (variant, bytes) in &serialized {
+            let Ok(bytes) = bytes else { continue };
+            if !variant.zstd {
+                size = bytes.len();
+            }
+            tasks.push(task(move || variant.serialize(black_box(batch))));
+            tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
+        }
+        let mut object_bytes = None;
+        if subject.is_ticket
+            && let Ok(bytes) = codec::encode(compact, batch)
+        {
+            object_bytes = Some(bytes.len());
+            tasks.extend(tasks_with_objects(compact, batch, bytes));
+        }
+
+        // The times are in the order of the tasks.
+        let mut next_time = measure(tasks, MEASURING_TIME * serialized.len() as u32);
+        let copy = next_time();
+        let mut next_entry = |bytes| Entry {
+            bytes,
+            serialize: next_time(),
+            deserialize: next_time(),
+        };
+        let entries = serialized
+            .into_iter()
+            .map(|(variant, bytes)| (variant, bytes.map(|bytes| next_entry(bytes.len()))))
+            .collect();
+        Self {
+            leases: batch.len(),
+            naive_bytes: naive_size(batch),
+            entropy_bytes: breakdown::estimate_size(batch),
+            writes_per_day: writes_per_day(scenario),
+            rules: scenario.model.rules(),
+            compact,
+            copy,
+            with_objects: object_bytes.map(next_entry),
+            entries,
+        }
+    }
+
+    /// The result of a format without zstd. `None` if it was not measured.
+    pub(crate) fn result_of(&self, format: Format) -> Option<&Result<Entry, String>> {
+        let format = if format == Format::Compact {
+            self.compact
+        } else {
+            format
+        };
+        let mut entries = self.entries.iter();
+        let (_, result) = entries.find(|(variant, _)| *variant == FormatVariant::plain(format))?;
+        Some(result)
+    }
+
+    fn per_lease(&self, entry: &Entry) -> Option<f64> {
+        (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
+    }
+
+    fn stored_per_day(&self, entry: &Entry) -> f64 {
+        entry.bytes as f64 * self.writes_per_day
+    }
+
+    /// Bytes that the driver sends to the store in a day.
+    fn sent_per_day(&self, entry: &Entry) -> f64 {
+        f64::from(self.rules.batches_per_request()) * self.stored_per_day(entry)
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let entries = self.entries.iter();
+        let mut formats: Vec<_> = entries
+            .map(|(variant, result)| self.result_json(&variant.name(), result))
+            .collect();
+        if let Some(result) = self.result_of(Format::Compact) {
+            let mut compact = self.result_json(Format::Compact.name(), result);
+            compact["variant"] = json!(self.compact.name());
+            formats.push(compact);
+        }
+        let with_objects = self.with_objects.map(|entry| {
+            json!({
+                "serialize_us": micros_json(entry.serialize),
+                "deserialize_us": micros_json(entry.deserialize),
+            })
+        });
+        json!({
+            "leases": self.leases,
+            "naive_bytes": self.naive_bytes,
+            "entropy_bytes": self.entropy_bytes,
+            "copy_of_rows_us": micros_json(self.copy),
+            "compact_with_objects": with_objects,
+            "writes_per_day": self.writes_per_day,
+            "formats": formats,
+        })
+    }
+
+    fn result_json(&self, name: &str, result: &Result<Entry, String>) -> Value {
+        match result {
+            Ok(entry) => json!({
+                "format": name,
+                "bytes": entry.bytes,
+                "bytes_per_lease": self.per_lease(entry),
+                "ratio_to_naive": entry.bytes as f64 / self.naive_bytes as f64,
+                "serialize_us": micros_json(entry.serialize),
+                "deserialize_us": micros_json(entry.deserialize),
+                "bytes_per_day": self.stored_per_day(entry).round() as u64,
+                "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
+            }),
+            Err(error) => json!({"format": name, "error": error}),
+        }
+    }
+
+    /// The tables of the sizes and the times of all variants.
+    pub(crate) fn text(&self) -> String {
+        let mut rows = Vec::new();
+        let mut errors = String::new();
+        for (variant, result) in &self.entries {
+            match result {
+                Ok(entry) => rows.push((*variant, *entry)),
+                Err(_) if variant.zstd => {}
+                Err(error) => {
+                    errors += &wrapped_text(&format!("{}: {error}", variant.name()));
+                    errors.push('\n');
+                }
+            }
+        }
+        let times = Table::of(&rows)
+            .left("format", |(variant, _)| variant.name())
+            .time("write µs", |(_, entry)| entry.serialize)
+            .time("read µs", |(_, entry)| entry.deserialize);
+        format!(
+            "layout full: {} whole batches a day; compact is {}\n\n{}{errors}\
+             entropy (estimate): {} bytes\n\n{}copy of rows: {} µs, median {}\n",
+            decimal(self.writes_per_day, 0),
+            self.compact,
+            widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),
+            count(self.entropy_bytes),
+            times.text(),
+            micros(self.copy.min),
+            micros(self.copy.median),
+        )
+    }
+
+    fn size_table(&self, rows: &[(FormatVariant, Entry)], is_wide: bool) -> String {
+        let sends_more = self.rules.sends_previous_batch;
+        let stored = if sends_more {
+            "stored\nper day"
+        } else {
+            "per day"
+        };
+        Table::of(rows)
+            .left("format", |(variant, _)| variant.name())
+            .right("bytes", |(_, entry)| count(entry.bytes as u64))
+            .right("per lease", |(_, entry)| match self.per_lease(entry) {
+                Some(bytes) => decimal(bytes, 2),
+                None => "-".to_owned(),
+            })
+            .only_if(is_wide)
+            .right("of naive", |(_, entry)| {
+                fraction_of_naive(entry.bytes as u64, self.naive_bytes as u64)
+            })
+            .right(stored, |(_, entry)| bytes(self.stored_per_day(entry)))
+            .right("sent\nper day", |(_, entry)| {
+                bytes(self.sent_per_day(entry))
+            })
+            .only_if(sends_more)
+            .text()
+    }
+}
+
+/// Number of renewals in a day.
+pub(super) fn writes_per_day(scenario: &Scenario) -> f64 {
+    86_400_000.0 / scenario.timings.renewal_interval_ms() as f64
+}
+
+/// Writes the batch from a list of `Lease` values, and reads its `bytes` into such a list.
+fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Task<'static>; 2] {
+    let leases: Vec<_> = batch.leases().collect();
+    let write = move || {
+        let batch = LeaseBatch::from_leases(black_box(&leases)).ok()?;
+        codec::encode(format, &batch).ok()
+    };
+    let read = move || {
+        let batch = codec::decode_as(format, black_box(&bytes)).ok()?.batch;
+        Some(batch.leases().collect::<Vec<_>>())
+    };
+    [task(write), task(read)]
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use leasehold_driver::catalog::rules::Model;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    /// The largest figures that the command can show.
+    pub(crate) fn largest_comparison(model: Model) -> Comparison {
+        let time = Timing {
+            min: 0.9,
+            median: 1.9,
+        };
+        let entry = Entry {
+            bytes: 711_680_764,
+            serialize: time,
+            deserialize: time,
+        };
+        let variants = FormatVariant::all().into_iter();
+        Comparison {
+            leases: 4_000_000,
+            naive_bytes: entry.bytes,
+            entropy_bytes: entry.bytes as u64,
+            writes_per_day: 864_000.0,
+            rules: model.rules(),
+            compact: Format::CompactV1TablesOnly,
+            copy: time,
+            with_objects: None,
+            entries: variants.map(|variant| (variant, Ok(entry))).collect(),
+        }
+    }
+
+    #[test]
+    fn model_decides_what_is_sent_with_a_batch() {
+        for (model, copies) in [(Model::Leasehold, 1), (Model::Ignite3, 2)] {
+            let comparison = largest_comparison(model);
+            let naive = &comparison.json()["formats"][0];
+            let stored = naive["bytes_per_day"].as_u64().unwrap();
+            assert_eq!(naive["sent_bytes_per_day"], copies * stored);
+            assert_eq!(comparison.text().contains("sent"), copies > 1);
+        }
+    }
+
+    #[test]
+    fn tables_fit_80_columns() {
+        for model in Model::ALL {
+            assert_fits_80_columns(&largest_comparison(model).text());
+        }
+    }
+}

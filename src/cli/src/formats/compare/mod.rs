@@ -1,0 +1,163 @@
+//! `leasehold compare`: compares size and speed of the formats on one batch.
+
+mod exchange;
+mod formats;
+mod holes;
+mod overview;
+mod renewals;
+mod sketches;
+mod steps;
+mod subject;
+mod times;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::args::given::Given;
+use crate::basis::Basis;
+use crate::formats::compare::formats::{Comparison, FormatVariant};
+use crate::formats::compare::holes::Holes;
+use crate::formats::compare::overview::{Overview, TICKET};
+use crate::formats::compare::renewals::RenewalComparison;
+use crate::formats::compare::steps::StepSizes;
+use crate::formats::compare::subject::{GENERATOR_FLAGS, Subject, SubjectArgs};
+use crate::formats::compare::times::print_results;
+use crate::output::{CommandError, print, print_json};
+
+/// Benchmark size and speed of the formats (alias: bench)
+///
+/// Without arguments the batch is that of the ticket IGNITE-23496, and the ticket's own figures are
+/// shown below ours. Otherwise it is a file, the latest batch of a data directory or a running instance,
+/// a named workload, or generated for a cluster of the given size. Generated tables were created one
+/// after the other, and the leases of a table start together, as `leasehold run` grants them.
+/// --replicas, --drivers and --max-skew do not change a batch.
+///
+/// A CSV has the columns table,partition,holder,start,expiration, with or without a header. Tables and
+/// holders are names or numbers. Times are like 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970.
+/// An empty or NULL expiration is the common one of the batch.
+///
+/// compact is the oldest of its variants that can store the batch. +zstd means that the format is
+/// compressed with zstd, level 1. Each time is the minimum of interleaved rounds. --all adds their median.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold compare                        the batch of IGNITE-23496
+  leasehold compare --steps                what each step of the ticket saves
+  leasehold compare --data mine            the leases of a cluster
+  leasehold compare --all                  variants, zstd and bytes per day
+  leasehold compare --url http://127.0.0.1:7117
+  leasehold compare batch.bin
+  leasehold compare leases.csv --steps
+  leasehold compare --exchange
+  leasehold compare --sketches
+  leasehold compare --workload pauses
+  leasehold compare --workload steady --changed 250 --snapshot-every 32
+  leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2
+  leasehold compare --lease-interval 20s   longer leases are renewed less often")]
+pub(crate) struct Compare {
+    #[command(flatten)]
+    subject: SubjectArgs,
+    /// Show what each step from naive to compact saves, and what it costs to leave it out
+    #[arg(long, conflicts_with_all = ["all", "exchange", "changed", "snapshot-every", "lease-interval"])]
+    steps: bool,
+    /// Also show the variants of compact, zstd, deltas with changes, and bytes per day. --changed,
+    /// --lease-interval, --model and --snapshot-every imply it. With --exchange or --sketches: all cases
+    #[arg(long)]
+    all: bool,
+    /// Layout delta: number of leases granted in each renewal [default: 0.1 % of the leases]
+    #[arg(long, hide_short_help = true, value_name = "N")]
+    changed: Option<usize>,
+    /// Compare the versions and compressions of the exchange instead. It sends generated client requests; with --all or a
+    /// given batch also leases
+    #[arg(long, conflicts_with_all = ["sketches", "snapshot-every", "changed", "lease-interval"])]
+    exchange: bool,
+    /// Compare the encodings of key statistics instead: octet against JSON
+    #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "changed", "steps", "max-skew"],
+          conflicts_with_all = GENERATOR_FLAGS, conflicts_with_all = ["model", "lease-interval", "snapshot-every"])]
+    sketches: bool,
+    /// Print JSON, with all that --all shows
+    #[arg(long)]
+    json: bool,
+}
+
+/// The settings on which the bytes per day rest.
+const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
+
+impl Compare {
+    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+        if self.sketches {
+            return sketches::run(self.all, self.json);
+        }
+        let (subject, basis) = self.subject.load(given)?;
+        if self.exchange {
+            return exchange::run(&subject.batch, self.all || !subject.is_ticket, self.json);
+        }
+        let holes = Holes::of(&subject.batch);
+        if self.steps {
+            return self.print_steps(&subject, holes.as_ref());
+        }
+        if self.json {
+            return self.print_json(&subject, &basis, holes.as_ref());
+        }
+        let is_given = |name: &&str| given.settings.is_given(name);
+        let shows_all = self.all || self.changed.is_some() || SETTINGS.iter().any(is_given);
+        let mut text = if shows_all {
+            self.all_text(&subject, &basis)
+        } else {
+            let variants = FormatVariant::compared(&subject.batch);
+            let comparison = Comparison::measure(&subject, variants, &basis.scenario);
+            let renewals = RenewalComparison::measure(&subject.batch, 0, &basis.scenario);
+            let overview = Overview::new(&subject, &comparison, &renewals);
+            overview.text()
+                + "--steps shows what each step saves, --all variants, medians and bytes per day.\n"
+        };
+        text.extend(holes.map(|holes| holes.text()));
+        print(&text)
+    }
+
+    fn print_steps(&self, subject: &Subject, holes: Option<&Holes>) -> Result<(), CommandError> {
+        let sizes = StepSizes::measure(subject)?;
+        if self.json {
+            let mut json = sizes.json();
+            json["batch"] = json!(subject.name);
+            json["holes"] = json!(holes);
+            return print_json(&json);
+        }
+        let holes = holes.map(Holes::text).unwrap_or_default();
+        print(&format!("{}\n{}{holes}", subject.title(), sizes.text()))
+    }
+
+    fn print_json(
+        &self,
+        subject: &Subject,
+        basis: &Basis,
+        holes: Option<&Holes>,
+    ) -> Result<(), CommandError> {
+        let (comparison, renewals) = self.measure_all(subject, basis);
+        let mut json = comparison.json();
+        json["batch"] = json!(subject.name);
+        json["granted_within_ms"] = json!(subject.granted_within_ms());
+        json["delta"] = renewals.json();
+        json["holes"] = json!(holes);
+        json["ticket"] = json!(subject.is_ticket.then_some(TICKET));
+        print_results(basis.add_to_json(SETTINGS, json))
+    }
+
+    fn all_text(&self, subject: &Subject, basis: &Basis) -> String {
+        let (comparison, renewals) = self.measure_all(subject, basis);
+        format!(
+            "{}{}\n{}\n{}",
+            basis.to_text(SETTINGS),
+            Overview::new(subject, &comparison, &renewals).text(),
+            comparison.text(),
+            renewals.text(),
+        )
+    }
+
+    fn measure_all(&self, subject: &Subject, basis: &Basis) -> (Comparison, RenewalComparison) {
+        let changed = self.changed.unwrap_or(subject.batch.len().div_ceil(1000));
+        (
+            Comparison::measure(subject, FormatVariant::all(), &basis.scenario),
+            RenewalComparison::measure(&subject.batch, changed, &basis.scenario),
+        )
+    }
+}

@@ -1,0 +1,240 @@
+//! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
+
+use std::time::Duration;
+
+use leasehold_driver::records::SizeRow;
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::{
+    Format, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
+use leasehold_scenario::Scenario;
+use leasehold_sim::plan::storage::renewal_delta_bytes;
+use serde_json::{Value, json};
+
+use crate::formats::compare::formats::{Entry, writes_per_day};
+use crate::formats::compare::times::{measure, micros_json};
+use crate::output::{Table, bytes, count, decimal, wrapped_text};
+use crate::timing::{Timing, task};
+
+/// For one series of renewals.
+const MAX_SERIES_TIME: Duration = Duration::from_millis(500);
+
+/// Selects the leases that change in each renewal.
+const RENEWAL_SEED: u64 = 64;
+
+/// Sizes and times of the renewals between two snapshots.
+struct RenewalSeries {
+    /// Number of leases granted in each renewal.
+    changed: usize,
+    snapshot_bytes: usize,
+    mean_delta_bytes: f64,
+    /// Includes the snapshot.
+    mean_renewal_bytes: f64,
+    make: Timing,
+    apply: Timing,
+}
+
+impl RenewalSeries {
+    /// Generates the deltas after a `columnar` snapshot, and measures the times of the last one.
+    fn measure(batch: &LeaseBatch, changed: usize, snapshot_every: u32) -> Result<Self, String> {
+        let snapshot = codec::encode(Format::Columnar, batch).map_err(|error| error.to_string())?;
+        // Deltas apply to the decoded snapshot, whose dictionary can have another order.
+        let batch = codec::decode(&snapshot)
+            .map_err(|error| error.to_string())?
+            .batch;
+        let mut delta_log = DeltaLog::new(1, batch.clone());
+        let deltas = snapshot_every - 1;
+        let mut delta_bytes = 0;
+        let renewals = RenewalGenerator::new(RENEWAL_SEED, batch, changed);
+        let mut last = None;
+        for renewal in renewals.take(deltas as usize) {
+            let GeneratedRenewal { batch, changed } = &renewal;
+            let (next, frame) = delta_log
+                .make_delta(batch.clone(), changed)
+                .map_err(|error| error.to_string())?;
+            delta_bytes += frame.len();
+            last = Some((delta_log, renewal, frame));
+            delta_log = next;
+        }
+        let [make, apply] = match &last {
+            Some((delta_log, GeneratedRenewal { batch, changed }, frame)) => {
+                let tasks = vec![
+                    task(|| delta_log.make_delta(batch.clone(), changed)),
+                    task(|| delta_log.apply(frame)),
+                ];
+                let mut next = measure(tasks, MAX_SERIES_TIME);
+                [next(), next()]
+            }
+            None => Default::default(),
+        };
+        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
+            // These deltas replace each other, and no snapshot follows.
+            Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
+            _ => (
+                delta_bytes as f64 / f64::from(deltas),
+                (snapshot.len() + delta_bytes) as f64 / f64::from(snapshot_every),
+            ),
+        };
+        Ok(Self {
+            changed: last.map_or(0, |(_, renewal, _)| renewal.changed.len()),
+            snapshot_bytes: snapshot.len(),
+            mean_delta_bytes,
+            mean_renewal_bytes,
+            make,
+            apply,
+        })
+    }
+}
+
+/// A series without changed leases, and one with `changed` leases per renewal.
+pub(super) struct RenewalComparison {
+    snapshot_every: u32,
+    writes_per_day: f64,
+    /// Size of everything that a renewal stores in addition to its record.
+    pub bookkeeping_bytes: u64,
+    series: Result<Vec<RenewalSeries>, String>,
+}
+
+impl RenewalComparison {
+    pub(crate) fn measure(batch: &LeaseBatch, changed: usize, scenario: &Scenario) -> Self {
+        let snapshot_every = scenario.store.snapshot_every;
+        let mut changes = vec![0, changed.min(batch.len())];
+        changes.dedup();
+        let series = changes
+            .into_iter()
+            .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every));
+        let bookkeeping_bytes = if scenario.rules().stores_size_rows {
+            SizeRow::bookkeeping_of_renewal(batch)
+        } else {
+            0
+        };
+        Self {
+            snapshot_every,
+            writes_per_day: writes_per_day(scenario),
+            bookkeeping_bytes,
+            series: series.collect(),
+        }
+    }
+
+    /// The delta of a renewal that changes no holder, or why there is none.
+    pub(crate) fn without_changes(&self) -> Result<Entry, &str> {
+        let series = self.series.as_ref().map_err(String::as_str)?;
+        let first = series.first().ok_or("it was not measured")?;
+        Ok(Entry {
+            bytes: first.mean_delta_bytes.round() as usize,
+            serialize: first.make,
+            deserialize: first.apply,
+        })
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let series = match &self.series {
+            Ok(series) => series,
+            Err(error) => return json!({"error": error}),
+        };
+        let renewals: Vec<_> = series.iter()
+            .map(|series| {
+                json!({
+                    "changed": series.changed,
+                    "snapshot_bytes": series.snapshot_bytes,
+                    "mean_delta_bytes": series.mean_delta_bytes,
+                    "mean_renewal_bytes": series.mean_renewal_bytes,
+                    "make_us": micros_json(series.make),
+                    "apply_us": micros_json(series.apply),
+                    "bytes_per_day": (series.mean_renewal_bytes * self.writes_per_day).round() as u64,
+                })
+            })
+            .collect();
+        json!({
+            "snapshot_format": Format::Columnar.name(),
+            "snapshot_every": self.snapshot_every,
+            "renewals": renewals,
+            "bookkeeping_bytes_per_day": self.bookkeeping_bytes_per_day().round() as u64,
+        })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let series = match &self.series {
+            Ok(series) => series,
+            Err(error) => return wrapped_text(&format!("layout delta: {error}")) + "\n",
+        };
+        let sizes = Table::of(series)
+            .left("leases granted\nper renewal", |row| {
+                count(row.changed as u64)
+            })
+            .right("bytes per\nsnapshot", |row| {
+                count(row.snapshot_bytes as u64)
+            })
+            .right("bytes per\ndelta", |row| decimal(row.mean_delta_bytes, 1))
+            .right("bytes per renewal,\nwith snapshots", |row| {
+                decimal(row.mean_renewal_bytes, 1)
+            })
+            .right("\nper day", |row| {
+                bytes(row.mean_renewal_bytes * self.writes_per_day)
+            });
+        let times = Table::of(series)
+            .left("leases granted", |row| count(row.changed as u64))
+            .time("write µs", |row| row.make)
+            .time("read µs", |row| row.apply);
+        let bookkeeping = match self.bookkeeping_bytes {
+            0 => String::new(),
+            _ => format!(
+                "keys, size rows and heartbeats add {} per day\n",
+                bytes(self.bookkeeping_bytes_per_day())
+            ),
+        };
+        format!(
+            "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}\n{}",
+            self.snapshot_every,
+            sizes.text(),
+            times.text(),
+        )
+    }
+
+    fn bookkeeping_bytes_per_day(&self) -> f64 {
+        self.bookkeeping_bytes as f64 * self.writes_per_day
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_driver::catalog::rules::Model;
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn model_decides_what_is_stored_with_a_delta() {
+        let batch = Workload::Steady.with_tables(1);
+        for model in Model::ALL {
+            let text = RenewalComparison::measure(&batch, 0, &Scenario::of_model(model, 3)).text();
+            assert_eq!(text.contains("size rows"), model == Model::Leasehold);
+        }
+    }
+
+    #[test]
+    fn tables_fit_80_columns() {
+        let time = Timing {
+            min: 0.9,
+            median: 1.9,
+        };
+        let series = RenewalSeries {
+            changed: 1_000_000,
+            snapshot_bytes: 177_920_194,
+            mean_delta_bytes: 1_696_334.5,
+            mean_renewal_bytes: 1_696_334.5,
+            make: time,
+            apply: time,
+        };
+        let renewals = RenewalComparison {
+            snapshot_every: 1_024,
+            writes_per_day: 864_000.0,
+            bookkeeping_bytes: 200,
+            series: Ok(vec![series]),
+        };
+        assert_fits_80_columns(&renewals.text());
+    }
+}

@@ -1,0 +1,213 @@
+//! `leasehold compare --steps`: what each step from `naive` to `compact` saves.
+
+use indicatif::ProgressBar;
+use leasehold_format::codec::steps::{
+    Step, Steps, {self},
+};
+use leasehold_format::codec::{
+    Format, {self},
+};
+use leasehold_sim::plan::storage::renewal_delta_bytes;
+use serde_json::{Value, json};
+
+use crate::formats::compare::formats::COMPACT_V2_NOTE;
+use crate::formats::compare::holes::check_measurable;
+use crate::formats::compare::subject::Subject;
+use crate::formats::compare::times::widest_that_fits;
+use crate::output::{CommandError, Context, Table, count, decimal, wrapped_text};
+
+/// The size of a batch after each step, bytes.
+pub(super) struct StepSizes {
+    leases: usize,
+    has_zones: bool,
+    /// The variant of `compact` that the steps lead to.
+    variant: Format,
+    naive: usize,
+    steps: Vec<StepSize>,
+    columnar: usize,
+    /// A renewal that changes no holder.
+    delta: Option<usize>,
+}
+
+struct StepSize {
+    step: Step,
+    /// With the steps before this one.
+    before: usize,
+    /// With these steps and this one.
+    after: usize,
+    /// With all steps except this one.
+    without: usize,
+}
+
+impl StepSize {
+    /// Negative if the step makes the batch larger.
+    fn saved(&self) -> i64 {
+        self.before as i64 - self.after as i64
+    }
+}
+
+/// The texts of a line of the table.
+#[derive(Default)]
+struct Line {
+    name: String,
+    bytes: String,
+    saved: String,
+    share: String,
+    without: String,
+    factor: String,
+}
+
+impl StepSizes {
+    /// Writes the batch in each layout, and verifies that it is read back unchanged.
+    pub(crate) fn measure(subject: &Subject) -> Result<Self, CommandError> {
+        let batch = &subject.batch;
+        check_measurable(batch).context(&subject.name)?;
+        let progress = ProgressBar::new(2 * Step::ALL.len() as u64 + 1);
+        let size = |layout: Steps| {
+            let bytes = steps::encode(layout, batch).context(format_args!(
+                "{}: the steps lead to compact, which can't store this batch",
+                subject.name
+            ))?;
+            if steps::decode(layout, &bytes).as_ref() != Ok(batch) {
+                let why = "a layout does not read back its leases: report this as a bug";
+                return Err(CommandError::with_context(&subject.name, why));
+            }
+            progress.inc(1);
+            Ok(bytes.len())
+        };
+        let naive = size(Steps::NONE)?;
+        let mut sizes: Vec<StepSize> = Vec::new();
+        for step in Step::ALL {
+            sizes.push(StepSize {
+                step,
+                before: sizes.last().map_or(naive, |previous| previous.after),
+                after: size(Steps::through(step))?,
+                without: size(Steps::ALL.without(step))?,
+            });
+        }
+        progress.finish_and_clear();
+        Ok(Self {
+            leases: batch.len(),
+            has_zones: batch.first_zone().is_some(),
+            variant: Format::Compact.variant_for(batch),
+            naive,
+            steps: sizes,
+            columnar: codec::encode(Format::Columnar, batch)
+                .context(&subject.name)?
+                .len(),
+            delta: renewal_delta_bytes(batch),
+        })
+    }
+
+    fn compact(&self) -> usize {
+        self.steps.last().map_or(self.naive, |last| last.after)
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let steps = self.steps.iter().map(|size| {
+            json!({
+                "number": size.step.number(),
+                "step": size.step.name(),
+                "bytes": size.after,
+                "saved_bytes": size.saved(),
+                "bytes_without": size.without,
+            })
+        });
+        json!({
+            "leases": self.leases,
+            "naive_bytes": self.naive,
+            "steps": steps.collect::<Value>(),
+            "compact_bytes": self.compact(),
+            "compact_variant": self.variant.name(),
+            "columnar_bytes": self.columnar,
+            "delta_bytes": self.delta,
+        })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let format = |name: &str, bytes: usize| Line {
+            name: name.to_owned(),
+            bytes: count(bytes as u64),
+            ..Line::default()
+        };
+        let mut lines = vec![format(Format::Naive.name(), self.naive)];
+        lines.extend(self.steps.iter().map(|size| self.line(size)));
+        lines.push(format(Format::Compact.name(), self.compact()));
+        lines.push(format(Format::Columnar.name(), self.columnar));
+        lines.extend(self.delta.map(|bytes| format("renewal as a delta", bytes)));
+        let table = widest_that_fits(|is_wide| {
+            Table::of(&lines)
+                .left("\nstep", |line| line.name.clone())
+                .right("bytes\nafter it", |line| line.bytes.clone())
+                .right("\nsaved", |line| line.saved.clone())
+                .right("share of\nsaving", |line| line.share.clone())
+                .right("compact\nwithout it", |line| line.without.clone())
+                .only_if(is_wide)
+                .right("\nfactor", |line| line.factor.clone())
+                .text()
+        });
+        let mut notes = String::new();
+        if self.has_zones {
+            notes +=
+                "naive can't store zones. Here they follow its tables, after a count of 4 bytes.\n";
+        }
+        if self.variant == Format::CompactV2 {
+            notes += &wrapped_text(COMPACT_V2_NOTE);
+            notes.push('\n');
+        }
+        format!(
+            "{table}\n\
+             What a step saves depends on the steps before it. The right side shows the size\n\
+             of compact without that one step. + is in Ignite's code, but not in the ticket.\n\
+             Each layout was written, and read back to the same leases.\n{notes}"
+        )
+    }
+
+    fn line(&self, size: &StepSize) -> Line {
+        let number = size
+            .step
+            .number()
+            .map_or("+".to_owned(), |number| number.to_string());
+        let sign = if size.saved() < 0 { "-" } else { "" };
+        // Gaps between partitions can make compact larger than naive.
+        let total = self
+            .naive
+            .checked_sub(self.compact())
+            .filter(|total| *total > 0);
+        let percent = total.map(|total| 100.0 * size.saved() as f64 / total as f64);
+        Line {
+            name: format!("{number:>2} {}", size.step.name()),
+            bytes: count(size.after as u64),
+            saved: format!("{sign}{}", count(size.saved().unsigned_abs())),
+            share: percent.map_or("-".to_owned(), |percent| format!("{percent:.1} %")),
+            without: count(size.without as u64),
+            factor: decimal(size.without as f64 / self.compact() as f64, 2),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn largest_figures_fit_80_columns() {
+        let size = |step| StepSize {
+            step,
+            before: 711_680_764,
+            after: 211_680_764,
+            without: 711_680_764,
+        };
+        let sizes = StepSizes {
+            leases: 4_000_000,
+            has_zones: true,
+            variant: Format::CompactV2,
+            naive: 711_680_764,
+            steps: Step::ALL.map(size).into(),
+            columnar: 1,
+            delta: Some(24),
+        };
+        assert_fits_80_columns(&sizes.text());
+    }
+}

@@ -1,0 +1,290 @@
+//! [`Subject`]: the batch that `compare` measures, and the flags that select it.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_driver::catalog::settings::ClusterSettings;
+use leasehold_format::codec::samples::Sample;
+use leasehold_format::codec::{self};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::workload::{Workload, WorkloadConfig};
+use leasehold_scenario::settings::{Origin, Settings};
+use leasehold_scenario::{ClusterShape, key_named};
+use serde_json::Value;
+
+use crate::args::given::Given;
+use crate::args::tls::TlsFileArgs;
+use crate::basis::Basis;
+use crate::formats::read_batch;
+use crate::input::Input;
+use crate::live;
+use crate::output::{CommandError, Context, count, counted, short_duration, wrapped_text};
+use crate::query::{Client, Source, open_data};
+
+/// The flags that describe the cluster of a generated batch.
+pub(super) const GENERATOR_FLAGS: [&str; 9] = [
+    "tables",
+    "partitions",
+    "zones",
+    "zone-partitions",
+    "nodes",
+    "replicas",
+    "drivers",
+    "age",
+    "churn",
+];
+
+/// The settings that change a generated batch.
+const SIZE_SETTINGS: [&str; 5] = ["tables", "partitions", "zones", "zone-partitions", "nodes"];
+
+/// The batch that the benchmark of IGNITE-23496 generates.
+const TICKET_WORKLOAD: Sample = Sample::Synthetic(Workload::Reference);
+
+const MAX_LEASES: u64 = 4_000_000;
+const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
+/// 50 years. The clock of the generator starts in 1970.
+const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
+
+/// Selects a batch.
+#[derive(Debug, Args)]
+pub(super) struct SubjectArgs {
+    /// File with a stored batch, the JSON lines of `leasehold decode`, or a CSV. `-` is standard input
+    #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
+    file: Option<PathBuf>,
+    /// Data directory whose latest leases are the batch. An instance may be running on it
+    #[arg(long, value_name = "DIR",
+          conflicts_with_all = ["file", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
+    data: Option<PathBuf>,
+    /// URL of a running instance whose latest leases are the batch
+    #[arg(long, value_name = "URL",
+          conflicts_with_all = ["file", "data", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
+    url: Option<String>,
+    /// File with the token for this instance
+    #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
+    token_file: Option<PathBuf>,
+    /// Named workload. reference is the ticket's batch. Others are steady, churn, failover, large, and from a
+    /// simulated cluster pauses, forty-nodes, table-churn, restart-storm, creations, zones
+    #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
+    workload: Option<Sample>,
+    /// Generated batch: maximum age of the tables [default: 10d]
+    #[arg(long, hide_short_help = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    age: Option<Duration>,
+    /// Generated batch: percentage of recently changed leases [default: 0]
+    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
+    churn: Option<u64>,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+/// A batch and its origin.
+pub(super) struct Subject {
+    /// Its file, directory, URL or workload.
+    pub name: String,
+    pub batch: LeaseBatch,
+    /// Whether it is the batch of IGNITE-23496.
+    pub is_ticket: bool,
+}
+
+impl SubjectArgs {
+    /// Returns the batch, and the settings of its cluster below the given ones.
+    pub(crate) fn load(&self, given: &Given) -> Result<(Subject, Basis), CommandError> {
+        // A settings file may name a cluster although the command line names a batch.
+        let has_batch = self.file.is_some() || self.workload.is_some();
+        let cluster = if has_batch {
+            None
+        } else {
+            self.read_cluster()?
+        };
+        let (stored, basis) = cluster.unzip();
+        let mut basis = basis.unwrap_or_default().with(&given.settings)?;
+        basis.scenario.swarm = None;
+        if has_batch {
+            basis.scenario.cluster.tables = 0;
+        }
+        // Only the leases matter, so the nodes need not be valid for a simulation.
+        let mut scenario = basis.scenario.clone();
+        scenario.operations.clear();
+        scenario.initial_state = None;
+        scenario.node_names.clear();
+        scenario.validate().map_err(|error| given.error(error))?;
+
+        let is_generated = self.age.is_some()
+            || self.churn.is_some()
+            || SIZE_SETTINGS
+                .iter()
+                .any(|name| given.settings.is_given(name));
+        let subject = match (stored, &self.file, self.workload) {
+            (Some(stored), ..) => stored,
+            (None, Some(file), _) => {
+                let input = Input::new(file.clone());
+                Subject::new(input.name(), read_batch(&input)?)?
+            }
+            (None, None, None) if is_generated => Subject::new(
+                "A generated batch".to_owned(),
+                self.generate(&scenario.cluster)?,
+            )?,
+            (None, None, workload) => Subject::of_workload(workload.unwrap_or(TICKET_WORKLOAD))?,
+        };
+        Ok((subject, basis))
+    }
+
+    /// The latest batch and the settings of the cluster of `--url` or `--data`.
+    fn read_cluster(&self) -> Result<Option<(Subject, Basis)>, CommandError> {
+        let (name, source) = if let Some(url) = &self.url {
+            let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
+            (url.clone(), Source::Instance(client))
+        } else if let Some(data) = &self.data {
+            (data.display().to_string(), open_data(data)?)
+        } else {
+            return Ok(None);
+        };
+        let (batch, basis) = match source {
+            Source::Instance(client) => (fetch_batch(&client)?, fetch_settings(&client)?),
+            Source::Store(store) => {
+                let basis = Basis::of_store(store, &name)?;
+                let state = basis.scenario.initial_state.as_ref();
+                (
+                    state.map(|state| state.leases.clone()).unwrap_or_default(),
+                    basis,
+                )
+            }
+        };
+        live::abort_on_signal()?;
+        Ok(Some((Subject::new(name, batch)?, basis)))
+    }
+
+    fn generate(&self, cluster: &ClusterShape) -> Result<LeaseBatch, CommandError> {
+        let age = self.age.unwrap_or(DEFAULT_AGE);
+        if age > MAX_AGE {
+            let message = "--age must be at most 50 years";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        let config = WorkloadConfig {
+            tables: cluster.tables,
+            partitions: cluster.partitions,
+            nodes: cluster.nodes,
+            age: age.as_millis() as u64,
+            start_spread: 1,
+            churn: self.churn.map(|percent| percent * 10),
+            ..WorkloadConfig::new(43)
+        };
+        let zones = WorkloadConfig {
+            tables: cluster.zones,
+            partitions: cluster.zone_partitions,
+            ..config.clone()
+        };
+        let leases = cluster.objects().into_values().map(u64::from).sum();
+        if leases > MAX_LEASES {
+            let (leases, limit) = (count(leases), count(MAX_LEASES));
+            return Err(CommandError::Usage(format!(
+                "the cluster has {leases} leases, above the limit of this command, {limit}"
+            )));
+        }
+        let tables = config.generate();
+        if cluster.zones == 0 {
+            return Ok(tables);
+        }
+        let mut leases: Vec<_> = zones.generate().leases().collect();
+        for lease in &mut leases {
+            lease.group = GroupId::first_of(GroupKind::Zone, lease.group.object())
+                .with_partition(lease.group.partition());
+        }
+        leases.extend(tables.leases());
+        LeaseBatch::from_leases(&leases).context("--zones")
+    }
+}
+
+/// The latest batch of a running instance.
+fn fetch_batch(client: &Client) -> Result<LeaseBatch, CommandError> {
+    let mut response = client.stream("/v1/batches/latest?format=columnar")?;
+    let mut bytes = Vec::new();
+    response.read_to_end(&mut bytes).context(client.url())?;
+    Ok(codec::decode(&bytes).context(client.url())?.batch)
+}
+
+/// The settings that the drivers of a running instance follow.
+fn fetch_settings(client: &Client) -> Result<Basis, CommandError> {
+    let scenario: Value = client.get("/v1/scenario", &[])?;
+    let mut settings = Settings::default();
+    for key in ClusterSettings::keys().chain(key_named("model")) {
+        if let Some(value) = key.read(&scenario) {
+            let result = settings.set(key.name, value, Origin::Stored);
+            result.context(client.url())?;
+        }
+    }
+    Ok(Basis {
+        settings,
+        ..Basis::default()
+    })
+}
+
+impl Subject {
+    /// Refuses a batch with too many leases.
+    fn new(name: String, batch: LeaseBatch) -> Result<Self, CommandError> {
+        if batch.len() as u64 > MAX_LEASES {
+            let (leases, limit) = (count(batch.len() as u64), count(MAX_LEASES));
+            let why = format!("{leases} leases are above the limit of this command, {limit}");
+            return Err(CommandError::with_context(name, why));
+        }
+        Ok(Self {
+            name,
+            batch,
+            is_ticket: false,
+        })
+    }
+
+    pub(crate) fn of_workload(workload: Sample) -> Result<Self, CommandError> {
+        let is_ticket = workload == TICKET_WORKLOAD;
+        let name = if is_ticket {
+            format!("The batch of the ticket IGNITE-23496 (workload {workload})")
+        } else {
+            format!("The workload {workload}")
+        };
+        Ok(Self {
+            name,
+            batch: workload.batch().context(workload)?,
+            is_ticket,
+        })
+    }
+
+    /// The lines with which a report begins: the name, and the size of the cluster.
+    pub(crate) fn title(&self) -> String {
+        let groups = self.batch.rows().iter().map(|row| row.group());
+        let objects: BTreeSet<_> = groups.map(|group| (group.kind(), group.object())).collect();
+        let mut parts = vec![counted(self.batch.len() as u64, "lease")];
+        for (kind, noun) in [(GroupKind::Table, "table"), (GroupKind::Zone, "zone")] {
+            let number = objects.iter().filter(|(found, _)| *found == kind).count();
+            if number > 0 {
+                parts.push(counted(number as u64, noun));
+            }
+        }
+        let names: BTreeSet<_> = self
+            .batch
+            .lease_counts()
+            .map(|(node, _)| node.name)
+            .collect();
+        parts.push(counted(names.len() as u64, "node"));
+        parts.push(match self.granted_within_ms() {
+            0 => "granted at once".to_owned(),
+            time => format!(
+                "granted within {}",
+                short_duration(Duration::from_secs(time.div_ceil(1_000)))
+            ),
+        });
+        format!("{}:\n{}\n", self.name, wrapped_text(&parts.join(", ")))
+    }
+
+    /// Time between the start of the oldest lease and that of the newest. The more starts differ, the
+    /// larger is the batch.
+    pub(crate) fn granted_within_ms(&self) -> u64 {
+        let starts = || self.batch.rows().iter().map(|row| row.start().physical());
+        match (starts().min(), starts().max()) {
+            (Some(first), Some(last)) => last - first,
+            _ => 0,
+        }
+    }
+}

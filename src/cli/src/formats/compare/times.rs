@@ -1,0 +1,67 @@
+//! Measures and shows the times of all comparisons.
+
+use std::time::{Duration, SystemTime};
+
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+
+use crate::build_info;
+use crate::output::{CommandError, Table, decimal, print_json};
+use crate::timing::{
+    Task, Timing, {self},
+};
+
+/// Measures with a progress bar. Each call of the result returns the time of the next task.
+pub(super) fn measure(tasks: Vec<Task<'_>>, budget: Duration) -> impl FnMut() -> Timing + use<> {
+    let bar = ProgressBar::new(100);
+    let on_progress = |done| bar.set_position((done * 100.0) as u64);
+    let mut timings = timing::measure(tasks, budget, on_progress).into_iter();
+    bar.finish_and_clear();
+    move || timings.next().unwrap_or_default()
+}
+
+impl<'a, T> Table<'a, T> {
+    /// Adds two columns of microseconds: the minimum under `name`, such as `write µs`, and the median.
+    pub(super) fn time(self, name: &'a str, timing: impl Fn(&T) -> Timing + Copy + 'a) -> Self {
+        self.right(name, move |row| micros(timing(row).min))
+            .right("median", move |row| micros(timing(row).median))
+    }
+}
+
+/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the optional ones: `table` then
+/// gets false.
+pub(super) fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
+    let wide = table(true);
+    if wide.lines().all(|line| line.chars().count() <= 80) {
+        wide
+    } else {
+        table(false)
+    }
+}
+
+/// Formats seconds as microseconds, without the unit.
+pub(super) fn micros(seconds: f64) -> String {
+    decimal(seconds * 1e6, 1)
+}
+
+/// The value of a field such as `serialize_us`.
+pub(super) fn micros_json(timing: Timing) -> Value {
+    json!({"min": timing.min * 1e6, "median": timing.median * 1e6})
+}
+
+/// Prints a JSON object of results, and adds the program's version, the date and the processor.
+#[allow(clippy::disallowed_methods, reason = "the date of a measurement")]
+pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
+    results["version"] = json!(env!("CARGO_PKG_VERSION"));
+    results["commit"] = json!(build_info::commit());
+    results["date"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
+    results["processor"] = json!(processor());
+    print_json(&results)
+}
+
+/// The model of the processor, or its architecture where the system names no model.
+fn processor() -> String {
+    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = (info.lines()).find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    (model.map_or(std::env::consts::ARCH, |(_, name)| name.trim())).to_owned()
+}

@@ -1,0 +1,308 @@
+//! Reads the leases of other systems from a CSV.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use csv::{ByteRecord, ReaderBuilder, Trim};
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_format::model::batch::{LeaseBatch, most_frequent};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::workload::SplitMix64;
+
+use crate::query::range::parse_date;
+
+const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
+
+/// A smaller Unix time is in seconds. As milliseconds it would be before 1974.
+const MIN_UNIX_MILLIS: f64 = 1e11;
+
+/// How databases export a missing value.
+const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
+
+/// Reads accepted, prolongable leases. An error names the line and the column.
+///
+/// A header can have the [`COLUMNS`] in any order, and others. Each holder gets an id. Unless all tables are
+/// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
+pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
+    let mut builder = ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).trim(Trim::All);
+    let (mut parser, mut header) = (Parser::default(), None);
+    for record in builder.from_reader(bytes).byte_records() {
+        let record = record.map_err(|error| error.to_string())?;
+        let offset = record.position().map_or(0, |it| it.byte() as usize);
+        let at = |why| format!("line {}, {why}", line_at(bytes, offset));
+        if record.as_slice().is_empty() {
+            continue;
+        }
+        if header.is_none() && parser.offsets.is_empty() {
+            header = parse_header(&record)
+                .map_err(at)?
+                .map(|it| (it, record.len()));
+            if header.is_some() {
+                continue;
+            }
+        }
+        let (positions, len) = header.unwrap_or(([0, 1, 2, 3, 4], COLUMNS.len()));
+        if record.len() != len {
+            return Err(at(layout_error(format_args!(
+                "expected {len} fields, found {}",
+                record.len()
+            ))));
+        }
+        let group = parser
+            .add(positions.map(|it| record.get(it).unwrap_or_default()))
+            .map_err(at)?;
+        if let Some(first) = parser.offsets.insert(group, offset) {
+            let first = line_at(bytes, first);
+            return Err(at(format!(
+                "partition: it has a lease on line {first} already: remove one"
+            )));
+        }
+    }
+    parser.finish()
+}
+
+/// The positions of the [`COLUMNS`], or `None` if the record has a number and is thus no header.
+fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
+    if record
+        .iter()
+        .any(|it| it.first().is_some_and(u8::is_ascii_digit))
+    {
+        return Ok(None);
+    }
+    let mut positions = [0; 5];
+    for (name, position) in COLUMNS.iter().zip(&mut positions) {
+        let found = record
+            .iter()
+            .position(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        *position = found.ok_or_else(|| layout_error(format_args!("no column `{name}`")))?;
+    }
+    Ok(Some(positions))
+}
+
+fn layout_error(what: impl Display) -> String {
+    format!("{what}: write a CSV of {}", COLUMNS.join(","))
+}
+
+/// The line of a record. Its offset is before the empty lines that precede it.
+fn line_at(bytes: &[u8], offset: usize) -> usize {
+    let rest = bytes.get(offset..).unwrap_or_default().trim_ascii_start();
+    let before = bytes.iter().take(bytes.len() - rest.len());
+    1 + before.filter(|byte| **byte == b'\n').count()
+}
+
+#[derive(Default)]
+struct Parser {
+    /// Numbers from 0, in order of first appearance.
+    tables: BTreeMap<String, i32>,
+    holders: BTreeMap<String, Incarnation>,
+    /// The offset of each group's record.
+    offsets: BTreeMap<GroupId, usize>,
+    leases: Vec<Lease>,
+    /// Leases without an expiration, such as epoch leases. Their expiration is set at the end.
+    without_expiration: Vec<Lease>,
+}
+
+impl Parser {
+    /// Adds the lease with these values of the [`COLUMNS`].
+    fn add(
+        &mut self,
+        [table, partition, holder, start, expiration]: [&[u8]; 5],
+    ) -> Result<GroupId, String> {
+        const NAME: &str = "a name or a number, in UTF-8";
+        const TIME: &str =
+            "a time such as 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970";
+        let name = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let next = self.tables.len() as i32;
+        let table = field("table", table, NAME, name)?;
+        let table = *self.tables.entry(table).or_insert(next);
+        let group = field(
+            "partition",
+            partition,
+            "a number from 0 to 2^31 - 2",
+            |text| GroupId::new(GroupKind::Table, table, text.parse().ok()?).ok(),
+        )?;
+        let mut random = SplitMix64::new(self.holders.len() as u64);
+        let holder = self.holders.entry(field("holder", holder, NAME, name)?);
+        let holder = holder.or_insert_with_key(|name| Incarnation {
+            name: name.as_str().into(),
+            id: NodeId::from_halves(random.next(), random.next()),
+        });
+        let start = field("start", start, TIME, parse_timestamp)?;
+        if NULLS
+            .iter()
+            .any(|null| expiration.eq_ignore_ascii_case(null))
+        {
+            let lease = Lease::new(group, holder, start, start);
+            self.without_expiration.push(lease);
+            return Ok(group);
+        }
+        let expiration = field("expiration", expiration, TIME, parse_timestamp)?;
+        if expiration < start {
+            return Err(
+                "expiration: it is before the start: check the order of the columns".to_owned(),
+            );
+        }
+        self.leases
+            .push(Lease::new(group, holder, start, expiration));
+        Ok(group)
+    }
+
+    /// Gives the leases without an expiration the most frequent one of the others. If there is none, or if it is before
+    /// one of their starts, they expire a default lease interval after their latest start.
+    fn add_leases_without_expiration(&mut self) {
+        let starts = self.without_expiration.iter().map(|lease| lease.start);
+        let Some(latest_start) = starts.max() else {
+            return;
+        };
+        let common = match most_frequent(self.leases.iter().map(|lease| lease.expiration)) {
+            Some((common, _)) if common >= latest_start => common,
+            _ => latest_start.plus_millis(Timings::default().lease_interval_ms),
+        };
+        for mut lease in self.without_expiration.drain(..) {
+            lease.expiration = common;
+            self.leases.push(lease);
+        }
+    }
+
+    fn finish(mut self) -> Result<LeaseBatch, String> {
+        self.add_leases_without_expiration();
+        if self.leases.is_empty() {
+            return Err(layout_error("no leases"));
+        }
+        // `07` is a name, because `7` can be another table.
+        let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
+        let ids = self
+            .tables
+            .iter()
+            .map(|(name, number)| Some((*number, id(name)?)));
+        let ids = ids.collect::<Option<BTreeMap<_, _>>>().unwrap_or_default();
+        for Lease { group, .. } in &mut self.leases {
+            if let Some(id) = ids.get(&group.object()) {
+                *group = GroupId::first_of(GroupKind::Table, *id).with_partition(group.partition());
+            }
+        }
+        LeaseBatch::from_leases(&self.leases).map_err(|error| error.to_string())
+    }
+}
+
+fn field<T>(
+    column: &str,
+    bytes: &[u8],
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T, String> {
+    str::from_utf8(bytes).ok().and_then(parse).ok_or_else(|| {
+        let found = shorten(&String::from_utf8_lossy(bytes));
+        format!("{column}: found `{found}`, expected {expected}")
+    })
+}
+
+fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
+    // Negative numbers become 0, which is no timestamp.
+    let millis = match text.parse::<f64>() {
+        Ok(seconds @ ..MIN_UNIX_MILLIS) => (seconds * 1e3).round() as u64,
+        Ok(millis) => millis as u64,
+        Err(_) => parse_date(text)?.as_millis() as u64,
+    };
+    HybridTimestamp::new(millis, 0).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_have_several_forms() {
+        for text in [
+            "2023-11-14T22:13:20.250Z",
+            "2023-11-14 22:13:20.250",
+            "2023-11-14T23:13:20.25+01:00",
+            "2023-11-14 20:13:20.250123-02",
+            "1700000000.25",
+            "1700000000250",
+        ] {
+            assert_eq!(
+                parse_timestamp(text).unwrap().physical(),
+                1_700_000_000_250,
+                "{text}"
+            );
+        }
+        for text in [
+            "",
+            "0",
+            "-5",
+            "nan",
+            "inf",
+            "1e30",
+            "2023-02-30",
+            "9999-01-01",
+            "2023-11-14 2é:13",
+        ] {
+            assert_eq!(parse_timestamp(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn header_is_optional_and_gives_the_order() {
+        let exported =
+            "\u{feff}Holder,note,table,partition,start,expiration\r\n\"a,b\",, 7 ,3,1,2\r\n \r\n";
+        let batch = parse(exported.as_bytes()).unwrap();
+        assert_eq!(batch, parse(b"7,3,\"a,b\",1,2").unwrap());
+        let lease = batch.leases().next().unwrap();
+        assert_eq!(lease.group.to_string(), "table/7/3");
+        assert_eq!(
+            (&*lease.holder_name, lease.expiration.physical()),
+            ("a,b", 2000)
+        );
+    }
+
+    #[test]
+    fn missing_expiration_is_the_common_one() {
+        let expirations = |text: &str| -> Vec<u64> {
+            let batch = parse(text.as_bytes()).unwrap();
+            let common = batch.common_expiration();
+            let rows = batch.rows().iter();
+            rows.map(|row| row.expiration(common).physical() / 1_000)
+                .collect()
+        };
+        let mixed = "1,0,a,1,NULL\n1,1,a,1,9\n1,2,a,1,9\n1,3,a,1,7\n1,4,a,2,\n1,5,a,2,\\N";
+        assert_eq!(expirations(mixed), [9, 9, 9, 7, 9, 9]);
+        assert_eq!(expirations("1,0,a,1,null\n1,1,a,20,"), [25, 25]);
+        assert_eq!(expirations("1,0,a,1,9\n1,1,a,20,"), [9, 25]);
+    }
+
+    #[test]
+    fn named_tables_do_not_collide_with_numbers() {
+        let batch = parse(b"orders,0,a,1,2\n0,0,b,1,2\norders,1,a,1,2").unwrap();
+        let groups: Vec<_> = batch.leases().map(|it| it.group.to_string()).collect();
+        assert_eq!(groups, ["table/0/0", "table/1/0", "table/0/1"]);
+        assert_eq!(batch.dictionary().nodes().len(), 2);
+    }
+
+    #[test]
+    fn errors_name_line_and_column() {
+        for (text, expected) in [
+            (&b"table,partition,node"[..], "line 1, no column `holder`"),
+            (b"table,partition,holder,start,expiration", "no leases"),
+            (b"1;0;a;1;2", "line 1, expected 5 fields, found 1"),
+            (
+                b"1,0,a,1,2\r\n\r\n1,-1,a,1,2",
+                "line 3, partition: found `-1`",
+            ),
+            (b",0,a,1,2", "line 1, table: "),
+            (b"1,0,\xff,1,2", "line 1, holder: "),
+            (b"1,0,a,now,2", "line 1, start: found `now`"),
+            (b"1,0,a,2,1", "line 1, expiration: it is before"),
+            (
+                b"\n1,0,a,1,2\n1,0,b,1,2",
+                "line 3, partition: it has a lease on line 2",
+            ),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}

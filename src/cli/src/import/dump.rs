@@ -1,0 +1,181 @@
+//! The lines that `ldb --hex scan` prints for the metastorage of Apache Ignite 3. docs/STORE.md
+//! describes the keys and values.
+
+use leasehold_format::bom::strip_bom;
+use leasehold_format::codec::reader::{Reader, invalid};
+use leasehold_format::codec::{DecodeError, mutf8};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::topology::Replica;
+use leasehold_metastorage::store::Revision;
+
+/// Ignite's key of the lease batch.
+pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
+
+/// Ignite's key of the id of the cluster, a big-endian UUID.
+pub(crate) const CLUSTER_ID_KEY: &[u8] = b"distributionZones.logicalTopology.clusterId";
+
+/// Prefix of the key that each invoke stores, also one that fails.
+pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
+
+/// Number of bytes that [`is_dump`] needs: a byte order mark, `0x` and two digits.
+pub const DETECTION_BYTES: u64 = 7;
+
+/// Whether an input with these first bytes is a dump. A naive batch can start with `0x` too, but
+/// not with digits after it.
+pub fn is_dump(start: &[u8]) -> bool {
+    let digits = strip_bom(start).strip_prefix(b"0x");
+    digits.is_some_and(|digits| digits.iter().take(2).all(u8::is_ascii_hexdigit))
+}
+
+/// The content of a line.
+pub(crate) enum Line {
+    /// A version of a key.
+    Entry(DumpEntry),
+    /// The newest revision of the metastorage.
+    LatestRevision(Revision),
+    /// Another system entry, or no entry.
+    Other,
+}
+
+/// A version of a key.
+pub(crate) struct DumpEntry {
+    pub revision: Revision,
+    pub time: HybridTimestamp,
+    pub key: Vec<u8>,
+    /// `None` for a tombstone.
+    pub value: Option<Vec<u8>>,
+}
+
+/// Parses a line, including its line break.
+pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
+    // A part of a value can be a valid batch, so only the line break shows that it is complete.
+    if !line.ends_with(b"\n") {
+        return Err("the dump is cut off within this line".to_owned());
+    }
+    let line = line.trim_ascii_end();
+    // `ldb dump` ends with a count.
+    if line.is_empty() || line.starts_with(b"Keys in range: ") {
+        return Ok(Line::Other);
+    }
+    let mut words = line.splitn(3, |byte| *byte == b' ');
+    let (Some([b'0', b'x', key @ ..]), Some(b"==>" | b":"), Some([b'0', b'x', value @ ..])) =
+        (words.next(), words.next(), words.next())
+    else {
+        // The line is not quoted, because it can have a password.
+        return Err("expected `0xKEY ==> 0xVALUE`".to_owned());
+    };
+    let key = decode_hex(key).map_err(|why| format!("the key {why}"))?;
+    let mut value = decode_hex(value).map_err(|why| format!("the value {why}"))?;
+    let (revision, key) = (key.split_first_chunk())
+        .and_then(|(revision, key)| Some((decode_revision(revision)?, key)))
+        .ok_or("the key does not start with a revision")?;
+    if revision == 0 {
+        let latest = value.first_chunk().and_then(decode_revision);
+        let latest = latest.filter(|_| key == b"SYSTEM_REVISION_KEY");
+        return Ok(latest.map_or(Line::Other, Line::LatestRevision));
+    }
+    let Some(&[time @ .., has_value @ (0 | 1)]) = value.first_chunk::<9>() else {
+        return Err("the value does not start with a timestamp and a byte 0 or 1".to_owned());
+    };
+    let time = HybridTimestamp::from_packed(u64::from_be_bytes(time));
+    let time = time.map_err(|error| format!("the timestamp is invalid: {error}"))?;
+    value.drain(..9);
+    if has_value == 0 && !value.is_empty() {
+        return Err("the tombstone has a value".to_owned());
+    }
+    Ok(Line::Entry(DumpEntry {
+        revision,
+        time,
+        key: key.to_vec(),
+        value: (has_value == 1).then_some(value),
+    }))
+}
+
+/// Ignite's revisions are signed numbers that are never negative.
+fn decode_revision(bytes: &[u8; 8]) -> Option<Revision> {
+    i64::from_be_bytes(*bytes).try_into().ok()
+}
+
+/// Has no branch per digit, because it handles each byte of a dump.
+fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
+    if !(digits.iter()).fold(true, |all, digit| all & digit.is_ascii_hexdigit()) {
+        return Err("has a character that is not a hexadecimal digit");
+    }
+    let (pairs, []) = digits.as_chunks() else {
+        return Err("has an odd number of digits");
+    };
+    // Letters have bit 6 set, and `A` and `a` end with 1.
+    let value = |digit: u8| (digit & 0xF) + 9 * (digit >> 6);
+    let byte = |&[high, low]: &[u8; 2]| value(high) << 4 | value(low);
+    Ok(pairs.iter().map(byte).collect())
+}
+
+/// The group, if this is the key of its stable assignment.
+pub(crate) fn assigned_group(key: &[u8]) -> Option<GroupId> {
+    let (kind, key) = match key.strip_prefix(b"zone.") {
+        Some(key) => (GroupKind::Zone, key),
+        None => (GroupKind::Table, key),
+    };
+    let group = str::from_utf8(key.strip_prefix(b"assignments.stable.")?).ok()?;
+    let (object, partition) = group.split_once("_part_")?;
+    GroupId::new(kind, object.parse().ok()?, partition.parse().ok()?).ok()
+}
+
+/// Decodes the replicas of an assignment, sorted by name. The fields after them are ignored.
+pub(crate) fn decode_replicas(value: &[u8]) -> Result<Vec<Replica>, DecodeError> {
+    let mut reader = Reader::new(value);
+    if reader.array("header")? != [1, 0xEF, 0xBE, 0x43] {
+        return Err(invalid(0, "header", "expected 01efbe43"));
+    }
+    let mut replicas = Vec::new();
+    for _ in 0..reader.count("replicas", 0..=u16::MAX.into(), 3)? {
+        let length = reader.count("name length", 1..=u16::MAX.into(), 1)?;
+        let start = reader.offset();
+        let name = mutf8::decode(reader.take(length, "name")?)
+            .map_err(|(offset, why)| invalid(start + offset, "name", why))?;
+        replicas.push(Replica {
+            name: name.into(),
+            is_voter: reader.u8("voter")? != 0,
+        });
+    }
+    replicas.sort();
+    replicas.dedup_by(|a, b| a.name == b.name);
+    Ok(replicas)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hex_has_both_cases() {
+        let bytes: Vec<u8> = (0..=255).collect();
+        for digits in [hex::encode(&bytes), hex::encode_upper(&bytes)] {
+            assert_eq!(decode_hex(digits.as_bytes()).as_ref(), Ok(&bytes));
+        }
+    }
+
+    #[test]
+    fn naive_batch_is_no_dump() {
+        assert!(is_dump(b"0x00"));
+        assert!(!is_dump(&30_768_u32.to_le_bytes()));
+    }
+
+    #[test]
+    fn cut_input_is_refused_and_changed_input_does_not_panic() {
+        fn damage(valid: &[u8], is_accepted: fn(&[u8]) -> bool) {
+            assert!(is_accepted(valid));
+            for index in 0..valid.len() {
+                assert!(!is_accepted(&valid[..index]));
+                for byte in 0..=255 {
+                    is_accepted(&[&valid[..index], &[byte], &valid[index + 1..]].concat());
+                }
+            }
+        }
+        let line = b"0x000000000000000161 ==> 0x00000000000100000162\n";
+        damage(line, |bytes| parse_line(bytes).is_ok());
+        let assignment = b"\x01\xef\xbe\x43\x03\x02a\x01\x02b\x00";
+        damage(assignment, |bytes| decode_replicas(bytes).is_ok());
+    }
+}

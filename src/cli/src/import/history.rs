@@ -1,0 +1,209 @@
+//! Stores imported batches as a driver with the layout `full` would have stored them.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::records::request::{Cause, RecordKind};
+use leasehold_driver::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
+use leasehold_format::codec::record::encode_record;
+use leasehold_format::codec::{Decoded, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
+use leasehold_stores::sled::{HistoryWriter, SledStore};
+
+/// The estimated lease interval is a multiple of this.
+const INTERVAL_STEP_MS: u64 = 100;
+
+/// The history that is being written. It starts with the first batch.
+pub(crate) struct History {
+    writer: HistoryWriter,
+    /// The last written revision, or 0.
+    revision: Revision,
+    /// The last heartbeat.
+    time: HybridTimestamp,
+    batches: Option<ImportedBatches>,
+    /// Groups whose first lease is not accepted yet.
+    new_groups: GroupSet,
+}
+
+/// What is known of at least one stored batch.
+pub(crate) struct ImportedBatches {
+    pub count: u64,
+    /// Size of all batches without their record headers.
+    pub bytes: u64,
+    pub first: SizeRow,
+    pub last: SizeRow,
+    /// The leases of the last batch.
+    pub leases: LeaseBatch,
+    /// Number of renewals by the rounded time from the write to the new expiration, milliseconds.
+    intervals: BTreeMap<u64, u64>,
+}
+
+impl History {
+    pub(crate) fn new(store: &SledStore) -> Result<Self, StoreError> {
+        Ok(Self {
+            writer: store.write_history()?,
+            revision: 0,
+            time: HybridTimestamp::MIN,
+            batches: None,
+            new_groups: GroupSet::default(),
+        })
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.batches.is_none()
+    }
+
+    /// The time of the last revision.
+    pub(crate) const fn time(&self) -> HybridTimestamp {
+        self.time
+    }
+
+    /// The lease interval that the renewals so far show.
+    pub(crate) fn lease_interval_ms(&self) -> Option<u64> {
+        self.batches.as_ref()?.lease_interval_ms()
+    }
+
+    /// Stores a heartbeat for each revision up to this one, because a store has no gaps. Revisions
+    /// in between get the previous time.
+    pub(crate) fn advance(
+        &mut self,
+        revision: Revision,
+        time: HybridTimestamp,
+    ) -> Result<(), StoreError> {
+        while !self.is_empty() && self.revision < revision {
+            self.revision += 1;
+            if self.revision == revision {
+                self.time = self.time.max(time);
+            }
+            self.writer.append(self.revision, vec![self.heartbeat()])?;
+        }
+        Ok(())
+    }
+
+    /// Stores a batch at a later revision. If its time is not later too, it gets the next possible
+    /// one: the time is the key of its size row.
+    pub(crate) fn add_batch(
+        &mut self,
+        revision: Revision,
+        time: HybridTimestamp,
+        payload: &[u8],
+        decoded: Decoded,
+    ) -> Result<(), StoreError> {
+        self.advance(revision.saturating_sub(1), self.time)?;
+        (self.revision, self.time) = (revision, time.max(self.time.tick()));
+        let Decoded { batch, format, .. } = decoded;
+        let record = encode_record(format, payload);
+        let record = record.map_err(|error| StoreError::Invalid(error.to_string()))?;
+        // The cause of the first batch is unknown.
+        let previous = self.batches.as_ref().map_or(&batch, |it| &it.leases);
+        let (cause, prolonged_until) = find_cause(previous, &batch, &mut self.new_groups);
+        let naive_bytes = naive_size(&batch) as u64;
+        let (kind, bytes) = ((RecordKind::Full, format), record.len() as u64);
+        let row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        let row_value = row.encode();
+        let row = SizeRow { revision, ..row };
+        let batches = self.batches.get_or_insert_with(|| ImportedBatches {
+            count: 0,
+            bytes: 0,
+            first: row.clone(),
+            last: row.clone(),
+            leases: LeaseBatch::default(),
+            intervals: BTreeMap::new(),
+        });
+        if let Some(left) = prolonged_until.and_then(|it| it.physical().checked_sub(row.time)) {
+            let rounded = (left + INTERVAL_STEP_MS / 2) / INTERVAL_STEP_MS * INTERVAL_STEP_MS;
+            *batches.intervals.entry(rounded).or_default() += 1;
+        }
+        batches.count += 1;
+        batches.bytes += payload.len() as u64;
+        (batches.last, batches.leases) = (row, batch);
+        let snapshot = Entry {
+            create_revision: batches.first.revision,
+            version: batches.count,
+            ..new_entry(revision, BATCH_KEY.into(), record.into())
+        };
+        let size_row = new_entry(revision, size_key(self.time), row_value.into());
+        (self.writer).append(revision, vec![snapshot, size_row, self.heartbeat()])
+    }
+
+    fn heartbeat(&self) -> Entry {
+        let first = self.batches.as_ref().map_or(0, |it| it.first.revision);
+        Entry {
+            create_revision: first,
+            version: self.revision - first + 1,
+            ..new_entry(self.revision, HEARTBEAT_KEY.into(), encode_time(self.time))
+        }
+    }
+
+    /// Makes the history readable. Returns `None` if it has no batch.
+    pub(crate) fn finish(self) -> Result<Option<ImportedBatches>, StoreError> {
+        self.writer.finish().map(|()| self.batches)
+    }
+}
+
+impl ImportedBatches {
+    /// The median of all renewals, so that some slow writes don't change it.
+    pub(crate) fn lease_interval_ms(&self) -> Option<u64> {
+        let half = self.intervals.values().sum::<u64>() / 2;
+        let mut seen = 0;
+        let (median, _) = self.intervals.iter().find(|(_, renewals)| {
+            seen += **renewals;
+            seen > half
+        })?;
+        (*median > 0).then_some(*median)
+    }
+}
+
+const fn new_entry(revision: Revision, key: Bytes, value: Bytes) -> Entry {
+    Entry {
+        key,
+        value,
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+    }
+}
+
+/// Why a batch was written, and the latest expiration of the leases that it prolongs.
+fn find_cause(
+    old: &LeaseBatch,
+    new: &LeaseBatch,
+    new_groups: &mut GroupSet,
+) -> (Cause, Option<HybridTimestamp>) {
+    let (mut cause, mut prolonged_until) = (Cause::default(), None);
+    for pair in old.rows().differences(new.rows(), |_, _| false) {
+        match pair {
+            (Some(before), Some(after)) if before.start() == after.start() => {
+                let until = after.expiration(new.common_expiration());
+                if before.is_prolongable() && !after.is_prolongable() {
+                    cause.denied += 1;
+                } else if !before.is_accepted() {
+                    cause.published += u32::from(after.is_accepted());
+                } else if until > before.expiration(old.common_expiration()) {
+                    prolonged_until = prolonged_until.max(Some(until));
+                }
+            }
+            (_, Some(_)) => cause.granted += 1,
+            (_, None) => cause.removed += 1,
+        }
+        // A dump has no tables: a group that appears or disappears counts as that of a new or dropped one.
+        cause.for_tables += u32::from(match pair {
+            (None, Some(after)) if !after.is_accepted() => new_groups.insert(after.group()),
+            (Some(before), None) => {
+                new_groups.remove(&before.group());
+                true
+            }
+            (Some(before), Some(after)) if after.is_accepted() => {
+                new_groups.remove(&before.group())
+            }
+            (Some(before), Some(after)) => {
+                before.start() != after.start() && new_groups.contains(&after.group())
+            }
+            (None, _) => true,
+        });
+    }
+    cause.renewal = prolonged_until.is_some();
+    (cause, prolonged_until)
+}

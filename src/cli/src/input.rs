@@ -1,0 +1,175 @@
+//! Input files of commands: a file or standard input, and the payload in it.
+
+use std::fs::File;
+use std::io::{
+    IsTerminal, Read, {self},
+};
+use std::path::{Path, PathBuf};
+
+use leasehold_format::bom::strip_bom;
+use leasehold_format::codec::breakdown::{
+    SizeBreakdown, {self},
+};
+use leasehold_format::codec::{
+    Decoded, Format, record, {self},
+};
+use leasehold_stores::backup::is_backup;
+
+use crate::output::{CommandError, Context, warn};
+
+/// More than 5,000,000 leases in the largest format.
+const MAX_INPUT_BYTES: u64 = 1 << 30;
+
+/// Largest file with a report or a password.
+pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
+
+/// More than 100,000 operations.
+pub(crate) const MAX_SCENARIO_BYTES: u64 = 16 << 20;
+
+/// Reads a text file of at most `max_bytes`, without its byte order mark.
+pub(crate) fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
+    let bytes = read_limited(File::open(path)?, max_bytes)?;
+    String::from_utf8(strip_bom(&bytes).to_vec()).map_err(io::Error::other)
+}
+
+/// Reads to the end. Fails above `max_bytes`, also for a pipe or a device.
+pub(crate) fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if input.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
+        let why = format!("more than {max_bytes} bytes, the limit of this command");
+        return Err(io::Error::other(why));
+    }
+    Ok(bytes)
+}
+
+/// A file, or standard input if the path is `-`.
+#[derive(Debug, Clone)]
+pub(crate) struct Input {
+    path: PathBuf,
+}
+
+impl Input {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path }
+    }
+
+    /// Its name for messages.
+    pub(crate) fn name(&self) -> String {
+        if self.is_stdin() {
+            "standard input".to_owned()
+        } else {
+            self.path.display().to_string()
+        }
+    }
+
+    fn is_stdin(&self) -> bool {
+        self.path == Path::new("-")
+    }
+
+    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, CommandError> {
+        if !self.is_stdin() {
+            return Ok(Box::new(File::open(&self.path).context(self.name())?));
+        }
+        let stdin = io::stdin();
+        if stdin.is_terminal() {
+            let message = "no input: name a file, or pipe one into standard input";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        Ok(Box::new(stdin))
+    }
+
+    /// Reads the whole input. Fails above 1 GiB.
+    pub(crate) fn read(&self) -> Result<Vec<u8>, CommandError> {
+        read_limited(self.open()?, MAX_INPUT_BYTES).context(self.name())
+    }
+}
+
+/// An encoded lease batch, with or without the header of a stored record.
+pub(crate) struct Payload {
+    name: String,
+    bytes: Vec<u8>,
+    format: Option<Format>,
+    /// Length of the stored record's header, or 0.
+    pub(crate) header_size: usize,
+}
+
+impl Payload {
+    /// Reads an input. Without `format`, the format is detected.
+    pub(crate) fn read(input: &Input, format: Option<Format>) -> Result<Self, CommandError> {
+        Self::new(input.name(), input.read()?, format)
+    }
+
+    /// `name` is used in messages. Without `format`, the format is detected.
+    pub(crate) fn new(
+        name: String,
+        bytes: Vec<u8>,
+        format: Option<Format>,
+    ) -> Result<Self, CommandError> {
+        if codec::is_delta(&bytes) {
+            let why = "this is a delta, which has only changes: `leasehold inspect` shows it, \
+                       `leasehold decode --data DIR` prints the leases after it";
+            return Err(CommandError::with_context(&name, why));
+        }
+        if is_backup(&bytes) {
+            let why = "this is a backup of a whole store: use `leasehold restore` on it";
+            return Err(CommandError::with_context(&name, why));
+        }
+        let mut payload = Self {
+            header_size: 0,
+            format,
+            name,
+            bytes,
+        };
+        if record::is_record(&payload.bytes) {
+            let record = record::decode_record(&payload.bytes).context(&payload.name)?;
+            payload.format = format.or(Some(record.format));
+            payload.header_size = record::header_size(record.format);
+        }
+        Ok(payload)
+    }
+
+    /// Bytes, including the header.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The bytes after the header.
+    pub(crate) fn payload(&self) -> &[u8] {
+        self.bytes.get(self.header_size..).unwrap_or_default()
+    }
+
+    /// Decodes the leases. Ambiguous leases are an error if `strict`, else a warning.
+    pub(crate) fn decode(&self, strict: bool) -> Result<Decoded, CommandError> {
+        let decoded = match self.format {
+            Some(format) => codec::decode_as(format, self.payload()),
+            None => codec::decode(self.payload()),
+        };
+        let decoded = decoded.context(&self.name)?;
+        self.check_ambiguous(&decoded, strict)?;
+        Ok(decoded)
+    }
+
+    /// Decodes the leases and counts the bytes of each part.
+    pub(crate) fn size_breakdown(&self) -> Result<SizeBreakdown, CommandError> {
+        let sizes = breakdown::analyze_sizes(self.format, self.payload()).context(&self.name)?;
+        self.check_ambiguous(&sizes.decoded, false)?;
+        Ok(sizes)
+    }
+
+    fn check_ambiguous(&self, decoded: &Decoded, strict: bool) -> Result<(), CommandError> {
+        if decoded.ambiguous_leases == 0 {
+            return Ok(());
+        }
+        let problem = format!(
+            "{} of {} leases can be decoded in more than one way: compact-v1 was written with more \
+             than 8 node ids for at most 8 names",
+            decoded.ambiguous_leases,
+            decoded.batch.len()
+        );
+        if strict {
+            return Err(CommandError::with_context(&self.name, problem));
+        }
+        warn(format_args!("{}: {problem}", self.name));
+        Ok(())
+    }
+}

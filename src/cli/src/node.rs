@@ -1,0 +1,192 @@
+//! `leasehold node`: runs one node as a separate process.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use clap::Args;
+use leasehold_daemon::server::node::{NodeService, serve};
+use leasehold_embed::NodeError;
+use leasehold_embed::embedded::{EmbeddedNode, NodeOptions};
+use leasehold_embed::handle::NodeSummary;
+use leasehold_embed::health_check::HealthCheck;
+use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_format::model::identity::ClusterId;
+
+use crate::args::tls::{TlsArgs, server_url};
+use crate::args::{
+    ProtocolArgs, {self},
+};
+use crate::live::{
+    LogArgs, {self},
+};
+use crate::output::{CommandError, count, counted, print_message};
+
+/// Run one node of a cluster of real processes
+///
+/// The node connects to all drivers (see `leasehold driver`), accepts the leases that the active
+/// one offers, and serves its groups until the leases expire. After a lost connection it
+/// reconnects. Over HTTP a service in any language gets its fencing tokens and events (see
+/// docs/HTTP.md, and /openapi.json of the node).
+///
+/// After SIGTERM or Ctrl-C the node serves until its leases expire, and hands them over. A second signal ends it
+/// immediately.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold node --name a --driver http://127.0.0.1:7117
+  leasehold node --name b --driver http://10.0.0.1:7117,http://10.0.0.2:7117 \\
+      --token-file token --listen 0.0.0.0:7118
+
+Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
+colours in log lines.")]
+pub(crate) struct Node {
+    /// URL of a driver. Repeat it for each driver of the cluster, or separate the URLs by commas
+    #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
+    driver: Vec<String>,
+
+    /// Name of this node. A new name joins the cluster; a second process with a name replaces the
+    /// first
+    #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
+    name: String,
+    /// Address at which clients reach the service next to this node, in any form. `/v1/route` returns it
+    #[arg(long, value_name = "ADDRESS")]
+    advertise: Option<String>,
+    /// URL of that service's health check, which gets a GET request every second. Until it has answered with 2xx, and after two
+    /// failures in a row, the node holds only the leases that no other node can take
+    #[arg(long, value_name = "URL")]
+    service_health: Option<HealthCheck>,
+    /// Follow only drivers of the cluster with this id, as `leasehold init` has printed it [default: the cluster that the node finds at
+    /// its start]
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<ClusterId>,
+    /// Address to serve HTTP on. Port 0 selects a free port. The drivers must be able to reach it:
+    /// they fetch the node's load statistics there
+    #[arg(long, value_name = "ADDRESS", default_value_t = (Ipv4Addr::LOCALHOST, 0).into(),
+        value_parser = args::parse_listen_address)]
+    listen: SocketAddr,
+    #[command(flatten)]
+    tokens: args::TokenArgs,
+    #[command(flatten)]
+    protocol: ProtocolArgs,
+    #[command(flatten)]
+    log: LogArgs,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+impl Node {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let live = self.log.start()?;
+        let access = args::access_for_address(self.listen, &self.tokens, &self.tls)?;
+        let mut drivers = Vec::new();
+        for text in &self.driver {
+            drivers.push(server_url(text, access.token.as_ref(), &access.tls)?.to_string());
+        }
+        if self
+            .service_health
+            .as_ref()
+            .is_some_and(HealthCheck::is_https)
+            && !access.tls.is_enabled()
+        {
+            return Err(CommandError::Usage(
+                "--service-health with https:// needs a node with TLS: see --trusted-ca-file"
+                    .to_owned(),
+            ));
+        }
+        let (runtime, mut signals) = live::start_runtime(1)?;
+        let (listener, address) = runtime.block_on(args::listen(self.listen))?;
+        let versions = self.protocol.versions(SUPPORTED_VERSIONS);
+        let (node, _) = EmbeddedNode::start(NodeOptions {
+            name: self.name.clone(),
+            drivers,
+            cluster_id: self.cluster_id,
+            token: access.token.clone(),
+            tls: access.tls.clone(),
+            host: self.protocol.host(),
+            versions,
+            listen_address: Some(address),
+            advertise: self.advertise,
+            confirms_readiness: false,
+            has_health_checks: self.service_health.is_some(),
+        })?;
+        print_message(&format!(
+            "{}; listening on {}",
+            self.name,
+            args::local_url(address, &access.tls)
+        ));
+        let handle = node.handle();
+        if let Some(check) = self.service_health {
+            runtime.spawn(check.run(handle.clone(), access.tls.clone()));
+        }
+        let service = NodeService {
+            node: handle.clone(),
+            embedded: Some(node.clone()),
+            access,
+            versions,
+            requests: Default::default(),
+        };
+        let result = runtime.block_on(async {
+            let shown = handle.clone();
+            let status_line = tokio::spawn(live::show(live, "{wide_msg}", move |bar| {
+                bar.set_message(status_line(&shown.summary()));
+            }));
+            let server = tokio::spawn(serve(listener, service));
+            let result = tokio::select! {
+                result = node.ended() => result,
+                signal = signals.wait() => {
+                    print_message(&format!("{signal}, ending when its leases are handed over"));
+                    tokio::select! {
+                        result = node.leave() => result,
+                        signal = signals.wait() => {
+                            print_message(&format!("{signal} again, ending immediately"));
+                            Ok(())
+                        }
+                    }
+                }
+            };
+            status_line.abort();
+            let _ = status_line.await;
+            server.abort();
+            result
+        });
+        result?;
+        live::print_summary_text(&summary(&handle.summary()))
+    }
+}
+
+impl From<NodeError> for CommandError {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::InvalidOptions(reason) => Self::Usage(reason),
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+fn status_line(node: &NodeSummary) -> String {
+    let connected = node
+        .drivers
+        .iter()
+        .filter(|(_, version)| version.is_some())
+        .count();
+    let connection = node.error.clone().unwrap_or_else(|| {
+        format!(
+            "connected to {connected} of {}",
+            counted(node.drivers.len() as u64, "driver")
+        )
+    });
+    let leaving = if node.is_leaving { " · ending" } else { "" };
+    let serving = count(node.serving);
+    format!("{} · serves {serving} · {connection}{leaving}", node.name)
+}
+
+/// The totals that are printed when the node ends.
+fn summary(node: &NodeSummary) -> String {
+    let totals = node.totals;
+    format!(
+        "{}: {} accepted over {}; {} sent, {} received",
+        node.name,
+        counted(totals.accepted, "lease"),
+        counted(totals.connections, "connection"),
+        counted(totals.sent, "byte"),
+        count(totals.received),
+    )
+}

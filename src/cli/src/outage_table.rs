@@ -1,0 +1,101 @@
+//! The table of outages that `outages` and `check` print.
+
+use std::time::Duration;
+
+use leasehold_driver::outages::{Outage, OutageCause};
+
+use crate::output::{Table, count, short_duration};
+
+/// Width of the column of nodes that fits 80 columns.
+const MAX_NODES_WIDTH: usize = 12;
+
+/// A duration in milliseconds: `45 ms`, `6.1 s`, `2m 7s`.
+pub(crate) fn duration(millis: u64) -> String {
+    match millis {
+        0..100 => format!("{millis} ms"),
+        100..60_000 => format!("{:.1} s", millis as f64 / 1e3),
+        _ => short_duration(Duration::from_secs(millis / 1_000)),
+    }
+}
+
+/// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been longer.
+pub(crate) fn marked_duration(outage: &Outage, now: u64) -> String {
+    let mark = match (outage.to_ms, outage.at_least) {
+        (None, _) => ">",
+        (_, true) => "≥",
+        _ => "",
+    };
+    format!("{mark}{}", duration(outage.duration_ms(now)))
+}
+
+/// One line for each outage, and the meaning of its marks. `begin` is the title of the column of the begin, and how to
+/// write a time. An outage that has not ended counts until `now`.
+pub(crate) fn outage_table(
+    outages: &[Outage],
+    begin: (&str, &dyn Fn(u64) -> String),
+    now: u64,
+) -> String {
+    let table = Table::of(outages)
+        .right("#", |it| it.number.to_string())
+        .left(begin.0, |it| begin.1(it.from_ms))
+        .right("duration", |it| marked_duration(it, now))
+        .right("partitions", |it| {
+            count(it.to_ms.map_or(it.unserved, |_| it.partitions))
+        })
+        .left("cause", |it| it.cause.to_string())
+        .left("nodes", |it| match it.nodes.join(",") {
+            names if names.chars().count() <= MAX_NODES_WIDTH => names,
+            names if it.nodes.len() == 1 => {
+                let (name, half): (Vec<_>, _) = (names.chars().collect(), MAX_NODES_WIDTH / 2);
+                let (start, end) = (&name[..half], &name[name.len() + 1 - half..]);
+                start.iter().chain(&['…']).chain(end).collect()
+            }
+            _ => format!("{} nodes", it.nodes.len()),
+        });
+    let mut text = table.text();
+    if outages.iter().any(|it| it.to_ms.is_none()) {
+        text.push_str(">: has not ended. Its partitions are those that are still not served\n");
+    }
+    if outages.iter().any(|it| it.at_least && it.to_ms.is_some()) {
+        text.push_str("≥: at least. When a node failed, or how slow the store was, is not known\n");
+    }
+    if outages
+        .iter()
+        .any(|it| it.cause == OutageCause::NodeLost && !it.at_least)
+    {
+        text.push_str(
+            "node-lost begins when the node fell silent. If it was cut off, it served longer\n",
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{assert_fits_80_columns, utc_seconds};
+
+    #[test]
+    fn table_fits_80_columns() {
+        let outage = |to_ms, nodes: &[&str]| Outage {
+            number: 9_999,
+            from_ms: 1_774_000_000_000,
+            to_ms,
+            partitions: 10_000_000,
+            nodes: nodes.iter().map(|name| (*name).into()).collect(),
+            cause: OutageCause::StoreLostWrites,
+            unserved: 0,
+            at_least: true,
+        };
+        let outages = [
+            outage(None, &["ignite-node-with-a-long-name-7"]),
+            outage(Some(1_774_003_599_000), &["node1"; 1_000]),
+        ];
+        let text = outage_table(&outages, ("began (UTC)", &utc_seconds), 1_774_080_000_000);
+        assert_fits_80_columns(&text);
+        assert!(
+            text.contains("ignite…ame-7") && text.contains("≥59m 59s"),
+            "{text}"
+        );
+    }
+}

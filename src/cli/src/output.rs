@@ -1,0 +1,653 @@
+//! Output of commands: results and JSON on standard output, messages and errors on standard error.
+
+use std::fmt::Display;
+use std::io::{
+    BufWriter, IsTerminal, StdoutLock, Write, {self},
+};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::ValueEnum;
+use indicatif::ProgressBar;
+use leasehold_driver::catalog::rules::MISREAD_EXPLANATION;
+use leasehold_format::model::hlc::MAX_PHYSICAL;
+use serde::Serialize;
+use serde_json::Value;
+
+pub(crate) use crate::counted::{count, counted};
+use crate::output_queue;
+use crate::signals::EndSignal;
+
+/// Exit code for a wrong command line.
+pub(crate) const USAGE_EXIT_CODE: u8 = 2;
+
+/// Why a command ends early.
+#[derive(Debug)]
+pub(crate) enum CommandError {
+    /// The command line or a settings file is wrong. Exit code 2.
+    Usage(String),
+    /// The command failed. Exit code 1.
+    Failed(String),
+    /// A signal has ended the command before it was finished. A message about it was printed.
+    Stopped(EndSignal),
+    /// The reader of standard output has closed it, as `| head` does. Exit code 0.
+    OutputClosed,
+}
+
+impl CommandError {
+    /// A failure that concerns a file, a URL or another named thing.
+    pub(crate) fn with_context(name: impl Display, why: impl Display) -> Self {
+        Self::Failed(format!("{name}: {why}"))
+    }
+
+    /// Converts an error from writing to standard output.
+    pub(crate) fn from_output_error(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            Self::OutputClosed
+        } else {
+            Self::with_context("standard output", error)
+        }
+    }
+
+    pub(crate) fn message(self) -> String {
+        match self {
+            Self::OutputClosed => "standard output is closed".to_owned(),
+            Self::Stopped(signal) => signal.to_string(),
+            Self::Usage(message) | Self::Failed(message) => message,
+        }
+    }
+
+    /// Prints the error to standard error. Returns the exit code.
+    pub(crate) fn report(self) -> ExitCode {
+        let (message, code) = match self {
+            Self::OutputClosed => return ExitCode::SUCCESS,
+            Self::Stopped(signal) => return ExitCode::from(signal.exit_code()),
+            Self::Usage(message) => (message, USAGE_EXIT_CODE),
+            Self::Failed(message) => (message, 1),
+        };
+        if is_json() {
+            tracing::error!("{message}");
+        } else {
+            print_above_status(&format!("error: {}", escape_control(&message)));
+        }
+        ExitCode::from(code)
+    }
+}
+
+/// Adds the name of a file, a URL or another thing to an error.
+pub(crate) trait Context<T> {
+    fn context(self, name: impl Display) -> Result<T, CommandError>;
+}
+
+impl<T, E: Display> Context<T> for Result<T, E> {
+    fn context(self, name: impl Display) -> Result<T, CommandError> {
+        self.map_err(|error| CommandError::with_context(name, error))
+    }
+}
+
+/// Format of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    /// Readable text
+    Text,
+    /// One JSON object per line, for log collectors
+    Json,
+}
+
+/// The status line at the bottom of the terminal, while a command shows one.
+static STATUS_LINE: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
+fn status_line() -> MutexGuard<'static, Option<ProgressBar>> {
+    STATUS_LINE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keeps a status line below all messages and log lines, until it is dropped.
+pub(crate) struct StatusLineGuard(());
+
+impl StatusLineGuard {
+    pub(crate) fn new(bar: &ProgressBar) -> Self {
+        *status_line() = Some(bar.clone());
+        Self(())
+    }
+}
+
+impl Drop for StatusLineGuard {
+    fn drop(&mut self) {
+        clear_status_line();
+    }
+}
+
+/// Removes the status line from the terminal.
+pub(crate) fn clear_status_line() {
+    if let Some(bar) = status_line().take() {
+        bar.finish_and_clear();
+    }
+}
+
+/// Standard error, through the [`output_queue`] if that has started. Each write must have whole lines.
+pub(crate) struct MessageWriter;
+
+impl Write for MessageWriter {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        output_queue::enqueue(lines).unwrap_or_else(|| BlockingWriter.write(lines))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Standard error, above the status line.
+pub(crate) struct BlockingWriter;
+
+impl Write for BlockingWriter {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        match &*status_line() {
+            Some(bar) => bar.suspend(|| io::stderr().write(lines)),
+            None => io::stderr().write(lines),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+fn print_above_status(message: &str) {
+    // An error is ignored: standard error is closed as well.
+    let _ = MessageWriter.write_all(format!("{message}\n").as_bytes());
+}
+
+/// Set once logging has started. Commands that do not log leave it unset.
+static LOG_FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// Makes `print_message` and errors follow the format of the log.
+pub(crate) fn set_log_format(format: LogFormat) {
+    let _first_call_counts = LOG_FORMAT.set(format);
+}
+
+/// Whether each line on standard error must be a JSON object.
+pub(crate) fn is_json() -> bool {
+    LOG_FORMAT.get() == Some(&LogFormat::Json)
+}
+
+/// Prints a message to standard error, or logs it if the log is JSON.
+pub(crate) fn print_message(message: &str) {
+    if is_json() {
+        return tracing::info!("{message}");
+    }
+    print_above_status(message);
+}
+
+/// Prints a warning to standard error, or logs it if the log is JSON.
+pub(crate) fn warn(message: impl Display) {
+    if is_json() {
+        return tracing::warn!("{message}");
+    }
+    let message = escape_control(&message.to_string());
+    print_above_status(&format!("warning: {message}"));
+}
+
+/// Escapes control characters: a file name may contain terminal commands.
+fn escape_control(message: &str) -> String {
+    let escape = |c: char| match c {
+        '\n' => c.to_string(),
+        c if c.is_control() => c.escape_default().to_string(),
+        c => c.to_string(),
+    };
+    message.chars().map(escape).collect()
+}
+
+/// Runs `write` on buffered standard output.
+pub(crate) fn print_with(
+    write: impl FnOnce(&mut BufWriter<StdoutLock<'static>>) -> io::Result<()>,
+) -> Result<(), CommandError> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    let written = write(&mut out).and_then(|()| out.flush());
+    written.map_err(CommandError::from_output_error)
+}
+
+/// Writes text to standard output.
+pub(crate) fn print(text: &str) -> Result<(), CommandError> {
+    print_with(|out| out.write_all(text.as_bytes()))
+}
+
+/// Writes an indented JSON document to standard output.
+pub(crate) fn print_json(document: &Value) -> Result<(), CommandError> {
+    print(&format!("{document:#}\n"))
+}
+
+pub(crate) fn stdout_is_terminal() -> bool {
+    io::stdout().is_terminal()
+}
+
+/// Writes a JSON document on one line.
+pub(crate) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, document)?;
+    writeln!(out)
+}
+
+/// Writes a JSON array, one element per line.
+pub(crate) fn write_json_array<T: Serialize>(
+    out: &mut impl Write,
+    elements: impl IntoIterator<Item = T>,
+) -> io::Result<()> {
+    write!(out, "[")?;
+    for (index, element) in elements.into_iter().enumerate() {
+        out.write_all(if index == 0 { b"\n" } else { b",\n" })?;
+        serde_json::to_writer(&mut *out, &element)?;
+    }
+    write!(out, "\n]")
+}
+
+/// Writes a file atomically. Replaces an existing one only with `force`.
+pub(crate) fn write_file(path: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
+    if !force && std::fs::metadata(path).is_ok_and(|existing| existing.is_file()) {
+        return Err(already_exists(path));
+    }
+    write_atomically(path, bytes).context(path.display())
+}
+
+/// The error of a command that would replace a file without `--force`.
+pub(crate) fn already_exists(file: &Path) -> CommandError {
+    CommandError::with_context(
+        file.display(),
+        "the file exists already: choose another, or replace it with --force",
+    )
+}
+
+/// Replaces a file atomically: writes a temporary file in the same directory and renames it.
+///
+/// Symbolic links are followed. Devices and pipes are written to directly.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    if std::fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
+        return std::fs::OpenOptions::new()
+            .write(true)
+            .open(path)?
+            .write_all(bytes);
+    }
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".{}.tmp", std::process::id()));
+    let temporary = path.with_file_name(name);
+    let write = || {
+        let mut file = std::fs::File::create_new(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(&temporary, path)
+    };
+    write().inspect_err(|error| {
+        if error.kind() != io::ErrorKind::AlreadyExists {
+            // The first error is the one to report.
+            let _ = std::fs::remove_file(&temporary);
+        }
+    })
+}
+
+/// A table with a row for each `T`.
+pub(crate) struct Table<'a, T> {
+    rows: &'a [T],
+    columns: Vec<Column<'a>>,
+}
+
+struct Column<'a> {
+    name: &'a str,
+    is_aligned_right: bool,
+    /// The text for the row with this index.
+    cell: Box<dyn Fn(usize) -> String + 'a>,
+}
+
+impl<'a, T> Table<'a, T> {
+    pub(crate) const fn of(rows: &'a [T]) -> Self {
+        Self {
+            rows,
+            columns: Vec::new(),
+        }
+    }
+
+    /// Adds a column for texts. The name can have several lines.
+    pub(crate) fn left(self, name: &'a str, cell: impl Fn(&T) -> String + 'a) -> Self {
+        self.column(name, false, cell)
+    }
+
+    /// Adds a column for numbers. The name can have several lines.
+    pub(crate) fn right(self, name: &'a str, cell: impl Fn(&T) -> String + 'a) -> Self {
+        self.column(name, true, cell)
+    }
+
+    fn column(
+        mut self,
+        name: &'a str,
+        is_aligned_right: bool,
+        cell: impl Fn(&T) -> String + 'a,
+    ) -> Self {
+        let rows = self.rows;
+        self.columns.push(Column {
+            name,
+            is_aligned_right,
+            cell: Box::new(move |index| cell(&rows[index])),
+        });
+        self
+    }
+
+    /// Removes the last column unless it is shown. For the columns of `--wide`.
+    pub(crate) fn only_if(mut self, is_shown: bool) -> Self {
+        if !is_shown {
+            self.columns.pop();
+        }
+        self
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let mut text = Vec::new();
+        // Writing to memory can't fail.
+        let _ = self.write(&mut text);
+        String::from_utf8_lossy(&text).into_owned()
+    }
+
+    /// Writes the table with columns two spaces apart. Fast enough for 1,000,000 rows.
+    pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        write_columns(out, &self.columns, self.rows.len())
+    }
+}
+
+/// Not generic, so that it is compiled once for all tables.
+fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -> io::Result<()> {
+    let names = columns.iter().map(|column| column.name);
+    let header_lines = names.clone().map(|name| name.lines().count()).max();
+    let header = (0..header_lines.unwrap_or(0)).map(|line| {
+        let names = names.clone().map(|name| name.lines().nth(line));
+        names
+            .map(|name| name.unwrap_or_default().to_owned())
+            .collect()
+    });
+    let cells = |row| columns.iter().map(|column| (column.cell)(row)).collect();
+    let lines: Vec<Vec<String>> = header.chain((0..rows).map(cells)).collect();
+    let mut widths = vec![0; columns.len()];
+    for line in &lines {
+        for (width, cell) in widths.iter_mut().zip(line) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let mut text = String::new();
+    for line in &lines {
+        text.clear();
+        for ((cell, width), column) in line.iter().zip(&widths).zip(columns) {
+            let padding = " ".repeat(width - cell.chars().count());
+            match column.is_aligned_right {
+                true => text.extend([&padding, cell, "  "]),
+                false => text.extend([cell, &padding, "  "]),
+            }
+        }
+        writeln!(out, "{}", text.trim_end())?;
+    }
+    Ok(())
+}
+
+/// Formats a table of texts. The first column is aligned left, the others right.
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let rows: Vec<_> = rows.into_iter().collect();
+    let mut table = Table::of(&rows);
+    for (index, name) in header.iter().enumerate() {
+        let cell = move |row: &Vec<String>| row.get(index).cloned().unwrap_or_default();
+        table = table.column(name, index > 0, cell);
+    }
+    table.text()
+}
+
+/// The line below a list that leaves out `omitted` items. Empty if that is 0.
+pub(crate) fn more_in_json(omitted: usize) -> String {
+    match omitted {
+        0 => String::new(),
+        _ => format!("and {} more: --json has all\n", count(omitted as u64)),
+    }
+}
+
+/// Items in lines of less than 80 columns, two spaces apart.
+pub(crate) fn wrapped_list(items: impl Iterator<Item = String>) -> String {
+    wrap(items, "  ")
+}
+
+/// The first names of a list, and the number of the others: `a, b, c, d and 7 more`.
+pub(crate) fn first_names(names: &[String]) -> String {
+    match names.split_at_checked(4) {
+        Some((first, others @ [_, ..])) => format!(
+            "{} and {} more",
+            first.join(", "),
+            count(others.len() as u64)
+        ),
+        _ => names.join(", "),
+    }
+}
+
+/// A paragraph in lines of less than 80 columns.
+pub(crate) fn wrapped_text(text: &str) -> String {
+    wrap(text.split(' ').map(str::to_owned), " ")
+}
+
+/// The paragraph that warns of batches from which Ignite would read wrong holders. `batches` says which ones.
+pub(crate) fn misread_warning(batches: &str) -> String {
+    wrapped_text(&format!(
+        "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"
+    ))
+}
+
+fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
+    const MAX_WIDTH: usize = 78;
+    let (mut text, mut width) = (String::new(), 0);
+    for item in items {
+        let item_width = item.chars().count();
+        if width > 0 {
+            let fits = width + separator.len() + item_width <= MAX_WIDTH;
+            text.push_str(if fits { separator } else { "\n" });
+            width = if fits { width + separator.len() } else { 0 };
+        }
+        text.push_str(&item);
+        width += item_width;
+    }
+    text
+}
+
+/// A duration in its two largest units: `7d 1h`, `4h 35m`, `32s`, `850ms`.
+pub(crate) fn short_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [
+        ("d", seconds / 86_400),
+        ("h", seconds / 3_600 % 24),
+        ("m", seconds / 60 % 60),
+        ("s", seconds % 60),
+        ("ms", duration.subsec_millis().into()),
+    ];
+    let first = units.iter().position(|(_, value)| *value > 0);
+    let first = first.unwrap_or(units.len() - 1);
+    let parts = units.iter().enumerate().skip(first).take(2);
+    let parts = parts.filter(|(index, (_, value))| *index == first || *value > 0);
+    let parts: Vec<_> = parts
+        .map(|(_, (unit, value))| format!("{value}{unit}"))
+        .collect();
+    parts.join(" ")
+}
+
+/// Formats microseconds as µs, ms or s.
+pub(crate) fn precise_duration(micros: u64) -> String {
+    match micros {
+        0..1_000 => format!("{micros} µs"),
+        1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),
+        _ => format!("{} s", decimal(micros as f64 / 1e6, 3)),
+    }
+}
+
+/// Describes the number of renewals among batches: `1 of them a renewal`.
+pub(crate) fn renewals_among_them(number: u64) -> String {
+    match number {
+        1 => "1 of them a renewal".to_owned(),
+        number => format!("{} of them renewals", count(number)),
+    }
+}
+
+/// A number with `digits` decimal places and thousands separators.
+pub(crate) fn decimal(number: f64, digits: usize) -> String {
+    let text = format!("{number:.digits$}");
+    match text.split_once('.') {
+        Some((whole, fraction)) => match whole.parse() {
+            Ok(whole) => format!("{}.{fraction}", count(whole)),
+            Err(_) => text,
+        },
+        None => text.parse().map_or(text, count),
+    }
+}
+
+/// A time in milliseconds since the Unix epoch, as UTC: `2026-03-20 09:46:40.123`.
+pub(crate) fn utc(time: u64) -> String {
+    if time > MAX_PHYSICAL {
+        return format!("{time} ms");
+    }
+    let time = UNIX_EPOCH + Duration::from_millis(time);
+    let text = humantime::format_rfc3339_millis(time).to_string();
+    text.trim_end_matches('Z').replace('T', " ")
+}
+
+/// The same without fractions of a second: `2026-03-20 09:46:40`.
+pub(crate) fn utc_seconds(time: u64) -> String {
+    let text = utc(time);
+    text.split('.').next().unwrap_or(&text).to_owned()
+}
+
+/// A time relative to `now`, both in milliseconds since the Unix epoch: `in 3s`, `12m 5s ago`.
+pub(crate) fn relative_time(time: u64, now: u64) -> String {
+    let mut distance = Duration::from_millis(time.abs_diff(now));
+    if distance.as_secs() > 0 {
+        distance = Duration::from_secs(distance.as_secs());
+    }
+    let distance = short_duration(distance);
+    match time > now {
+        true => format!("in {distance}"),
+        false => format!("{distance} ago"),
+    }
+}
+
+/// The size of a batch as a fraction of its size in the naive format: `1/37.3`.
+pub(crate) fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
+    let ratio = naive_bytes as f64 / bytes as f64;
+    match bytes {
+        0 => "-".to_owned(),
+        _ if bytes == naive_bytes => "1".to_owned(),
+        _ if bytes > naive_bytes => decimal(1.0 / ratio, 1),
+        _ => format!("1/{}", decimal(ratio, if ratio < 1000.0 { 1 } else { 0 })),
+    }
+}
+
+/// Names of formats, each with a size if it has one: `naive 4.43 MB · compact 152.00 kB`.
+pub(crate) fn sizes_by_format<'a>(sizes: impl Iterator<Item = (&'a str, Option<u64>)>) -> String {
+    let sizes = sizes.map(|(format, size)| match size {
+        Some(size) => format!("{format} {}", bytes(size as f64)),
+        None => format!("{format} -"),
+    });
+    sizes.collect::<Vec<_>>().join(" · ")
+}
+
+/// A number of bytes with a unit: `4.71 MB`.
+pub(crate) fn bytes(mut number: f64) -> String {
+    for unit in ["bytes", "kB", "MB", "GB", "TB"] {
+        if number < 1000.0 {
+            let digits = if unit == "bytes" { 0 } else { 2 };
+            return format!("{number:.digits$} {unit}");
+        }
+        number /= 1000.0;
+    }
+    format!("{number:.2} PB")
+}
+
+/// Fails if a line is longer than 80 characters. Tests call it with the largest realistic numbers
+/// and the longest names.
+#[cfg(test)]
+pub(crate) fn assert_fits_80_columns(text: &str) {
+    assert!(!text.is_empty());
+    for line in text.lines() {
+        let length = line.chars().count();
+        assert!(length <= 80, "{length} characters: {line}\n{text}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_duration_has_at_most_two_units() {
+        for (milliseconds, text) in [
+            (0, "0ms"),
+            (850, "850ms"),
+            (32_000, "32s"),
+            (32_100, "32s 100ms"),
+            (3_600_000, "1h"),
+            (16_557_000, "4h 35m"),
+            (86_400_000, "1d"),
+            (17_377_200_000, "201d 3h"),
+        ] {
+            assert_eq!(short_duration(Duration::from_millis(milliseconds)), text);
+        }
+    }
+
+    #[test]
+    fn numbers_have_thousands_separators_and_plurals() {
+        assert_eq!(count(4_712_658), "4,712,658");
+        assert_eq!(counted(0, "lease"), "0 leases");
+        assert_eq!(counted(1, "batch"), "1 batch");
+        assert_eq!(counted(1_441, "batch"), "1,441 batches");
+        assert_eq!(decimal(1234.567, 1), "1,234.6");
+        assert_eq!(decimal(0.5, 2), "0.50");
+    }
+
+    #[test]
+    fn utc_and_bytes_format_extreme_values() {
+        assert_eq!(utc(1_774_000_000_123), "2026-03-20 09:46:40.123");
+        assert_eq!(utc(MAX_PHYSICAL).len(), "6429-10-17 02:45:55.327".len());
+        assert_eq!(utc(u64::MAX), "18446744073709551615 ms");
+        assert_eq!(utc_seconds(1_774_000_000_123), "2026-03-20 09:46:40");
+        assert_eq!(bytes(999.0), "999 bytes");
+        assert_eq!(bytes(4_712_658.0), "4.71 MB");
+        assert_eq!(bytes(2e18), "2000.00 PB");
+    }
+
+    #[test]
+    fn times_are_relative_to_the_given_clock() {
+        for (time, text) in [
+            (1_000_000, "0ms ago"),
+            (1_000_850, "in 850ms"),
+            (1_003_850, "in 3s"),
+            (274_100, "12m 5s ago"),
+        ] {
+            assert_eq!(relative_time(time, 1_000_000), text);
+        }
+    }
+
+    #[test]
+    fn fraction_of_naive_has_a_decimal_place_below_1000() {
+        for (bytes, text) in [
+            (0, "-"),
+            (22, "1/60,341"),
+            (35_000, "1/37.9"),
+            (1_327_504, "1"),
+            (2_000_000, "1.5"),
+        ] {
+            assert_eq!(fraction_of_naive(bytes, 1_327_504), text);
+        }
+    }
+
+    #[test]
+    fn table_aligns_columns_under_header_of_several_lines() {
+        let rows = [["a", "10"], ["long", "9"]].map(|row| row.map(str::to_owned).to_vec());
+        let text = table(&["name", "bytes\nper\nday"], rows);
+        assert_eq!(
+            text,
+            "name  bytes\n        per\n        day\na        10\nlong      9\n"
+        );
+        assert_eq!(
+            table(&["", ""], [vec!["a".to_owned(), "1".to_owned()]]),
+            "a  1\n"
+        );
+    }
+}

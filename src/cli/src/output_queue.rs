@@ -1,0 +1,93 @@
+//! A queue in front of standard error, for long-running commands. A full pipe or a stopped terminal
+//! then blocks only the thread of the queue, and costs lines instead of leases.
+
+use std::io::{
+    Write, {self},
+};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{
+    RecvTimeoutError, {self},
+};
+use std::thread;
+use std::time::Duration;
+
+use leasehold_daemon::server::metrics::DROPPED_LOG_LINES;
+use leasehold_embed::clock::monotonic;
+use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder};
+
+/// Further lines are dropped. About 2 MB.
+const MAX_QUEUED_LINES: usize = 8_192;
+
+/// How long a command that ends waits for the reader of an output.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
+
+/// Number of queued or dropped lines, and of running threads of [`spawn`].
+static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
+
+/// An output that counts its lines as finished.
+struct Output<W>(W);
+
+impl<W: Write> Write for Output<W> {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let result = self.0.write_all(lines);
+        UNFINISHED.fetch_sub(1, Ordering::SeqCst);
+        result.map(|()| lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Starts the thread that writes queued lines.
+pub(crate) fn start(output: impl Write + Send + 'static) {
+    let builder = NonBlockingBuilder::default().buffered_lines_limit(MAX_QUEUED_LINES);
+    let (queue, guard) = builder.finish(Output(output));
+    // If the queue is full, dropping the guard prints to standard output, which may block too.
+    std::mem::forget(guard);
+    let _ = DROPPED_LOG_LINES.set(queue.error_counter());
+    let _ = QUEUE.set(queue);
+}
+
+/// Queues whole lines, or drops them if the queue is full. `None` before [`start`].
+pub(crate) fn enqueue(lines: &[u8]) -> Option<io::Result<usize>> {
+    let queue = QUEUE.get()?;
+    UNFINISHED.fetch_add(1, Ordering::SeqCst);
+    Some(queue.clone().write(lines))
+}
+
+/// Runs `write`, which may block, on a thread of its own. [`flush`] waits for it.
+#[allow(clippy::disallowed_methods, reason = "an output may block")]
+pub(crate) fn spawn(write: impl FnOnce() + Send + 'static) {
+    UNFINISHED.fetch_add(1, Ordering::SeqCst);
+    thread::spawn(move || {
+        write();
+        UNFINISHED.fetch_sub(1, Ordering::SeqCst);
+    });
+}
+
+/// Waits until all queued lines are written, for 2 s at most.
+#[allow(clippy::disallowed_methods, reason = "the command is ending")]
+pub(crate) fn flush() {
+    let started = monotonic();
+    let dropped = || DROPPED_LOG_LINES.get().map_or(0, |it| it.dropped_lines());
+    while UNFINISHED.load(Ordering::SeqCst) > dropped() && started.elapsed() < WRITE_TIMEOUT {
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Waits for `write` for 2 s at most. It then continues until the process ends.
+pub(crate) fn with_timeout<T: Send + 'static>(
+    write: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let (end_on_drop, ended) = mpsc::channel::<()>();
+    let thread = thread::Builder::new().spawn(move || {
+        let _end_on_drop = end_on_drop;
+        write()
+    });
+    let has_ended = ended.recv_timeout(WRITE_TIMEOUT) == Err(RecvTimeoutError::Disconnected);
+    thread.ok().filter(|_| has_ended)?.join().ok()
+}

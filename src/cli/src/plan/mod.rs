@@ -1,0 +1,403 @@
+//! `leasehold plan`: forecasts margins, outages and sizes of a cluster.
+
+mod page;
+mod report;
+mod side_by_side;
+mod sweep;
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_driver::catalog::duration::parse_millis;
+use leasehold_driver::catalog::setting::parse_bytes;
+use leasehold_embed::clock::{monotonic, wall_clock};
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_scenario::Scenario;
+use leasehold_scenario::settings::Origin;
+use leasehold_sim::SimulationError;
+use leasehold_sim::plan::cliffs::{Cause, lapses_without_fault};
+use leasehold_sim::plan::failures::Failure;
+use leasehold_sim::plan::margin::Margin;
+use leasehold_sim::plan::storage::{Capacity, StorageForecast};
+use leasehold_sim::plan::sweep::{Cell, Sweep};
+use leasehold_sim::plan::trial::Trial;
+use serde_json::{Value, json};
+
+use crate::args::given::Given;
+use crate::basis::{Basis, ClusterArgs, SIMULATED};
+use crate::live;
+use crate::output::{
+    CommandError, Context, StatusLineGuard, count, print_message, {self},
+};
+use crate::plan::report::Report;
+
+const STORAGE: &str = "Stored bytes";
+const SWEEP: &str = "Sweep";
+
+const DEFAULT_PAUSE_MS: u64 = 10_000;
+
+/// Maximum number of partitions. Each takes about 1 kB of memory.
+const MAX_PARTITIONS: u64 = 2_000_000;
+
+/// Simulations run at the same time only while they have at most this many leases together, which take about 1 GB.
+const MAX_CONCURRENT_LEASES: usize = 1_000_000;
+
+/// Interval of progress lines if standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Forecast lease margins, outages after failures, and stored bytes
+///
+/// The cluster is that of a data directory, of a scenario without its faults, or of the flags. The
+/// report shows how much time is left on a lease at its renewal, at which latency, pause, clock skew
+/// and loss leases begin to lapse, what the crash of a node, a driver or an availability zone and a
+/// planned stop cost, and when the store reaches its limits. --sweep compares many settings instead.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold plan                                   25,000 leases, by default
+  leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
+  leasehold plan --model ignite-3,leasehold        both under the same failures
+  leasehold plan --model ignite-3 --sweep detection=2s..30s
+  leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
+  leasehold store-bench --store sled --json > disk.json
+  leasehold plan --store-latency disk.json
+  leasehold plan --sweep lease-interval=2s..30s,store-latency=1ms..2s \\
+      --html plan.html")]
+pub(crate) struct Plan {
+    /// Scenario with the settings: a built-in name (see `leasehold scenarios`) or a file
+    scenario: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Nodes that fail together. Can be repeated [default: every third node, if there are more than 3]
+    #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
+    availability_zone: Vec<String>,
+    /// Also show a pause of a node that lasts this long [default with ignite-3: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
+    pause: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+
+    /// Maximum age of the tables. Leases of different ages take more bytes
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
+          default_value = "10d", conflicts_with_all = ["data", "url"])]
+    age: Duration,
+    /// Number of new tables per day, for the dates at which limits are reached
+    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    tables_per_day: Option<f64>,
+    /// The same for new zones, in a cluster in which only zones have leases
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    zones_per_day: Option<f64>,
+    /// Largest request that the store accepts [default: etcd's 1.5MiB; with ignite-3 no limit]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    max_request_bytes: Option<u64>,
+    /// Largest size of the store [default: etcd's 2GiB; with ignite-3 no limit]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    quota_bytes: Option<u64>,
+
+    /// Compare ranges of one or two of lease-interval, max-skew, detection, store-latency and network-delay. A
+    /// range has N values, by default 8, which grow by a constant factor
+    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…", conflicts_with = "retain")]
+    sweep: Option<Sweep>,
+    /// Print CSV, a line for each combination
+    #[arg(long, help_heading = SWEEP, requires = "sweep", conflicts_with = "json")]
+    csv: bool,
+    /// Also write a page with a heat map and a chart
+    #[arg(long, help_heading = SWEEP, value_name = "FILE", requires = "sweep")]
+    html: Option<PathBuf>,
+    /// Let --html replace an existing file
+    #[arg(long, hide_short_help = true, help_heading = SWEEP, requires = "html")]
+    force: bool,
+}
+
+impl Plan {
+    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+        if let Some(file) = self
+            .html
+            .as_ref()
+            .filter(|file| file.is_file() && !self.force)
+        {
+            return Err(output::already_exists(file));
+        }
+        let stored = self.cluster.load()?;
+        let models = given.for_each_model()?;
+        let bases = models.iter().map(|given| Self::basis(&stored, given));
+        let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
+        live::abort_on_signal()?;
+        let has_only_zones = bases.iter().any(|it| it.scenario.has_only_zone_leases());
+        let mut trials = Vec::new();
+        for Basis { scenario, settings } in &mut bases {
+            // All models get the same leases.
+            if has_only_zones {
+                scenario.cluster.tables = 0;
+            }
+            let clock_skew_ms =
+                (settings.is_given("clock-skew")).then_some(scenario.clocks.max_offset_ms);
+            let trial = Trial::new(scenario, clock_skew_ms, self.age);
+            scenario.clocks.max_offset_ms = trial.clock_skew_ms();
+            trials.push(trial);
+        }
+        match (&self.sweep, &bases[..], &trials[..]) {
+            (None, ..) => self.print_reports(&bases, &trials),
+            (Some(sweep), [basis], [trial]) => self.print_sweep(basis, trial, sweep),
+            _ => Err(CommandError::Usage(
+                "--sweep takes one model: run it once for each".to_owned(),
+            )),
+        }
+    }
+
+    /// The cluster with the given settings and without faults, validated.
+    fn basis(stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
+        let mut basis = stored.with(&given.settings)?;
+        let scenario = &mut basis.scenario;
+        (scenario.operations, scenario.swarm) = (Vec::new(), None);
+        scenario.validate().map_err(|error| given.error(error))?;
+        match scenario.objects().into_values().map(u64::from).sum() {
+            1..=MAX_PARTITIONS => Ok(basis),
+            partitions => Err(CommandError::Usage(format!(
+                "the cluster has {} partitions, but this command takes 1 to {}",
+                count(partitions),
+                count(MAX_PARTITIONS)
+            ))),
+        }
+    }
+
+    /// Prints the report of one model, or those of several side by side.
+    fn print_reports(&self, bases: &[Basis], trials: &[Trial]) -> Result<(), CommandError> {
+        let reports = bases
+            .iter()
+            .zip(trials)
+            .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
+        match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
+            ([report], true) => output::print_json(&report.to_json()),
+            ([report], false) => output::print(&report.to_text()),
+            (reports, true) => {
+                let models: Value = reports.iter().map(Report::to_json).collect();
+                output::print_json(&json!({ "models": models }))
+            }
+            (reports, false) => output::print(&side_by_side::to_text(reports)),
+        }
+    }
+
+    fn report<'a>(
+        &self,
+        basis: &'a Basis,
+        trial: &'a Trial,
+        mut failures: Vec<Failure>,
+    ) -> Result<Report<'a>, CommandError> {
+        let max_skew_ms = trial.scenario.timings.max_skew_ms;
+        if trial.clock_skew_ms() > max_skew_ms {
+            return Err(CommandError::Usage(format!(
+                "if clocks differ by more than {max_skew_ms} ms, two nodes can serve the same partition: set \
+                 --max-skew to at least --clock-skew"
+            )));
+        }
+        let capacity = self.capacity(&trial.scenario)?;
+        if lapses_without_fault(trial).context("simulation")? {
+            failures.clear();
+        }
+        let hour = trial.simulate_hour().context("simulation")?;
+        Ok(Report {
+            basis,
+            trial,
+            has_given_zones: !self.availability_zone.is_empty(),
+            now_ms: match self.cluster.flag() {
+                Some(_) => trial.state.time.physical(),
+                None => wall_clock() / MICROS_PER_MILLI,
+            },
+            margin: Margin::of(trial, &hour),
+            cliffs: simulate_all(trial, "cliffs", &Cause::ALL, &|cause| {
+                cause.find_cliff(trial)
+            })?,
+            failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
+            storage: StorageForecast::of(trial, &hour, capacity),
+        })
+    }
+
+    /// The given limits or those of the model, and the growth that adds leases.
+    fn capacity(&self, scenario: &Scenario) -> Result<Capacity, CommandError> {
+        if self.zones_per_day.is_some() && scenario.cluster.tables > 0 {
+            let why = "--zones-per-day needs a cluster in which only zones have leases: use --tables-per-day";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        let defaults = scenario.model.defaults(scenario.cluster.nodes);
+        let tables_per_day = self
+            .tables_per_day
+            .filter(|_| !scenario.has_only_zone_leases());
+        Ok(Capacity {
+            max_request_bytes: self.max_request_bytes.or(defaults.max_request_bytes),
+            quota_bytes: self.quota_bytes.or(defaults.quota_bytes),
+            tables_per_day: self.zones_per_day.or(tables_per_day),
+        })
+    }
+
+    /// The crashes of a node, of availability zones and of the driver, a planned stop and a pause. `all` trials get
+    /// the same kinds.
+    fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
+        let (names, node) = (trial.scenario.process_names(), trial.busiest_node());
+        let mut failures = vec![Failure::Nodes {
+            nodes: node.clone(),
+        }];
+        for zone in &self.availability_zone {
+            let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
+            let indexes = indexes
+                .map_err(|why| CommandError::Usage(format!("--availability-zone: {why}")))?;
+            let nodes = names
+                .nodes()
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| indexes.contains(index));
+            failures.push(Failure::Nodes {
+                nodes: nodes.map(|(_, name)| name.clone()).collect(),
+            });
+        }
+        if self.availability_zone.is_empty() && names.nodes().len() > 3 {
+            failures.push(Failure::Nodes {
+                nodes: names.nodes().iter().step_by(3).cloned().collect(),
+            });
+        }
+        let may_have_standby = |it: &Trial| {
+            it.scenario.can_replace_driver() || !it.scenario.rules().store_runs_on_nodes
+        };
+        failures.extend(
+            all.iter()
+                .any(may_have_standby)
+                .then_some(Failure::DriverWithStandby),
+        );
+        let has_single_driver = all.iter().any(|it| !it.scenario.can_replace_driver());
+        failures.extend(has_single_driver.then_some(Failure::OnlyDriver));
+        failures.push(Failure::PlannedStop {
+            nodes: node.clone(),
+        });
+        let shows_pause = all.iter().any(|it| it.scenario.rules().has_random_timers);
+        let pause_ms = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE_MS));
+        failures.extend(pause_ms.map(|pause_ms| Failure::Pause {
+            nodes: node,
+            pause_ms,
+        }));
+        failures.dedup();
+        Ok(failures)
+    }
+
+    fn print_sweep(&self, basis: &Basis, trial: &Trial, sweep: &Sweep) -> Result<(), CommandError> {
+        let is_swept = |name| {
+            sweep
+                .columns
+                .iter()
+                .chain([&sweep.rows])
+                .any(|axis| axis.setting.name() == name)
+        };
+        if let Some(name) = SIMULATED
+            .iter()
+            .find(|name| is_swept(**name) && basis.settings.origin(name) == Origin::Flag)
+        {
+            return Err(CommandError::Usage(format!(
+                "--{name} is also in --sweep: remove one"
+            )));
+        }
+        let mut cells = simulate_all(trial, "combinations", &sweep.points(), &|point| {
+            Cell::of(trial, point)
+        })?;
+        sweep.recommend(&mut cells);
+        let mut fixed = SIMULATED.to_vec();
+        fixed.retain(|name| match *name {
+            "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
+            "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
+            "retain" => false,
+            name => !is_swept(name),
+        });
+        let settings = basis.to_text(&fixed) + &report::describe_cluster(trial);
+        // Each output is made even if the other one fails.
+        let written = self.html.as_ref().map_or(Ok(()), |file| {
+            let values: Vec<_> = basis
+                .values(&fixed)
+                .map(|(name, value)| format!("{name} {value}"))
+                .collect();
+            let mut lines = vec![
+                report::describe_cluster(trial),
+                values.join(" · ") + " (* assumed)",
+            ];
+            lines.extend(basis.notes(&fixed));
+            output::write_file(
+                file,
+                page::to_html(&lines, sweep, &cells).as_bytes(),
+                self.force,
+            )
+        });
+        written.and(match (self.json, self.csv) {
+            (true, _) => {
+                let json = sweep::to_json(report::settings_to_json(trial), &cells);
+                output::print_json(&basis.add_to_json(&fixed, json))
+            }
+            (_, true) => output::print(&sweep::to_csv(&cells)),
+            _ => output::print(&(settings + &sweep::to_text(sweep, &cells))),
+        })
+    }
+}
+
+/// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in order.
+fn simulate_all<I: Sync, T: Send>(
+    trial: &Trial,
+    name: &str,
+    inputs: &[I],
+    simulate: &(dyn Fn(&I) -> Result<T, SimulationError> + Sync),
+) -> Result<Vec<T>, CommandError> {
+    let results: Vec<_> = inputs.iter().map(|_| Mutex::new(None)).collect();
+    run_tasks(trial, name, inputs.len(), &|index| {
+        if let Ok(mut result) = results[index].lock() {
+            *result = Some(simulate(&inputs[index]));
+        }
+    });
+    let results = results
+        .into_iter()
+        .filter_map(|result| result.into_inner().ok()?);
+    results.collect::<Result<_, _>>().context("simulation")
+}
+
+/// Runs a task for each index below `total`. Not generic, so that it is compiled once.
+fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sync)) {
+    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let threads = cores.min(MAX_CONCURRENT_LEASES / trial.state.leases.len().max(1));
+    let bar = live::progress_bar(&format!("simulated {{pos}} of {total} {name} {{wide_bar}}"));
+    bar.set_length(total as u64);
+    let _status_line = StatusLineGuard::new(&bar);
+    let (next, last_line) = (AtomicUsize::new(0), Mutex::new(monotonic()));
+    let work = || {
+        while let Some(index) =
+            Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < total)
+        {
+            task(index);
+            bar.inc(1);
+            if let Ok(mut last) = last_line.lock()
+                && bar.is_hidden()
+                && last.elapsed() >= LINE_INTERVAL
+            {
+                *last = monotonic();
+                print_message(&format!("simulated {} of {total} {name}", bar.position()));
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..threads {
+            scope.spawn(work);
+        }
+        work();
+    });
+}
+
+fn parse_rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate| (0.1..=1e6).contains(rate));
+    rate.ok_or_else(|| "expected a number from 0.1 to 1000000".to_owned())
+}
+
+/// Returns milliseconds.
+fn parse_pause(text: &str) -> Result<u64, String> {
+    let pause = parse_millis(text)
+        .ok()
+        .filter(|it| (1..=600_000).contains(it));
+    pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
+}

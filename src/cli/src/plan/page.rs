@@ -1,0 +1,240 @@
+//! The cells of a sweep as one HTML page without scripts or other files. `page.html` is its template.
+
+use std::fmt::Write;
+
+use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
+
+use crate::output::bytes;
+use crate::plan::report::{percent, short_time};
+use crate::plan::sweep::{TIGHT, errors, recommendation};
+
+/// Minimum vertical distance between the labels of two rows in the chart, percent of its height.
+const LABEL_DISTANCE: f64 = 4.0;
+
+pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> String {
+    let errors = errors(cells).into_iter().map(|error| {
+        format!(
+            "<li><i class='invalid'></i>Invalid: {}.</li>",
+            escape(error)
+        )
+    });
+    let parts = [
+        (
+            "{settings}",
+            settings
+                .iter()
+                .map(|it| escape(it))
+                .collect::<Vec<_>>()
+                .join("<br>"),
+        ),
+        ("{tight}", TIGHT.to_owned()),
+        ("{sensible}", recommendation(sweep).to_owned()),
+        ("{errors}", errors.collect()),
+        ("{heat map}", heat_map(sweep, cells)),
+        ("{chart}", chart(sweep, cells)),
+        ("{choices}", choices(cells)),
+    ];
+    parts.iter().fold(
+        include_str!("page.html").to_owned(),
+        |page, (name, part)| page.replace(name, part),
+    )
+}
+
+fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
+    let mut html = format!("<tr><th rowspan='2'>{}</th>", label(sweep.rows.setting));
+    let name = sweep
+        .columns
+        .as_ref()
+        .map_or("margin".to_owned(), |axis| label(axis.setting));
+    let _ = write!(
+        html,
+        "<th colspan='{}'>{name}</th></tr>\n<tr>",
+        sweep.width()
+    );
+    for value in sweep.columns.iter().flat_map(|axis| &axis.values) {
+        let _ = write!(html, "<th scope='col'>{}</th>", short_time(*value));
+    }
+    let max_margin = cells
+        .iter()
+        .filter_map(|cell| cell.margin_us)
+        .fold(1, i64::max);
+    for (value, row) in sweep.rows.values.iter().zip(cells.chunks(sweep.width())) {
+        let _ = write!(
+            html,
+            "</tr>\n<tr><th scope='row'>{}</th>",
+            short_time(*value)
+        );
+        for cell in row {
+            let margin = cell.margin_us.unwrap_or(0) as f64;
+            let text = match cell.verdict {
+                Verdict::Invalid => "–".to_owned(),
+                Verdict::Lapses => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
+                Verdict::Tight | Verdict::Safe => format!("{:.1}", margin / 1e6),
+            };
+            let shade = 100.0 * (margin.max(0.0) / max_margin as f64).sqrt();
+            let _ = write!(
+                html,
+                "<td class='{}' style='--shade:{shade:.0}%' title='{}'>{text}</td>",
+                class(cell),
+                describe(cell)
+            );
+        }
+    }
+    html + "</tr>"
+}
+
+/// Bytes per day over the outage. Positions are percentages, so that text keeps its size on a narrow screen.
+fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
+    let values = |cell: &Cell| {
+        Some((
+            cell.node_outage_us? as f64 / 1e6,
+            cell.bytes_per_day? as f64,
+        ))
+    };
+    let Some((outage, size)) = cells
+        .iter()
+        .filter_map(values)
+        .reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
+    else {
+        return "<p>No combination keeps its leases and serves all partitions after a crash.</p>"
+            .to_owned();
+    };
+    // With room for the labels.
+    let (width, height) = (1.2 * outage, 1.1 * size);
+    let position =
+        |cell: &Cell| values(cell).map(|(x, y)| (100.0 * x / width, 100.0 - 100.0 * y / height));
+    let mut svg =
+        "<svg role='img' aria-label='Bytes per day over the outage after a node crashes'>"
+            .to_owned();
+    for tick in ticks(width) {
+        let x = 100.0 * tick / width;
+        let _ = writeln!(
+            svg,
+            "<line x1='{x:.2}%' x2='{x:.2}%' y2='100%'/><text x='{x:.2}%' y='100%' dy='18'>{tick} s</text>"
+        );
+    }
+    for tick in ticks(height) {
+        let (y, size) = (
+            100.0 - 100.0 * tick / height,
+            bytes(tick).replace(".00", ""),
+        );
+        let _ = writeln!(
+            svg,
+            "<line y1='{y:.2}%' y2='{y:.2}%' x2='100%'/><text class='size' x='-8' y='{y:.2}%' dy='4'>{size}</text>"
+        );
+    }
+    let mut last_label = f64::MIN;
+    let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
+    for (value, row) in rows.filter(|_| sweep.rows.setting == Setting::LeaseInterval) {
+        if let Some((x, y)) = row
+            .iter()
+            .filter_map(position)
+            .max_by(|a, b| a.0.total_cmp(&b.0))
+            && y >= last_label + LABEL_DISTANCE
+        {
+            last_label = y;
+            let _ = writeln!(
+                svg,
+                "<text class='row' x='{x:.2}%' y='{y:.2}%' dx='12' dy='4'>{}</text>",
+                short_time(*value)
+            );
+        }
+    }
+    let mut points: Vec<_> = cells
+        .iter()
+        .filter_map(|cell| Some((cell, position(cell)?)))
+        .collect();
+    points.sort_by_key(|(cell, _)| cell.is_recommended);
+    for (cell, (x, y)) in points {
+        let _ = writeln!(
+            svg,
+            "<circle class='{}' cx='{x:.2}%' cy='{y:.2}%' r='5.5'><title>{}</title></circle>",
+            class(cell),
+            describe(cell)
+        );
+    }
+    svg + "<text x='50%' y='100%' dy='42'>outage after a node crashes</text>\
+           <text class='size' x='-8' y='-8'>per day</text></svg>"
+}
+
+/// At most six round values from 0 to `max`.
+fn ticks(max: f64) -> impl Iterator<Item = f64> {
+    let power = 10_f64.powf((max / 6.0).max(1.0).log10().floor());
+    let step = [1.0, 2.0, 5.0]
+        .into_iter()
+        .find(|it| 6.0 * it * power > max)
+        .unwrap_or(10.0)
+        * power;
+    (0..6)
+        .map(move |index| f64::from(index) * step)
+        .filter(move |tick| *tick <= max)
+}
+
+/// The rows of the table of sensible choices.
+fn choices(cells: &[Cell]) -> String {
+    let mut html = String::new();
+    for cell in cells.iter().filter(|cell| cell.is_recommended) {
+        let (names, values): (Vec<_>, Vec<_>) = figures(cell).into_iter().unzip();
+        if html.is_empty() {
+            let _ = writeln!(html, "<tr><th>{}</th></tr>", names.join("</th><th>"));
+        }
+        let _ = writeln!(html, "<tr><td>{}</td></tr>", values.join("</td><td>"));
+    }
+    if html.is_empty() {
+        html.push_str("<tr><td>None in these ranges. Try longer lease intervals.</td></tr>");
+    }
+    html
+}
+
+/// Names and values of the settings and results of a cell.
+fn figures(cell: &Cell) -> Vec<(String, String)> {
+    let results = [
+        (
+            "margin",
+            cell.margin_us.map(|it| format!("{:.2} s", it as f64 / 1e6)),
+        ),
+        (
+            "outage",
+            cell.node_outage_us
+                .map(|it| format!("{:.1} s", it as f64 / 1e6)),
+        ),
+        ("per day", cell.bytes_per_day.map(|it| bytes(it as f64))),
+    ];
+    let settings = cell
+        .point
+        .iter()
+        .rev()
+        .map(|(setting, value)| (label(*setting), short_time(*value)));
+    settings
+        .chain(
+            results
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+        )
+        .collect()
+}
+
+fn describe(cell: &Cell) -> String {
+    let lines = figures(cell)
+        .into_iter()
+        .map(|(name, value)| format!("{name}: {value}\n"));
+    lines.collect::<String>() + class(cell)
+}
+
+fn class(cell: &Cell) -> &'static str {
+    match cell.verdict {
+        _ if cell.is_recommended => "sensible",
+        Verdict::Invalid => "invalid",
+        Verdict::Lapses => "lapses",
+        Verdict::Tight => "tight",
+        Verdict::Safe => "safe",
+    }
+}
+
+fn label(setting: Setting) -> String {
+    setting.name().replace('-', " ")
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}

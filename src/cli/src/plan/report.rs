@@ -1,0 +1,659 @@
+//! [`Report`]: the forecast for one cluster as text and JSON.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use leasehold_driver::catalog::duration::millis_text;
+use leasehold_driver::catalog::rules::StoreMajority;
+use leasehold_driver::catalog::settings::Layout;
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_sim::plan::cliffs::{Cause, Cliff};
+use leasehold_sim::plan::experiment::Impact;
+use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
+use leasehold_sim::plan::margin::{Margin, Term};
+use leasehold_sim::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
+use leasehold_sim::plan::trial::Trial;
+use serde_json::{Value, json};
+
+use crate::basis::{Basis, SIMULATED};
+use crate::output::{
+    Table, bytes, count, counted, decimal, first_names, short_duration, table, utc, wrapped_list,
+    wrapped_text, {self},
+};
+
+/// No date is printed for a limit that is further away: 100 years.
+const MAX_DAYS: f64 = 36_525.0;
+
+/// Longer node names are printed below the table of failures.
+const MAX_NAME_WIDTH: usize = 14;
+
+/// The header of that table has the id of a zone with a longer name.
+const MAX_OBJECT_WIDTH: usize = 12;
+
+/// Name of the row below a failure for the partitions that can't fail over.
+pub(crate) const WITHOUT_FAILOVER: &str = "  can't fail over";
+
+/// Names of the [`outage_terms`].
+pub(crate) const TERMS: [&str; 4] = ["detection", "rest of the lease", "skew", "negotiation"];
+
+pub(crate) struct Report<'a> {
+    pub basis: &'a Basis,
+    pub trial: &'a Trial,
+    /// Time of the cluster's state, milliseconds since the Unix epoch.
+    pub now_ms: u64,
+    /// Whether the user has named the availability zones.
+    pub has_given_zones: bool,
+    pub margin: Margin,
+    pub cliffs: Vec<Cliff>,
+    /// Empty if leases lapse without a failure.
+    pub failures: Vec<FailureCost>,
+    pub storage: StorageForecast,
+}
+
+impl Report<'_> {
+    pub(crate) fn to_json(&self) -> Value {
+        let report = json!({
+            "settings": settings_to_json(self.trial),
+            "time_ms": self.now_ms,
+            "margin": self.margin,
+            "cliffs": self.cliffs,
+            "failures": self.failures,
+            "configuration_keys": self.trial.scenario.model.configuration_keys(),
+            "not_simulated": self.trial.scenario.model.not_simulated(),
+            "restarts_until_misread": self.trial.restarts_until_misread(),
+            "storage": self.storage,
+        });
+        self.basis.add_to_json(SIMULATED, report)
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        [
+            self.basis.to_text(SIMULATED) + &describe_cluster(self.trial),
+            self.margin(),
+            self.cliffs(),
+            self.failures(),
+            self.sizes() + &misread_warning(self.trial),
+            self.limits(),
+        ]
+        .join("\n")
+    }
+
+    fn margin(&self) -> String {
+        let (margin, timings) = (&self.margin, &self.trial.scenario.timings);
+        let mut rows = vec![(
+            "  lease interval".to_owned(),
+            (timings.lease_interval_ms * MICROS_PER_MILLI) as i64,
+            "",
+        )];
+        for (term, time) in margin.terms_us {
+            let name = match term {
+                Term::RenewalPoint => "renewal point, half of it",
+                Term::Tick => "wait for the next tick",
+                Term::Network => "network, driver to store",
+                Term::Store => "store, slowest write",
+                Term::ClockSkew => "allowed clock skew",
+            };
+            rows.push((
+                format!("- {name}"),
+                time as i64,
+                if term == margin.largest_term {
+                    "<- costs most"
+                } else {
+                    ""
+                },
+            ));
+        }
+        rows.push((
+            "= margin".to_owned(),
+            margin.left_us,
+            if margin.left_us < margin.delivery_us as i64 {
+                "leases can lapse"
+            } else {
+                ""
+            },
+        ));
+        let sum = Table::of(&rows)
+            .left("MARGIN of a renewal", |(name, ..)| name.clone())
+            .right("", |(_, time, _)| format!("{:.3} s", *time as f64 / 1e6))
+            .left("", |(.., note)| (*note).to_owned());
+        let result = match margin.has_lapsed {
+            false => "no lease lapsed".to_owned(),
+            true => format!(
+                "leases LAPSED: not served for {} of the time",
+                percent(margin.unserved_percent)
+            ),
+        };
+        format!(
+            "{}The renewal then takes up to {} to reach the holder.\n\
+             In a simulated hour {result}.\n\
+             The longest tolerated stall of driver or store is {}.\n\
+             The store gets {} writes a day.\n",
+            sum.text(),
+            seconds(margin.delivery_us),
+            seconds(margin.max_stall_us),
+            count(margin.writes_per_day)
+        )
+    }
+
+    fn cliffs(&self) -> String {
+        let network = &self.trial.scenario.network;
+        let row = |cliff: &Cliff| {
+            let assumed = match cliff.cause {
+                Cause::StoreLatency => seconds(network.store_p99_us()),
+                Cause::NetworkDelay => seconds(network.max_us),
+                Cause::ClockSkew => seconds(self.trial.clock_skew_ms() * MICROS_PER_MILLI),
+                Cause::DriverPause | Cause::MessageLoss => String::new(),
+            };
+            let (name, limit) = describe_cliff(cliff);
+            vec![name, assumed, limit]
+        };
+        table(
+            &["CLIFFS", "assumed", "first lease lapses at"],
+            self.cliffs.iter().map(row),
+        ) + "A clock skew above max-skew is unsafe, even if no lease lapses.\n"
+    }
+
+    fn failures(&self) -> String {
+        let Some((kind, id)) = self
+            .trial
+            .largest_object()
+            .filter(|_| !self.failures.is_empty())
+        else {
+            return "FAILURES are not simulated: at the store's p99, leases lapse without any.\n"
+                .to_owned();
+        };
+        let name = self.trial.state.catalog.object_name((kind, id));
+        let name = if name.chars().count() <= MAX_OBJECT_WIDTH {
+            name
+        } else {
+            format!("{kind} {id}")
+        };
+        let largest = format!("{name}\nback after");
+        let header = [
+            "FAILURES",
+            "partitions\nnot served",
+            "outage\nat best",
+            "outage\nat worst",
+            "all back\nafter",
+            &largest,
+        ];
+        let outages = self.named_failures().flat_map(|(name, cost)| {
+            let apart = cost
+                .without_failover
+                .map(|it| outage_row(WITHOUT_FAILOVER.to_owned(), it));
+            [outage_row(name, cost.outage)].into_iter().chain(apart)
+        });
+        let terms = self.named_failures().map(|(name, cost)| {
+            [name]
+                .into_iter()
+                .chain(outage_terms(&cost.outage.worst))
+                .collect()
+        });
+        format!(
+            "{}Shown are the busiest node and the largest {kind}, by leases that can fail over.\n{}{}\n{}{}\n{}",
+            table(&header, outages),
+            self.store_notes(),
+            self.failure_notes(),
+            table(&[&["TERMS, at worst"][..], &TERMS].concat(), terms),
+            model_notes(std::slice::from_ref(self)),
+            configuration_keys(self.trial)
+        )
+    }
+
+    /// The failures with their names in tables.
+    pub(crate) fn named_failures(&self) -> impl Iterator<Item = (String, &FailureCost)> {
+        self.failures.iter().enumerate().map(|(index, cost)| {
+            let name = match &cost.failure {
+                Failure::DriverWithStandby => "driver, with a standby".to_owned(),
+                Failure::OnlyDriver => format!("only driver, for {} s", DRIVER_DOWNTIME.as_secs()),
+                Failure::Pause { pause_ms, .. } => {
+                    format!("node paused, {} s", *pause_ms as f64 / 1e3)
+                }
+                Failure::PlannedStop { .. } => "planned stop of a node".to_owned(),
+                Failure::Nodes { nodes } => match short_name(nodes) {
+                    Some(node) => format!("crash of {node}"),
+                    None if index == 0 => "crash of a node".to_owned(),
+                    None => format!("availability zone {index}"),
+                },
+            };
+            (name, cost)
+        })
+    }
+
+    /// The failures that can stop the store.
+    pub(crate) fn store_notes(&self) -> String {
+        let model = self.trial.scenario.model.name();
+        let notes = self.named_failures().filter_map(|(name, cost)| {
+            let (verb, condition) = match cost.store_majority {
+                StoreMajority::Kept => return None,
+                StoreMajority::Uncertain => (
+                    "can stop",
+                    "if half of its nodes are down, which is not simulated",
+                ),
+                StoreMajority::Lost => ("stops", "because half of its nodes or more are down"),
+            };
+            Some(format!(
+                "{name} {verb} the store of {model}:\n  all leases lapse {condition}\n"
+            ))
+        });
+        let (mut notes, scenario): (String, _) = (notes.collect(), &self.basis.scenario);
+        if scenario.rules().store_runs_on_nodes && !scenario.can_replace_driver() {
+            let voters = scenario
+                .known_voters()
+                .map_or("a voter".to_owned(), |it| it.join(" or "));
+            let note = format!(
+                "NO STANDBY in {model}: that needs 3 voters of the store. While {voters} is down, no partition is served."
+            );
+            let _ = writeln!(notes, "{}", wrapped_text(&note));
+        }
+        notes
+    }
+
+    /// The nodes of the failures, the partitions that lose their replicas, and what is assumed about both.
+    pub(crate) fn failure_notes(&self) -> String {
+        let mut notes = String::new();
+        for (name, cost) in self.named_failures() {
+            // A stop and a pause have the node of the first crash.
+            let Failure::Nodes { nodes } = &cost.failure else {
+                continue;
+            };
+            if short_name(nodes).is_none() {
+                let items = [format!("{name}:")]
+                    .into_iter()
+                    .chain(nodes.iter().map(|it| it.to_string()));
+                let _ = writeln!(notes, "{}", wrapped_list(items));
+            }
+            for (partitions, what) in [
+                (cost.without_replica, "without any replica"),
+                (cost.without_majority, "without a majority"),
+            ] {
+                if partitions > 0 {
+                    let _ = writeln!(
+                        notes,
+                        "{name} leaves {} {what}",
+                        counted(partitions as u64, "partition")
+                    );
+                }
+            }
+            if !cost.objects_without_failover.is_empty() {
+                let objects = first_names(&cost.objects_without_failover);
+                let _ = writeln!(
+                    notes,
+                    "{}",
+                    wrapped_text(&format!("Those that can't fail over are in {objects}."))
+                );
+            }
+        }
+        let mut ranges = self
+            .failures
+            .iter()
+            .flat_map(|it| it.without_failover.into_iter().chain([it.outage]));
+        if ranges.any(|it| it.worst.lost > 0) {
+            notes.push_str("An outage with no end lasts until the restart of the failed nodes.\n");
+        }
+        if self.failures.iter().any(|it| it.without_majority > 0) {
+            notes.push_str(
+                "Partitions without a majority can't commit in a database, even with a lease.\n",
+            );
+        }
+        let cluster = self.trial.scenario.cluster;
+        if !self.has_given_zones {
+            let zone = if cluster.nodes > 3 {
+                "every third node"
+            } else {
+                "one node"
+            };
+            let _ = writeln!(
+                notes,
+                "Assumed: an availability zone has {zone} (see --availability-zone)."
+            );
+        }
+        if !self.trial.has_known_replicas && cluster.replicas < cluster.nodes {
+            let replicas = counted(cluster.replicas.into(), "replica");
+            let _ = writeln!(
+                notes,
+                "Assumed: {replicas} per partition, placed regardless of availability zones."
+            );
+        }
+        notes
+    }
+
+    fn sizes(&self) -> String {
+        let (storage, store) = (&self.storage, &self.trial.scenario.store);
+        let retained = format!("history\nof {}", short_duration(store.retain));
+        let rules = self.trial.scenario.rules();
+        let size = |size: u64| bytes(size as f64);
+        let mut text = Table::of(&storage.formats)
+            .left("BYTES stored\n* is in use", format_name)
+            .right("renewal,\nnow", |it| size(it.bytes_per_renewal))
+            .right("next\nday", |it| size(it.bytes_per_day))
+            .right("next\n30 days", |it| size(it.bytes_per_month))
+            .right(&retained, |it| size(it.bytes_retained))
+            .right("SENT,\nnext day", |it| size(it.sent_bytes_per_day))
+            .only_if(rules.sends_previous_batch)
+            .text();
+        let renewals = decimal(storage.renewals_per_day, 0);
+        let _ = writeln!(
+            text,
+            "{renewals} renewals a day. The store grows until its history is complete."
+        );
+        let _ = match rules.stores_size_rows {
+            true => writeln!(
+                text,
+                "Keys, size rows and heartbeats add {} a day, up to {} after {}.",
+                size(storage.overhead_bytes_per_day),
+                size(storage.overhead_bytes_retained),
+                short_duration(store.retain_sizes.max(store.retain))
+            ),
+            false => writeln!(
+                text,
+                "Only batches are counted, no keys and no other data of the store."
+            ),
+        };
+        if rules.sends_previous_batch {
+            let _ = writeln!(
+                text,
+                "A request has the old and the new batch. Requests per renewal: {:.1}.",
+                storage.requests_per_batch
+            );
+        }
+        text
+    }
+
+    pub(crate) fn limits(&self) -> String {
+        let (capacity, scenario) = (&self.storage.capacity, &self.trial.scenario);
+        let objects = if scenario.cluster.tables == 0 {
+            "zones"
+        } else {
+            "tables"
+        };
+        let header = |name, limit: Option<u64>| {
+            let date = capacity.tables_per_day.map_or("", |_| ", date");
+            format!(
+                "{name} of {}\n{objects}{date}",
+                bytes(limit.unwrap_or(0) as f64)
+            )
+        };
+        let (request, quota) = (
+            header("request", capacity.max_request_bytes),
+            header("quota", capacity.quota_bytes),
+        );
+        let cell =
+            |crossing: Option<Crossing>| crossing.map(|it| self.crossing(it)).unwrap_or_default();
+        let mut text = match capacity.max_request_bytes.or(capacity.quota_bytes) {
+            None => {
+                "LIMITS of the store: none. Set yours with --max-request-bytes or --quota-bytes.\n"
+                    .to_owned()
+            }
+            Some(_) => Table::of(&self.storage.formats)
+                .left("LIMITS of the store\nare exceeded with", format_name)
+                .right(&request, |it| cell(it.request_limit))
+                .only_if(capacity.max_request_bytes.is_some())
+                .right(&quota, |it| cell(it.quota))
+                .only_if(capacity.quota_bytes.is_some())
+                .text(),
+        };
+        if scenario.has_only_zone_leases() {
+            text.push_str("New tables add no leases: they share those of their zones.\n");
+        }
+        let Some(rate) = capacity.tables_per_day else {
+            return format!("{text}For growth and dates, add --{objects}-per-day N.\n");
+        };
+        let _ = writeln!(
+            text,
+            "New {objects} per day, from {}: {rate}.",
+            date(self.now_ms)
+        );
+        if let Some(chosen) = self.storage.chosen() {
+            let size =
+                chosen.bytes_per_renewal as f64 + 365.0 * rate * chosen.bytes_per_further_table;
+            let _ = writeln!(text, "A year later, a renewal stores {}.", bytes(size));
+        }
+        text
+    }
+
+    fn crossing(&self, crossing: Crossing) -> String {
+        match (crossing.tables.map(count), crossing.after_days) {
+            (None, None | Some(0.0)) => "ALREADY".to_owned(),
+            (None, Some(days)) => format!(
+                "FULL after {}",
+                short_duration(Duration::from_secs((days * DAY_MS / 1e3).ceil() as u64))
+            ),
+            (Some(tables), None) => tables,
+            (Some(tables), Some(days)) if days > MAX_DAYS => format!("{tables}, >100 years"),
+            (Some(tables), Some(days)) => {
+                format!("{tables}, {}", date(self.now_ms + (days * DAY_MS) as u64))
+            }
+        }
+    }
+}
+
+/// A warning if the cluster can store a batch from which its real nodes read wrong holders. Otherwise empty.
+pub(crate) fn misread_warning(trial: &Trial) -> String {
+    let when = match trial.restarts_until_misread() {
+        None => return String::new(),
+        Some(0) => "the present batch".to_owned(),
+        Some(1) => {
+            "a batch in which a restarted node has a new lease, such as that of a new table, \
+                    and still an old one"
+                .to_owned()
+        }
+        Some(restarts) => format!(
+            "a batch in which {restarts} restarted nodes have new leases, such as those of new tables, \
+             and still old ones"
+        ),
+    };
+    format!("\n{}\n", output::misread_warning(&when))
+}
+
+/// The name of a cliff's cause, and where leases begin to lapse.
+pub(crate) fn describe_cliff(cliff: &Cliff) -> (String, String) {
+    let name = match cliff.cause {
+        Cause::StoreLatency => "store latency",
+        Cause::DriverPause => "pause of the driver",
+        Cause::NetworkDelay => "network delay, one way",
+        Cause::ClockSkew => "clock skew of a node",
+        Cause::MessageLoss => "messages lost, for an hour",
+    };
+    let value = |value| match cliff.cause {
+        Cause::MessageLoss => format!("{value} %"),
+        _ => seconds(value * MICROS_PER_MILLI),
+    };
+    let limit = match cliff.lapses_at {
+        Some(0) => "lapses even at 0".to_owned(),
+        Some(cliff) => value(cliff),
+        None => format!("none up to {}", value(cliff.searched_up_to)),
+    };
+    (name.to_owned(), limit)
+}
+
+/// How to read the failures of the models in these reports, and what they leave out.
+pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
+    let mut notes =
+        "If a driver crashes, detection lasts until a driver is active again.\n".to_owned();
+    for scenario in reports.iter().map(|it| &it.trial.scenario) {
+        let (model, rules) = (scenario.model.name(), scenario.rules());
+        if rules.store_runs_on_nodes && scenario.can_replace_driver() {
+            let _ = writeln!(
+                notes,
+                "The driver of {model} is a node. If that node crashes, stops or pauses, the\n\
+                 partitions of all other nodes wait as in `driver, with a standby`. So does a\n\
+                 partition whose Raft leader has failed."
+            );
+        }
+        if rules.has_random_timers {
+            notes.push_str(
+                "A planned stop is at its worst if the node leads the membership group.\n\
+                 A pause counts as detection. One that outlasts the detection is a crash.\n\
+                 Pings go to random nodes: up to 5 % of crashes are detected later than shown.\n",
+            );
+        }
+    }
+    for model in reports.iter().map(|it| it.trial.scenario.model) {
+        if let lines @ [_, ..] = model.not_simulated() {
+            let _ = writeln!(
+                notes,
+                "\nNOT SIMULATED, but seen in real clusters of {}:\n- {}",
+                model.name(),
+                lines.join("\n- ")
+            );
+        }
+    }
+    notes
+}
+
+/// A row of the table of failures.
+fn outage_row(name: String, OutageRange { best, worst }: OutageRange) -> Vec<String> {
+    let outage = |it: Impact| match it.lost {
+        0 => outage_time(it.unserved_us),
+        _ => "no end".to_owned(),
+    };
+    let back = |time: Option<Micros>| time.map_or("restart".to_owned(), outage_time);
+    vec![
+        name,
+        count(worst.affected as u64),
+        outage(best),
+        outage(worst),
+        back(worst.all_back_us),
+        back(worst.largest_back_us),
+    ]
+}
+
+/// The name of a single node, if it fits into a table.
+fn short_name(nodes: &[NodeName]) -> Option<&NodeName> {
+    nodes
+        .first()
+        .filter(|node| nodes.len() == 1 && node.len() <= MAX_NAME_WIDTH)
+}
+
+pub(crate) fn outage_time(time: Micros) -> String {
+    match time {
+        0 => "-".to_owned(),
+        time => format!("{:.2} s", time as f64 / 1e6),
+    }
+}
+
+/// The values of the [`TERMS`]. An outage without an end has none.
+pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
+    let terms = impact.terms_us;
+    [
+        terms.detection,
+        terms.rest_of_lease,
+        terms.skew,
+        terms.negotiation,
+    ]
+    .map(|time| outage_time(if impact.lost == 0 { time } else { 0 }))
+}
+
+/// The table of the settings that change each term.
+pub(crate) fn configuration_keys(trial: &Trial) -> String {
+    let model = trial.scenario.model;
+    let keys = model.configuration_keys();
+    let mut rows = Vec::new();
+    for (term, keys) in TERMS.into_iter().zip([
+        keys.detection,
+        keys.rest_of_lease,
+        keys.skew,
+        keys.negotiation,
+    ]) {
+        rows.push((
+            term,
+            *keys
+                .first()
+                .unwrap_or(&"none: it takes fixed ticks, and writes to the store"),
+        ));
+        rows.extend(keys.iter().skip(1).map(|key| ("", *key)));
+    }
+    rows.extend(
+        keys.lost_offer
+            .iter()
+            .map(|key| ("  of a lost offer", *key)),
+    );
+    let rpc_timeout = millis_text(trial.state.catalog.record().ignite.timers.rpc_timeout_ms);
+    let hung_request = keys
+        .hung_request
+        .map(|key| format!("{key} ({rpc_timeout})"));
+    rows.extend(hung_request.as_deref().map(|key| ("a hung request", key)));
+    let header = format!("setting of {}", model.name());
+    Table::of(&rows)
+        .left("TO CHANGE", |(term, _)| (*term).to_owned())
+        .left(&header, |(_, key)| (*key).to_owned())
+        .text()
+}
+
+/// The size of the cluster, in one line.
+pub(crate) fn describe_cluster(trial: &Trial) -> String {
+    let cluster = &trial.scenario.cluster;
+    format!(
+        "{} of {} on {}, {}\n",
+        counted(trial.state.leases.len() as u64, "lease"),
+        counted(
+            trial.state.catalog.tables().iter().count() as u64,
+            match (cluster.tables, cluster.zones) {
+                (_, 0) => "table",
+                (0, _) => "zone",
+                _ => "tables and zone",
+            }
+        ),
+        counted(cluster.nodes.into(), "node"),
+        counted(cluster.drivers.into(), "driver"),
+    )
+}
+
+pub(crate) fn settings_to_json(trial: &Trial) -> Value {
+    let scenario = &trial.scenario;
+    json!({
+        "leases": trial.state.leases.len(),
+        "tables_and_zones": trial.state.catalog.tables().iter().count(),
+        "nodes": scenario.process_names().nodes(),
+        "drivers": scenario.cluster.drivers,
+        "clock_skew_ms": trial.clock_skew_ms(),
+        "timings": scenario.timings,
+        "network": scenario.network,
+        "failures": scenario.failures,
+        "store": scenario.store,
+    })
+}
+
+fn format_name(cost: &FormatCost) -> String {
+    let deltas = if cost.layout == Layout::Delta {
+        ", deltas"
+    } else {
+        ""
+    };
+    format!(
+        "{}{deltas}{}",
+        cost.format,
+        if cost.is_chosen { " *" } else { "" }
+    )
+}
+
+fn date(time_ms: u64) -> String {
+    utc(time_ms)
+        .split(' ')
+        .next()
+        .unwrap_or_default()
+        .to_owned()
+}
+
+fn seconds(time: Micros) -> String {
+    format!("{:.3} s", time as f64 / 1e6)
+}
+
+/// A time as on the command line: `8.8ms`, `2.9s`.
+pub(crate) fn short_time(time: Micros) -> String {
+    match time {
+        ..1_000_000 => format!("{}ms", time as f64 / 1e3),
+        _ => format!("{}s", time as f64 / 1e6),
+    }
+}
+
+/// A percentage that is more than 0.
+pub(crate) fn percent(value: f64) -> String {
+    match value {
+        ..0.01 => "<0.01 %".to_owned(),
+        ..1.0 => format!("{value:.2} %"),
+        _ => format!("{value:.0} %"),
+    }
+}

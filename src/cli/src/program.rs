@@ -1,0 +1,156 @@
+//! [`main`]: parses the command line, and runs a command.
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use crate::args::given::Given;
+use crate::backup::{Backup, Restore};
+use crate::check::Check;
+use crate::driver::Driver;
+use crate::formats::compare::Compare;
+use crate::formats::inspect::Inspect;
+use crate::formats::{Decode, Encode};
+use crate::import::command::Import;
+use crate::init::Init;
+use crate::node::Node;
+use crate::output::{CommandError, USAGE_EXIT_CODE};
+use crate::plan::Plan;
+use crate::query::leases::Leases;
+use crate::query::load::Hot;
+use crate::query::nodes::Nodes;
+use crate::query::outages::Outages;
+use crate::query::sizes::Sizes;
+use crate::query::verify::Verify;
+use crate::replay::Replay;
+use crate::run::Run;
+use crate::scenarios::{Completions, Manual, Scenarios};
+use crate::store_bench::StoreBench;
+use crate::{args, build_info, help, live, output_queue};
+
+/// A lease manager for cluster metadata: simulate it, run it and measure it
+#[derive(Debug, Parser)]
+#[command(
+    name = "leasehold",
+    version = build_info::version(),
+    propagate_version = true,
+    max_term_width = 80
+)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Run(Box<Run>),
+    Init(Box<Init>),
+    Driver(Box<Driver>),
+    Node(Node),
+    Replay(Replay),
+    Check(Check),
+    Plan(Plan),
+    Scenarios(Scenarios),
+    Sizes(Sizes),
+    Outages(Outages),
+    Leases(Leases),
+    Hot(Hot),
+    Nodes(Nodes),
+    Verify(Verify),
+    Backup(Backup),
+    Restore(Restore),
+    Import(Import),
+    Decode(Decode),
+    Encode(Encode),
+    Inspect(Inspect),
+    #[command(visible_alias = "bench")]
+    Compare(Compare),
+    StoreBench(StoreBench),
+    Completions(Completions),
+    Man(Manual),
+}
+
+impl Command {
+    fn run(self, given: Given) -> Result<(), CommandError> {
+        match self {
+            Self::Run(command) => command.run(given),
+            Self::Init(command) => command.run(&given),
+            Self::Driver(command) => command.run(&given),
+            Self::Node(command) => command.run(),
+            Self::Replay(command) => command.run(),
+            Self::Check(command) => command.run(given),
+            Self::Plan(command) => command.run(&given),
+            Self::Scenarios(command) => command.run(),
+            Self::Sizes(command) => command.run(),
+            Self::Outages(command) => command.run(),
+            Self::Leases(command) => command.run(),
+            Self::Hot(command) => command.run(),
+            Self::Nodes(command) => command.run(),
+            Self::Verify(command) => command.run(),
+            Self::Backup(command) => command.run(),
+            Self::Restore(command) => command.run(),
+            Self::Import(command) => command.run(),
+            Self::Decode(command) => command.run(),
+            Self::Encode(command) => command.run(),
+            Self::Inspect(command) => command.run(),
+            Self::Compare(command) => command.run(&given),
+            Self::StoreBench(command) => command.run(),
+            Self::Completions(command) => command.run(program()),
+            Self::Man(command) => command.run(program()),
+        }
+    }
+}
+
+/// Runs the command that the arguments of this process name. Reports give `commit` as the source of this build.
+pub fn main(commit: &'static str) -> ExitCode {
+    build_info::set_commit(commit);
+    let (arguments, given) = match parse_arguments() {
+        Ok(arguments) => arguments,
+        Err(exit_code) => return exit_code,
+    };
+    let exit_code = match arguments.command.run(given) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            live::wait_for_removal();
+            // A full queue would drop the error.
+            output_queue::flush();
+            error.report()
+        }
+    };
+    output_queue::flush();
+    exit_code
+}
+
+/// The command line. A negative number is a value, not a flag: the error is then that of the value.
+fn program() -> clap::Command {
+    help::group_commands(Arguments::command()).mut_subcommands(|command| {
+        let command = help::shorten(args::settings::add_flags(command));
+        args::environment::add_variables(command).mut_args(|arg| {
+            let has_value = arg.get_action().takes_values();
+            arg.allow_negative_numbers(has_value)
+        })
+    })
+}
+
+/// Parses the command line and its settings files. Prints errors, `--help` and
+/// `--version`, and then returns the exit code.
+fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
+    let mut program = args::environment::remove_unused(program());
+    let matches = program
+        .clone()
+        .try_get_matches()
+        .map_err(print_clap_error)?;
+    let given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
+    let matches = program.try_get_matches().map_err(print_clap_error)?;
+    let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
+    Ok((arguments, given))
+}
+
+fn print_clap_error(error: clap::Error) -> ExitCode {
+    // An error is ignored: the output is closed.
+    let _ = error.print();
+    match error.use_stderr() {
+        true => ExitCode::from(USAGE_EXIT_CODE),
+        false => ExitCode::SUCCESS,
+    }
+}

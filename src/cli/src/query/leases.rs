@@ -1,0 +1,445 @@
+//! `leasehold leases`: prints leases, or follows their changes with `--watch`.
+
+use std::io::{
+    BufRead, IsTerminal, Write, {self},
+};
+use std::num::NonZero;
+
+use clap::Args;
+use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
+use leasehold_daemon::server::api::{
+    LeaseDetails, LeaseEntry, {self},
+};
+use leasehold_daemon::view::LeaseInfo;
+use leasehold_driver::catalog::node_names::check_node;
+use leasehold_driver::records::sizes::BucketWidth;
+use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
+use leasehold_format::model::lease::LeaseState;
+use serde::Deserialize;
+
+use crate::args::parse_revision;
+use crate::live::exit_on_signal;
+use crate::output::{
+    CommandError, Table, count, counted, print_message, print_with, relative_time,
+    stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
+};
+use crate::query::range::{PastTime, parse_past_time};
+use crate::query::{Client, Source, SourceArgs};
+
+/// More leases are omitted on a terminal.
+const MAX_TERMINAL_ROWS: usize = 100;
+
+/// Show the holder and state of leases
+///
+/// Queries the instance that runs on the data directory. If there is none, reads the directory
+/// itself. The state of a lease at the last stored time is accepted, waiting (not yet accepted by
+/// its holder), denied (it will not be prolonged) or expired. The exit code is 1 if the given group
+/// or table has no lease.
+///
+/// Times are relative to cluster time, which can differ from the clock of this machine.
+///
+/// --watch ends with exit code 1 when the instance ends or sends nothing for 40 s. It does not
+/// reconnect, because events in between can't be read again: read all leases, then watch again.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    leasehold leases table/7\n  \
+    leasehold leases table/7/3 --at 10m\n  \
+    leasehold leases --revision 1200\n  \
+    leasehold leases --holder node1 --json\n  \
+    leasehold leases --watch\n  \
+    leasehold leases --store etcd://127.0.0.1:2379/prod")]
+pub(crate) struct Leases {
+    /// Show only this table, zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "GROUP")]
+    selection: Option<GroupSelection>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Show only leases of this node
+    #[arg(long, value_name = "NAME")]
+    holder: Option<String>,
+    /// Show the leases at this revision. Its history must not be compacted
+    #[arg(long, value_name = "R", conflicts_with = "watch",
+          value_parser = parse_revision)]
+    revision: Option<u64>,
+    /// Show the leases at this cluster time: 10m for ten minutes ago, or a time in UTC, for example
+    /// 2026-12-23T06:22:28. Its history must not be compacted
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"],
+          value_parser = parse_past_time)]
+    at: Option<PastTime>,
+    /// Print each new leaseholder and each expired lease until interrupted
+    #[arg(long)]
+    watch: bool,
+    /// Show more columns: times in UTC, and the proposed next leaseholder
+    #[arg(long, conflicts_with = "json")]
+    wide: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Leases {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let holder = self.holder.as_deref();
+        if self.watch {
+            let client = self.source.instance()?;
+            self.check_holder(|| client.nodes())?;
+            return self.follow(&client);
+        }
+        let source = self.source.open()?;
+        let at = self.at.map(|at| find_revision(&source, at)).transpose()?;
+        let revision = at.map_or(self.revision, |(revision, _)| Some(revision));
+        let print_time = |out: &mut _, time, revision| match at {
+            Some(_) => describe_past_time(out, time, revision),
+            None => describe_time(out, &source, time, revision),
+        };
+        let Some(GroupSelection::Group(group)) = self.selection else {
+            let mut listing = self.list(&source, revision)?;
+            if let Some((_, time)) = at {
+                listing.time = time;
+                for entry in &mut listing.leases {
+                    entry.state = LeaseState::at(&entry.lease, time);
+                }
+            }
+            return print_with(|out| match self.json {
+                true => print_json(out, &listing),
+                false => {
+                    print_listing(out, &listing, self.wide)?;
+                    print_time(out, listing.time, listing.revision)
+                }
+            });
+        };
+        let mut lease = source.ask(&LeaseQuery { group, revision })?;
+        if let Some((_, time)) = at {
+            lease = LeaseDetails::new(lease.revision, time, lease.lease);
+        }
+        if let Some(holder) = holder.filter(|name| **name != *lease.lease.holder_name) {
+            self.check_holder(|| source.nodes())?;
+            return Err(CommandError::Failed(format!(
+                "{group} is not held by {holder}, but by {}",
+                lease.lease.holder_name
+            )));
+        }
+        print_with(|out| match self.json {
+            true => write_json(out, &lease),
+            false => {
+                print_one(out, &lease)?;
+                print_time(out, lease.time, lease.revision)
+            }
+        })
+    }
+
+    /// The selected leases, now or at a revision.
+    fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
+        let holder = self.holder.as_deref();
+        let listing = read_all(source, holder, revision);
+        // A node that was removed from the cluster can still have leases.
+        if !listing.as_ref().is_ok_and(|it| !it.leases.is_empty()) {
+            self.check_holder(|| source.nodes())?;
+        }
+        let mut listing = listing?;
+        listing.leases.retain(|it| self.selects(it.lease.group));
+        match self.selection {
+            Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
+                let on = holder.map(|it| format!(" on {it}")).unwrap_or_default();
+                Err(CommandError::Failed(format!("{object} has no lease{on}")))
+            }
+            _ => Ok(listing),
+        }
+    }
+
+    fn selects(&self, group: GroupId) -> bool {
+        self.selection.is_none_or(|selection| match selection {
+            GroupSelection::Object(object) => object == group.into(),
+            GroupSelection::Group(selected) => selected == group,
+        })
+    }
+
+    /// Checks that `--holder` is one of the cluster's nodes.
+    fn check_holder(
+        &self,
+        nodes: impl FnOnce() -> Result<Vec<NodeName>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let Some(holder) = &self.holder else {
+            return Ok(());
+        };
+        check_node(holder, &nodes()?)
+            .map_err(|reason| CommandError::Usage(format!("--holder: {reason}")))
+    }
+}
+
+/// Whether a table, zone or partition has a lease now.
+pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
+    let listing = read_all(source, None, None)?;
+    let range = selection.range();
+    Ok((listing.leases.iter()).any(|it| range.contains(&it.lease.group)))
+}
+
+/// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
+fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandError> {
+    let now = source.cluster_time()?;
+    let time = at.resolve(now);
+    if time > now {
+        return Err(CommandError::Failed(format!(
+            "{} UTC is in the future: the cluster time is {} UTC",
+            utc(time),
+            utc(now)
+        )));
+    }
+    let until = time.saturating_add(1);
+    if let Some(row) = source.last_size_row(until)? {
+        return Ok((row.revision, time));
+    }
+    let earlier = source.size_report(0, Some(until), BucketWidth::ForCount(1))?;
+    Err(CommandError::Failed(match earlier.merged {
+        None => format!("no leases had been stored at {} UTC", utc(time)),
+        Some(_) => format!(
+            "the history of {} UTC is deleted. `leasehold run --retain` sets how long it is kept",
+            utc(time)
+        ),
+    }))
+}
+
+/// Reads all pages of the leases, now or at a revision.
+fn read_all(
+    source: &Source,
+    holder: Option<&str>,
+    at: Option<u64>,
+) -> Result<api::Leases, CommandError> {
+    let mut query = LeasesQuery {
+        after: None,
+        limit: NonZero::new(u32::MAX as usize),
+        holder: holder.map(str::to_owned),
+        revision: at.and_then(NonZero::new),
+    };
+    let mut listing = source.ask(&query)?;
+    while listing.next > query.after {
+        query.after = listing.next;
+        let page = source.ask(&query)?;
+        (listing.revision, listing.time, listing.next) = (page.revision, page.time, page.next);
+        listing.leases.extend(page.leases);
+    }
+    Ok(listing)
+}
+
+fn print_json(out: &mut impl Write, listing: &api::Leases) -> io::Result<()> {
+    let api::Leases { revision, time, .. } = listing;
+    write!(out, "{{\"revision\":{revision},\"time\":{time},\"leases\":")?;
+    write_json_array(out, &listing.leases)?;
+    writeln!(out, "}}")
+}
+
+fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
+    let max_rows = match stdout_is_terminal() {
+        true => MAX_TERMINAL_ROWS,
+        false => usize::MAX,
+    };
+    let rows = listing.leases.get(..max_rows).unwrap_or(&listing.leases);
+    let start = |entry: &LeaseEntry| entry.lease.start.physical();
+    let expiration = |entry: &LeaseEntry| entry.lease.expiration.physical();
+    if !rows.is_empty() {
+        Table::of(rows)
+            .left("group", |entry| entry.lease.group.to_string())
+            .left("holder", |entry| entry.lease.holder_name.to_string())
+            .left("state", |entry| entry.state.to_string())
+            .left("start", |entry| relative_time(start(entry), listing.time))
+            .left("start (UTC)", |entry| utc(start(entry)))
+            .only_if(wide)
+            .left("expiration", |entry| {
+                relative_time(expiration(entry), listing.time)
+            })
+            .left("expiration (UTC)", |entry| utc(expiration(entry)))
+            .only_if(wide)
+            .left("next holder", |entry| {
+                match &entry.lease.proposed_candidate {
+                    Some(name) => name.to_string(),
+                    None => String::new(),
+                }
+            })
+            .only_if(wide)
+            .write(out)?;
+        writeln!(out)?;
+    }
+    let total = listing.leases.len();
+    if total > rows.len() {
+        writeln!(
+            out,
+            "{} more. Select some with GROUP or --holder, or print all to a pipe.",
+            counted((total - rows.len()) as u64, "lease")
+        )?;
+    }
+    let in_state = |state| {
+        let leases = listing.leases.iter();
+        count(leases.filter(|entry| entry.state == state).count() as u64)
+    };
+    writeln!(
+        out,
+        "{}: {} accepted, {} waiting, {} denied, {} expired",
+        counted(total as u64, "lease"),
+        in_state(LeaseState::Accepted),
+        in_state(LeaseState::Waiting),
+        in_state(LeaseState::Denied),
+        in_state(LeaseState::Expired),
+    )
+}
+
+fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
+    let lease = &one.lease;
+    let next = lease.proposed_candidate.as_deref();
+    let time = |time| format!("{}, {} UTC", relative_time(time, one.time), utc(time));
+    let lines = [
+        ("group", lease.group.to_string()),
+        (
+            "holder",
+            format!("{} ({})", lease.holder_name, lease.holder_id),
+        ),
+        ("state", one.state.to_string()),
+        ("start", time(lease.start.physical())),
+        ("expiration", time(lease.expiration.physical())),
+        ("fencing token", format!("{}, the start", lease.start)),
+        ("next holder", next.unwrap_or("none proposed").to_owned()),
+    ];
+    for (name, value) in lines {
+        writeln!(out, "{name:<13}  {value}")?;
+    }
+    writeln!(out)
+}
+
+/// Prints the time that states and relative times refer to.
+fn describe_time(
+    out: &mut impl Write,
+    source: &Source,
+    time: u64,
+    revision: u64,
+) -> io::Result<()> {
+    let origin = match source {
+        Source::Instance(_) => "",
+        Source::Store(_) => ", the last heartbeat",
+    };
+    let (time, revision) = (utc(time), count(revision));
+    writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
+}
+
+/// The same for a time that the user has chosen.
+fn describe_past_time(out: &mut impl Write, time: u64, revision: u64) -> io::Result<()> {
+    writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
+}
+
+/// The events of `/v1/events` that are printed.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+enum Event {
+    Elected(LeaseInfo),
+    Expired(LeaseInfo),
+    Lagged {
+        lost: u64,
+    },
+    #[serde(other)]
+    Other,
+}
+
+impl Leases {
+    /// Prints lease events until interrupted. Fails when the instance ends or sends nothing more.
+    fn follow(&self, client: &Client) -> Result<(), CommandError> {
+        exit_on_signal()?;
+        let failed = |why: &dyn std::fmt::Display| CommandError::with_context(client.url(), why);
+        let lines = client.stream("/v1/events")?.lines();
+        if std::io::stderr().is_terminal() {
+            print_message(&format!("watching {}; stop with Ctrl-C", client.url()));
+        }
+        for line in lines {
+            let line = line.map_err(|error| failed(&format!("the event stream broke: {error}")))?;
+            // The other lines of a server-sent event are its name and its id.
+            let Some(data) = line.strip_prefix("data: ") else {
+                continue;
+            };
+            let event = serde_json::from_str(data).map_err(|error| failed(&error))?;
+            let (name, change) = match event {
+                Event::Elected(change) => ("elected", change),
+                Event::Expired(change) => ("expired", change),
+                Event::Lagged { lost } => {
+                    warn(format!(
+                        "the output is too slow: {} skipped",
+                        counted(lost, "event")
+                    ));
+                    continue;
+                }
+                Event::Other => continue,
+            };
+            if !self.selects(change.lease.group)
+                || (self.holder.as_deref()).is_some_and(|name| *name != *change.lease.holder_name)
+            {
+                continue;
+            }
+            print_with(|out| match self.json {
+                true => writeln!(out, "{data}"),
+                false => writeln!(out, "{}", describe_change(name, &change, self.wide)),
+            })?;
+        }
+        Err(failed(&"the instance has ended"))
+    }
+}
+
+fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
+    let LeaseInfo {
+        revision,
+        time,
+        lease,
+    } = change;
+    let (group, holder) = (lease.group, &lease.holder_name);
+    let change = format!("{name}  {group}  {holder}  rev {revision}");
+    if !wide {
+        return format!("{}  {change}", utc_seconds(*time));
+    }
+    let start = lease.start.physical();
+    let age = relative_time(start, *time);
+    format!("{}  {change}  start {age}, {} UTC", utc(*time), utc(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_format::model::ids::NodeId;
+    use leasehold_format::model::lease::Lease;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn default_output_fits_80_columns() {
+        let time = 1_774_000_000_123;
+        let lease = Lease {
+            group: "table/123456789/10000".parse().unwrap(),
+            holder_name: "node100000".into(),
+            holder_id: NodeId::from_halves(u64::MAX, u64::MAX),
+            start: HybridTimestamp::new(time - 200 * 86_400_000 - 84_000_000, 65_535).unwrap(),
+            expiration: HybridTimestamp::new(time + 119_000, 0).unwrap(),
+            accepted: true,
+            prolongable: true,
+            proposed_candidate: Some("node100000".into()),
+        };
+        let details = LeaseDetails::new(87_654_321, time, lease.clone());
+        let listing = api::Leases {
+            revision: 87_654_321,
+            time,
+            leases: vec![
+                LeaseEntry {
+                    state: details.state,
+                    changed: None,
+                    lease: lease.clone(),
+                };
+                3
+            ],
+            next: None,
+        };
+        let mut text = Vec::new();
+        print_listing(&mut text, &listing, false).unwrap();
+        print_one(&mut text, &details).unwrap();
+        assert_fits_80_columns(&String::from_utf8(text).unwrap());
+        let change = LeaseInfo {
+            revision: 87_654_321,
+            time,
+            lease,
+        };
+        assert_fits_80_columns(&describe_change("elected", &change, false));
+    }
+}

@@ -1,0 +1,553 @@
+//! Commands that read leases and statistics from a running instance, a data directory or an etcd.
+//!
+//! They never create a directory and never write to a store.
+
+pub(crate) mod leases;
+pub(crate) mod load;
+pub(crate) mod nodes;
+pub(crate) mod outages;
+pub(crate) mod range;
+pub(crate) mod records;
+pub(crate) mod sizes;
+pub(crate) mod verify;
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{
+    BufRead, BufReader, Read, {self},
+};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use hyper::{Method, StatusCode};
+use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
+use leasehold_daemon::server::api::leases::store_time;
+use leasehold_daemon::server::api::query::StoreQuery;
+use leasehold_daemon::server::extract::ApiError;
+use leasehold_driver::records::ReadError;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_embed::bearer::BearerTokens;
+use leasehold_embed::http_client::{
+    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
+};
+use leasehold_embed::tls::Tls;
+use leasehold_format::model::ids::NodeName;
+use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_stores::sled::{SledOptions, SledStore};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::args::read_token;
+use crate::args::store::EtcdSource;
+use crate::args::tls::{TlsFileArgs, server_url};
+use crate::live::remove_on_signal;
+use crate::output::{CommandError, Context, warn};
+
+/// The default of `leasehold run --data`.
+const DEFAULT_DATA: &str = "leasehold-data";
+
+/// Selects a data directory or an etcd.
+#[derive(Debug, Args)]
+pub(crate) struct DataArgs {
+    /// Data directory
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA, group = "source")]
+    data: PathBuf,
+    #[command(flatten)]
+    etcd: EtcdSource,
+}
+
+/// Selects a running instance, by URL or by its data directory.
+#[derive(Debug, Args)]
+pub(crate) struct InstanceArgs {
+    /// URL of a running instance to query, for example http://127.0.0.1:7117
+    #[arg(long, value_name = "URL", group = "source")]
+    url: Option<String>,
+    /// File with the token for this instance
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Data directory of the instance
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA, group = "source")]
+    data: PathBuf,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+/// Selects a running instance, a data directory or an etcd.
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    #[command(flatten)]
+    instance: InstanceArgs,
+    #[command(flatten)]
+    etcd: EtcdSource,
+}
+
+/// Where a command reads from.
+#[allow(clippy::large_enum_variant, reason = "a command has one source")]
+pub(crate) enum Source {
+    Instance(Client),
+    /// A data directory without a running instance, or an etcd.
+    Store(Arc<dyn Metastorage>),
+}
+
+impl Source {
+    /// Sends a query to the instance, or answers it from the store with the code of its route.
+    pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
+        match self {
+            Self::Instance(client) => client.get_with(&query.path(), query),
+            Self::Store(store) => Ok(query.answer(&**store)?),
+        }
+    }
+
+    /// The names of the cluster's nodes.
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        match self {
+            Self::Instance(client) => client.nodes(),
+            Self::Store(store) => Ok(read_catalog(&**store)
+                .map_err(read_error)?
+                .map_or(Vec::new(), |it| it.members().names())),
+        }
+    }
+
+    /// Cluster time; without an instance, the last stored one. Milliseconds since the Unix epoch.
+    pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
+        match self {
+            Self::Instance(client) => Ok(client.status()?.time),
+            Self::Store(store) => store_time(&**store, None).map_err(read_error),
+        }
+    }
+}
+
+impl SourceArgs {
+    /// The instance of `--url`, or the one that runs on the data directory.
+    pub(crate) fn running_instance(&self) -> Result<Option<Client>, CommandError> {
+        if self.instance.url.is_some() {
+            return self.instance.client();
+        }
+        let instance =
+            Instance::read(&self.instance.data).filter(|_| self.etcd.address().is_none());
+        // A killed process leaves its file behind, and another one may have its address.
+        Ok(match instance.map(|_| open_data(&self.instance.data)) {
+            Some(Ok(Source::Instance(client))) => Some(client),
+            _ => None,
+        })
+    }
+
+    /// The etcd or the data directory, for a command that writes to it.
+    pub(crate) fn store_kind(&self) -> Result<StoreKind, CommandError> {
+        let data = &self.instance.data;
+        self.etcd.kind()?.map_or_else(
+            || ensure_restored(data).map(|()| StoreKind::Sled(data.clone())),
+            Ok,
+        )
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory. If there is
+    /// none, opens the etcd or the directory itself.
+    pub(crate) fn open(&self) -> Result<Source, CommandError> {
+        if let Some(client) = self.instance.client()? {
+            return Ok(Source::Instance(client));
+        }
+        if let Some(store) = self.etcd.open()? {
+            return Ok(Source::Store(store));
+        }
+        open_data(&self.instance.data)
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory.
+    pub(crate) fn instance(&self) -> Result<Client, CommandError> {
+        match self.etcd.address() {
+            Some(address) => Err(CommandError::Usage(format!(
+                "this command requires a running instance: replace --store {address} with --url URL"
+            ))),
+            None => self.instance.open(),
+        }
+    }
+}
+
+/// Connects to the instance that runs on a data directory. If there is none, opens the directory.
+pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
+    // An instance that has written its file probably still runs.
+    let first_timeout = match Instance::read(data) {
+        Some(_) => INSTANCE_LOCK_TIMEOUT,
+        None => LOCK_TIMEOUT,
+    };
+    let instance = match open_directory(data, first_timeout) {
+        Err(OpenStoreError::InUse(_, instance)) => instance,
+        result => {
+            let store = result?;
+            if matches!(read_catalog(&*store), Ok(Some(it)) if it.record().ignite.has_assumed_holders)
+            {
+                warn(
+                    "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their history. Import a dump for these",
+                );
+            }
+            return Ok(Source::Store(store));
+        }
+    };
+    let why = match Client::connect(&instance) {
+        Ok(client) => return Ok(Source::Instance(client)),
+        Err(why) => why,
+    };
+    // The instance may have ended in the meantime. It releases the lock last.
+    match open_directory(data, LOCK_TIMEOUT) {
+        Err(OpenStoreError::InUse(data, instance)) => Err(CommandError::Failed(format!(
+            "{} is in use by process {}, which does not answer at {}: {why}",
+            data.display(),
+            instance.pid,
+            instance.url
+        ))),
+        result => Ok(Source::Store(result?)),
+    }
+}
+
+impl InstanceArgs {
+    /// A client for `--url`, if it is given.
+    fn client(&self) -> Result<Option<Client>, CommandError> {
+        match (&self.url, self.token_file.as_deref()) {
+            // The parser sees no conflict between flags before and after a subcommand.
+            (Some(_), _) if self.data != Path::new(DEFAULT_DATA) => {
+                let why = "--url and --data both select an instance: give only one of them";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+            (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
+            (None, None) if self.tls.files()?.is_some() => {
+                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --cacert";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+            (None, None) => Ok(None),
+            (None, Some(_)) => {
+                let why = "--token-file requires --url: the instance of a data directory has a file with its token";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+        }
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory.
+    pub(crate) fn open(&self) -> Result<Client, CommandError> {
+        if let Some(client) = self.client()? {
+            return Ok(client);
+        }
+        let not_running = |why: &str| {
+            let data = self.data.display();
+            CommandError::Failed(format!(
+                "no instance runs on {data}{why}: start one with `leasehold run --data {data}`, \
+                 or set the URL of another with --url"
+            ))
+        };
+        let instance = read_instance_file(&self.data)?;
+        let instance = instance.ok_or_else(|| not_running(""))?;
+        Client::connect(&instance).map_err(|why| {
+            not_running(&format!(
+                " (process {} does not answer at {}: {why})",
+                instance.pid, instance.url
+            ))
+        })
+    }
+}
+
+impl DataArgs {
+    /// Opens the etcd, or the data directory if no instance runs on it.
+    pub(crate) fn open(&self) -> Result<Arc<dyn Metastorage>, OpenStoreError> {
+        match self.etcd.open()? {
+            Some(store) => Ok(store),
+            None => open_directory(&self.data, LOCK_TIMEOUT),
+        }
+    }
+}
+
+/// Fails if there is no data directory.
+fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
+    if data.is_dir() {
+        return Ok(Instance::read(data));
+    }
+    let exists = data.exists();
+    let data = data.display();
+    Err(CommandError::Failed(match exists {
+        true => format!("{data} is a file, not a data directory"),
+        false => format!(
+            "there is no directory {data}: create it with `leasehold run --data {data}`, or select \
+             another with --data DIR"
+        ),
+    }))
+}
+
+/// Time to wait for the lock of a directory. A process may release it only some time after it has
+/// closed the store.
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The same if an instance probably runs on the directory.
+const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// Opens a data directory on which no instance runs.
+pub(crate) fn open_directory(
+    data: &Path,
+    lock_timeout: Duration,
+) -> Result<Arc<dyn Metastorage>, OpenStoreError> {
+    let instance = read_instance_file(data)?;
+    let options = SledOptions {
+        lock_timeout,
+        ..SledOptions::default()
+    };
+    let name = data.display();
+    let opened = SledStore::open_to_read(store_path(data), options, |copy| {
+        // Without signal handlers the command works too.
+        let _ = remove_on_signal(copy, None);
+    });
+    if opened.is_err() {
+        ensure_restored(data)?;
+    }
+    let why = match (opened, instance) {
+        (Ok(store), _) => return Ok(Arc::new(store)),
+        (Err(StoreError::Damaged(why)), _) => return Err(OpenStoreError::Damaged(why)),
+        (Err(StoreError::Locked(_)), Some(instance)) => {
+            return Err(OpenStoreError::InUse(data.to_owned(), Box::new(instance)));
+        }
+        (Err(StoreError::Locked(_)), None) => format!(
+            "{name} is in use by another process, which has no instance file: end it, or query it \
+             with --url"
+        ),
+        (Err(_), _) if is_empty(&store_path(data)) => format!(
+            "nothing is stored in {name}: start a cluster with `leasehold run --data {name}`, or \
+             select another directory with --data DIR"
+        ),
+        (Err(error), _) => error.to_string(),
+    };
+    Err(CommandError::Failed(why).into())
+}
+
+/// Prefix of the temporary directory that a store is created in.
+pub(crate) const TEMP_PREFIX: &str = ".restoring-";
+
+/// Fails if a data directory has an unfinished restore or import instead of a store.
+pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
+    let mut entries = fs::read_dir(data).into_iter().flatten().flatten();
+    let is_temporary =
+        |entry: fs::DirEntry| (entry.file_name().to_string_lossy()).starts_with(TEMP_PREFIX);
+    if store_path(data).exists() || !entries.any(is_temporary) {
+        return Ok(());
+    }
+    let why = "the directory contains an unfinished restore or import: delete it and start again, \
+               or choose another directory with --data";
+    Err(CommandError::with_context(data.display(), why))
+}
+
+/// Whether a directory has no files, or does not exist.
+fn is_empty(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut files) => files.next().is_none(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// Why a data directory or an etcd can't be opened.
+pub(crate) enum OpenStoreError {
+    /// The whole store is damaged.
+    Damaged(String),
+    /// An instance runs on the directory.
+    InUse(PathBuf, Box<Instance>),
+    Other(CommandError),
+}
+
+impl From<CommandError> for OpenStoreError {
+    fn from(error: CommandError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<OpenStoreError> for CommandError {
+    fn from(error: OpenStoreError) -> Self {
+        match error {
+            OpenStoreError::Damaged(why) => read_error(StoreError::Damaged(why).into()),
+            OpenStoreError::InUse(data, instance) => Self::Failed(format!(
+                "{} is in use by process {} at {}: end it first, or use `leasehold backup` and \
+                 `leasehold restore` to work on a copy",
+                data.display(),
+                instance.pid,
+                instance.url
+            )),
+            OpenStoreError::Other(error) => error,
+        }
+    }
+}
+
+/// Adds a hint to errors that may be caused by compaction or by damaged data.
+pub(crate) fn read_error(error: ReadError) -> CommandError {
+    ApiError::from(error).into()
+}
+
+impl From<ApiError> for CommandError {
+    fn from(error: ApiError) -> Self {
+        match error.status {
+            StatusCode::BAD_REQUEST => Self::Usage(error.detail),
+            _ => Self::Failed(error.detail),
+        }
+    }
+}
+
+/// Far above the size of a page of results.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
+
+/// Maximum time until the head of a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The same for the health check of an instance that may have ended.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// HTTP client for one running instance.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    token: Option<BearerTokens>,
+    tls: Tls,
+    server: ServerUrl,
+    http: BlockingHttpClient,
+}
+
+/// The fields of `/v1/status` that commands read.
+#[derive(Deserialize)]
+pub(crate) struct StatusSummary {
+    /// Cluster time, milliseconds since the Unix epoch.
+    time: u64,
+    /// Number of partitions.
+    groups: u64,
+    nodes: Vec<NamedNode>,
+}
+
+#[derive(Deserialize)]
+struct NamedNode {
+    name: NodeName,
+}
+
+impl Client {
+    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if the instance requires a token.
+    pub(crate) fn new(
+        url: &str,
+        token_file: Option<&Path>,
+        tls: &Tls,
+    ) -> Result<Self, CommandError> {
+        let token = token_file.map(read_token).transpose()?;
+        let server = server_url(url, token.as_ref(), tls)?;
+        let http = BlockingHttpClient::new(token.as_ref(), tls, RESPONSE_TIMEOUT);
+        Ok(Self {
+            token,
+            tls: tls.clone(),
+            server,
+            http: http.map_err(|error| {
+                CommandError::with_context("can't start the async runtime", error)
+            })?,
+        })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.server.as_str()
+    }
+
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    /// A client with the same token and certificates, for the nodes of the instance.
+    pub(crate) fn async_client(&self) -> HttpClient {
+        HttpClient::new(self.token.as_ref(), &self.tls, RESPONSE_TIMEOUT)
+    }
+
+    /// Connects to the instance of an instance file. Fails if it does not answer; a response that
+    /// reports bad health is enough.
+    fn connect(instance: &Instance) -> Result<Self, String> {
+        let tls = instance.tls.as_ref().map(|files| Tls::load(files, false));
+        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        let tls = tls.unwrap_or_default().for_own_server();
+        let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
+        let client = client.map_err(CommandError::message)?;
+        let health = client.http.with_timeout(HEALTH_TIMEOUT);
+        match health.get(&client.server, "/healthz") {
+            Ok(_)
+            | Err(
+                HttpError::Refused(StatusCode::SERVICE_UNAVAILABLE, _)
+                | HttpError::Status(StatusCode::SERVICE_UNAVAILABLE),
+            ) => Ok(client),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        let nodes = self.status()?.nodes.into_iter();
+        Ok(nodes.map(|node| node.name).collect())
+    }
+
+    pub(crate) fn status(&self) -> Result<StatusSummary, CommandError> {
+        self.get("/v1/status", &[])
+    }
+
+    /// Gets a JSON document.
+    pub(crate) fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, CommandError> {
+        self.get_with(path, &query)
+    }
+
+    fn get_with<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+    ) -> Result<T, CommandError> {
+        let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
+        let mut body = Vec::new();
+        let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
+        let response =
+            self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
+        let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
+        read.map_err(|error| failed(&error))?;
+        serde_json::from_slice(&body).map_err(|error| {
+            failed(&format!(
+                "this is not `leasehold run` or `leasehold driver` of this release: give the URL of \
+                 one, not that of a node ({path}: {error})"
+            ))
+        })
+    }
+
+    /// Gets a response of unlimited length.
+    pub(crate) fn stream(&self, path: &str) -> Result<impl BufRead + use<>, CommandError> {
+        Ok(BufReader::new(self.request(Method::GET, path)?))
+    }
+
+    /// Sends a request without a body.
+    pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
+        self.check(self.http.request(method, &self.server, path))
+    }
+
+    /// Sends a JSON document, and gets one.
+    pub(crate) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, CommandError> {
+        let body = serde_json::to_vec(body).context(self.url())?;
+        let response = self.check(self.http.post_json(&self.server, path, body))?;
+        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES)).context(self.url())
+    }
+
+    fn check(&self, response: Result<BodyReader, HttpError>) -> Result<BodyReader, CommandError> {
+        response.map_err(|error| match error.with_token_hint() {
+            HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
+            error => CommandError::with_context(self.url(), error),
+        })
+    }
+}
+
+/// Escapes a text for the path of a URL.  
+fn percent_encode(text: &str) -> String {
+    let mut result = String::new();
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
+                result.push(char::from(byte));
+            }
+            _ => result.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    result
+}

@@ -1,0 +1,487 @@
+//! `leasehold nodes`: lists the nodes, and drains, resumes, adds or removes one.
+
+use std::io::{
+    Write, {self},
+};
+use std::thread;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use hyper::Method;
+use leasehold_daemon::server::api;
+use leasehold_daemon::view::NodeStatus;
+use leasehold_driver::catalog::command::NodeCommand;
+use leasehold_driver::catalog::members::{MemberState, list_groups};
+use leasehold_driver::catalog::settings::BalancePolicy;
+use leasehold_embed::clock::monotonic;
+use leasehold_scenario::Scenario;
+
+use crate::args::parse_name;
+use crate::live::{
+    progress_bar, {self},
+};
+use crate::output::{
+    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
+};
+use crate::query::{Client, InstanceArgs, percent_encode};
+
+/// How often the progress is fetched.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A node that has got no further leases for this number of lease intervals gets none soon.
+const MAX_IDLE_INTERVALS: u64 = 4;
+
+/// List, drain, resume, add or remove the nodes of a running cluster
+///
+/// "share" is a node's number of leases over the average of the nodes that are up and not draining.
+/// The commands that change a node wait until the leases have moved, and need the role admin if the
+/// instance has tokens or client certificates. Ctrl-C ends the wait, not the change.
+#[derive(Debug, Args)]
+#[command(
+    mut_args = |arg| arg.global(true),
+    after_help = "Examples:
+  leasehold nodes
+  leasehold nodes drain node2
+  leasehold nodes resume node2 --no-wait
+  leasehold nodes remove b --url http://127.0.0.1:7117
+
+Exit codes: 0 if the change is complete, 1 if it is refused or not complete in
+time, 2 for wrong usage."
+)]
+pub(crate) struct Nodes {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    instance: InstanceArgs,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Move the leases of a node to other nodes, and give it no new ones
+    ///
+    /// The node keeps its replicas. It stays draining after its restart and after a change of the
+    /// driver. Leases that no other node can take stay, and are listed.
+    Drain(Change),
+    /// End the drain of a node, so that it gets its share of the leases again
+    Resume(Change),
+    /// Add a node, or one that was removed
+    ///
+    /// A simulated node starts at once. A node process gets replicas and leases when it connects.
+    Add(Change),
+    /// Move the replicas and leases of a node to other nodes, and take it out of the cluster
+    ///
+    /// A node that is down can always be removed. One that runs is refused if a partition would have no
+    /// replica on a node that is up. Its process exits with 0. A later process with this name exits with
+    /// 1, until the node is added again.
+    Remove(Change),
+}
+
+#[derive(Debug, Args)]
+struct Change {
+    /// Name of the node
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Return as soon as the change is stored
+    #[arg(long)]
+    no_wait: bool,
+    /// Fail if the change is not complete after this time. It continues nevertheless
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "5m",
+        conflicts_with = "no_wait"
+    )]
+    timeout: humantime::Duration,
+}
+
+impl Nodes {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let (client, json) = (&self.instance.open()?, self.json);
+        match self.command {
+            Some(Command::Drain(change)) => change.run(NodeCommand::Drain, client, json),
+            Some(Command::Resume(change)) => change.run(NodeCommand::Resume, client, json),
+            Some(Command::Add(change)) => change.run(NodeCommand::Add, client, json),
+            Some(Command::Remove(change)) => change.run(NodeCommand::Remove, client, json),
+            None => {
+                let nodes: api::Nodes = client.get("/v1/nodes", &[])?;
+                if json {
+                    return print_with(|out| write_json(out, &nodes));
+                }
+                let exchange: api::ExchangeStatus = client.get("/v1/peers", &[])?;
+                print_with(|out| {
+                    print_nodes(out, &nodes.nodes)?;
+                    let mut ended = exchange
+                        .peers
+                        .iter()
+                        .filter_map(|it| Some((&it.name, it.ended.as_ref()?)));
+                    ended.try_for_each(|(name, why)| writeln!(out, "{name} is disconnected: {why}"))
+                })
+            }
+        }
+    }
+}
+
+impl Change {
+    fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
+        live::abort_on_signal()?;
+        let name = percent_encode(&self.name);
+        let (method, path) = match command {
+            NodeCommand::Drain | NodeCommand::Resume => {
+                (Method::POST, format!("/v1/nodes/{name}/{command}"))
+            }
+            NodeCommand::Add => (Method::PUT, format!("/v1/nodes/{name}")),
+            NodeCommand::Remove => (Method::DELETE, format!("/v1/nodes/{name}")),
+        };
+        client.request(method, &path)?;
+        let (text, nodes) = match self.no_wait {
+            true => (
+                format!(
+                    "{command} {}: stored; `leasehold nodes` shows the progress",
+                    self.name
+                ),
+                client.get("/v1/nodes", &[])?,
+            ),
+            false => self.wait(client, command)?,
+        };
+        print_with(|out| match json {
+            true => write_json(out, &nodes),
+            false => writeln!(out, "{text}"),
+        })
+    }
+
+    /// Returns the result in words, and the nodes at that time.
+    #[allow(clippy::disallowed_methods, reason = "it waits for a real process")]
+    fn wait(
+        &self,
+        client: &Client,
+        command: NodeCommand,
+    ) -> Result<(String, api::Nodes), CommandError> {
+        // The program has the code to read a scenario from a `Value` already.
+        let scenario = serde_json::from_value(client.get("/v1/scenario", &[])?);
+        let scenario: Scenario = scenario.context(client.url())?;
+        let mut wait = Wait {
+            command,
+            name: &self.name,
+            has_even_shares: scenario.balance.by == BalancePolicy::Count,
+            max_idle_ms: MAX_IDLE_INTERVALS * scenario.timings.lease_interval_ms,
+            last_change: None,
+        };
+        let add_hint = |error: CommandError| {
+            let hint = "The change is stored, and continues when a driver runs";
+            CommandError::Failed(format!("{}. {hint}", error.message()))
+        };
+        let (started, bar) = (monotonic(), progress_bar("{wide_msg}"));
+        let _status_line = StatusLineGuard::new(&bar);
+        let (mut complete_since, mut has_hinted) = (None, false);
+        loop {
+            let nodes: api::Nodes = client.get("/v1/nodes", &[]).map_err(add_hint)?;
+            match wait.progress(&nodes) {
+                // The successors may not serve yet, for example if the node is down.
+                Progress::Complete(text) => {
+                    let status = client.status().map_err(add_hint)?;
+                    let held: u64 = nodes.nodes.iter().map(|node| node.leases).sum();
+                    let missing = status.groups.saturating_sub(held);
+                    let waited_ms = complete_since
+                        .get_or_insert_with(monotonic)
+                        .elapsed()
+                        .as_millis();
+                    if missing == 0 {
+                        return Ok((text, nodes));
+                    } else if waited_ms > (wait.max_idle_ms / 2).into() {
+                        let missing = counted(missing, "partition");
+                        return Ok((
+                            format!("{text}\nNo node reports a lease for {missing}."),
+                            nodes,
+                        ));
+                    }
+                }
+                Progress::Failed(text) => return Err(CommandError::Failed(text)),
+                Progress::Waiting(text) if started.elapsed() >= *self.timeout => {
+                    return Err(CommandError::Failed(format!(
+                        "not complete after {}: {text}. The change continues; `leasehold nodes` shows it",
+                        self.timeout
+                    )));
+                }
+                Progress::Waiting(text) => {
+                    // Without a terminal, a long wait gets one line.
+                    if bar.is_hidden()
+                        && !has_hinted
+                        && started.elapsed().as_millis() > wait.max_idle_ms.into()
+                    {
+                        has_hinted = true;
+                        let _ = writeln!(io::stderr(), "{text}");
+                    }
+                    bar.set_message(format!("{text} · {} s", started.elapsed().as_secs()))
+                }
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// Decides when a change is complete.
+struct Wait<'a> {
+    command: NodeCommand,
+    name: &'a str,
+    has_even_shares: bool,
+    max_idle_ms: u64,
+    /// The node's number of leases, and the cluster time since when it has had that.
+    last_change: Option<(u64, u64)>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum Progress {
+    Waiting(String),
+    Complete(String),
+    Failed(String),
+}
+
+impl Wait<'_> {
+    fn progress(&mut self, nodes: &api::Nodes) -> Progress {
+        let name = self.name;
+        let Some(node) = nodes.nodes.iter().find(|node| *node.name == *name) else {
+            return match self.command {
+                NodeCommand::Remove => Progress::Complete(format!("{name} is removed")),
+                NodeCommand::Add => Progress::Waiting(format!("{name} is not listed")),
+                _ => {
+                    Progress::Complete(format!("{name} is down: the change applies if it returns"))
+                }
+            };
+        };
+        if node.trusted_in_ms.is_some()
+            || self
+                .last_change
+                .is_none_or(|(leases, _)| leases != node.leases)
+        {
+            self.last_change = Some((node.leases, nodes.time));
+        }
+        let is_idle =
+            (self.last_change).is_some_and(|(_, since)| nodes.time > since + self.max_idle_ms);
+        let holds = format!("holds {}", counted(node.leases, "lease"));
+        match (self.command, node.membership) {
+            (NodeCommand::Drain, MemberState::Draining) => match &node.kept {
+                _ if node.state == "unknown" => {
+                    Progress::Waiting(format!("{name} does not report, and may hold leases"))
+                }
+                _ if node.leases == 0 => {
+                    Progress::Complete(format!("{name} is drained: it holds no lease"))
+                }
+                Some(kept) if kept.count >= node.leases => Progress::Failed(format!(
+                    "{name} is draining, but keeps {} without another replica that is up and not draining ({}): start \
+                     or resume a node, or use `leasehold nodes remove`, which moves replicas too",
+                    counted(kept.count, "lease"),
+                    list_groups(&kept.groups, kept.count as usize)
+                )),
+                _ => Progress::Waiting(format!("{name} is draining, and still {holds}")),
+            },
+            (
+                NodeCommand::Drain | NodeCommand::Resume,
+                MemberState::Replaced | MemberState::Forgotten,
+            ) if node.state.ends_with("down") => {
+                Progress::Complete(format!("{name} is down: the change applies if it returns"))
+            }
+            (NodeCommand::Drain | NodeCommand::Add, MemberState::Replaced) => {
+                Progress::Waiting(format!("{name} is down or stopping"))
+            }
+            (NodeCommand::Remove, MemberState::Removing) => {
+                Progress::Waiting(format!("{name} is being removed, and {holds}"))
+            }
+            (NodeCommand::Add, MemberState::Joining) => Progress::Waiting(format!(
+                "waiting for `leasehold node --name {name}` to connect"
+            )),
+            (NodeCommand::Add | NodeCommand::Resume, MemberState::Member) => {
+                let even = average(&nodes.nodes).unwrap_or(0.0);
+                let has_share = node.leases as f64 + 1.0 >= 0.98 * even;
+                let of_share = format!("{holds} of about {}", count(even.round() as u64));
+                match self.command {
+                    NodeCommand::Resume if node.state == "down" => {
+                        Progress::Complete(format!("{name} is a member again, but it is down"))
+                    }
+                    _ if node.state == "up" && has_share => {
+                        Progress::Complete(format!("{name} is a member, and {holds}"))
+                    }
+                    _ if node.state == "up" && !self.has_even_shares => {
+                        Progress::Complete(format!(
+                            "{name} is a member, and {holds}.\nLeases move for even shares only with --balance count."
+                        ))
+                    }
+                    _ if node.trusted_in_ms > Some(self.max_idle_ms) => {
+                        Progress::Complete(format!(
+                            "{name} is a member, and {of_share}.\n{}",
+                            describe_trust(node).unwrap_or_default()
+                        ))
+                    }
+                    _ if is_idle => Progress::Complete(format!(
+                        "{name} is a member, and {of_share}.\nNo more leases move to it: it has too few replicas, or does not serve in time."
+                    )),
+                    _ => Progress::Waiting(
+                        describe_trust(node).unwrap_or_else(|| format!("{name} {of_share}")),
+                    ),
+                }
+            }
+            (_, state) if is_idle => Progress::Failed(format!(
+                "{name} is {} now: another command has changed it",
+                state.name()
+            )),
+            (_, state) => Progress::Waiting(format!("{name} is still {}", state.name())),
+        }
+    }
+}
+
+/// When a node that has returned gets its share.
+fn describe_trust(node: &NodeStatus) -> Option<String> {
+    let seconds = node.trusted_in_ms?.div_ceil(1_000);
+    let name = &node.name;
+    Some(format!(
+        "{name} was away recently: leases move to it in {seconds} s"
+    ))
+}
+
+/// The number of leases that each node has which is up and not draining, if their shares are even.
+fn average(nodes: &[NodeStatus]) -> Option<f64> {
+    let leases: u64 = nodes.iter().map(|node| node.leases).sum();
+    let is_active =
+        |node: &&NodeStatus| node.state == "up" && node.membership == MemberState::Member;
+    let active = nodes.iter().filter(is_active).count();
+    (leases > 0 && active > 0).then(|| leases as f64 / active as f64)
+}
+
+fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
+    if nodes.is_empty() {
+        return writeln!(
+            out,
+            "No node has connected yet, or all are removed: start `leasehold node`."
+        );
+    }
+    let average = average(nodes);
+    Table::of(nodes)
+        .left("node", |node| node.name.to_string())
+        .left("state", |node| node.state.clone())
+        .left("membership", |node| node.membership.name().to_owned())
+        .right("leases", |node| match &*node.state {
+            "unknown" => "?".to_owned(),
+            _ => count(node.leases),
+        })
+        .right("share", |node| match average {
+            Some(average) if node.state != "unknown" => decimal(node.leases as f64 / average, 2),
+            _ => "-".to_owned(),
+        })
+        .write(out)?;
+    for node in nodes {
+        if let Some(text) = describe_trust(node).filter(|_| node.membership == MemberState::Member)
+        {
+            writeln!(out, "{text}")?;
+        }
+        if let Some(kept) = &node.kept {
+            let (leases, groups) = (
+                counted(kept.count, "lease"),
+                list_groups(&kept.groups, kept.count as usize),
+            );
+            writeln!(
+                out,
+                "{} keeps {leases} that no other node can take:\n  {groups}",
+                node.name
+            )?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_daemon::view::KeptLeases;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    fn node(name: &str, state: &str, membership: MemberState, leases: u64) -> NodeStatus {
+        NodeStatus {
+            name: name.into(),
+            id: None,
+            state: state.to_owned(),
+            membership,
+            kept: None,
+            trusted_in_ms: None,
+            leases,
+            starts: 1,
+            clock_ahead_ms: 0.0,
+        }
+    }
+
+    #[test]
+    fn table_fits_80_columns() {
+        let mut node = node(
+            "cache-node-0012.rack",
+            "wrong-clock",
+            MemberState::Draining,
+            16_777_216,
+        );
+        let groups = vec!["table/1000/100".parse().unwrap(); 100];
+        node.kept = Some(KeptLeases {
+            count: 16_777_216,
+            groups,
+        });
+        let mut text = Vec::new();
+        print_nodes(&mut text, &[node]).unwrap();
+        assert_fits_80_columns(&String::from_utf8(text).unwrap());
+    }
+
+    #[test]
+    fn a_wait_ends_only_when_the_leases_have_moved_or_stand_still() {
+        let progress = |command, states: &[(u64, &str, MemberState, u64)]| {
+            let mut wait = Wait {
+                command,
+                name: "a",
+                has_even_shares: true,
+                max_idle_ms: 10,
+                last_change: None,
+            };
+            let steps = states.iter().map(|&(time, state, membership, leases)| {
+                let other = node("b", "up", MemberState::Member, 100 - leases);
+                let nodes = vec![node("a", state, membership, leases), other];
+                match wait.progress(&api::Nodes {
+                    time,
+                    nodes,
+                    drivers: Vec::new(),
+                }) {
+                    Progress::Waiting(_) => 'w',
+                    Progress::Complete(_) => 'c',
+                    Progress::Failed(_) => 'f',
+                }
+            });
+            steps.collect::<String>()
+        };
+        let (member, draining) = (MemberState::Member, MemberState::Draining);
+        let drain = [
+            (0, "up", member, 0),
+            (1, "unknown", draining, 0),
+            (2, "up", draining, 9),
+            (3, "up", draining, 0),
+        ];
+        assert_eq!(progress(NodeCommand::Drain, &drain), "wwwc");
+        assert_eq!(
+            progress(
+                NodeCommand::Drain,
+                &[(0, "up", member, 9), (11, "up", member, 9)]
+            ),
+            "wf"
+        );
+        let resume = [
+            (0, "up", member, 0),
+            (9, "up", member, 30),
+            (15, "up", member, 30),
+            (16, "up", member, 50),
+        ];
+        assert_eq!(progress(NodeCommand::Resume, &resume), "wwwc");
+        assert_eq!(
+            progress(
+                NodeCommand::Resume,
+                &[(0, "up", member, 30), (11, "up", member, 30)]
+            ),
+            "wc"
+        );
+    }
+}

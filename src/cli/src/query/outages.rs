@@ -1,0 +1,243 @@
+//! `leasehold outages`: lists the recorded outages, or explains one.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use clap::Args;
+use leasehold_daemon::server::api::OutageDetails;
+use leasehold_daemon::server::api::outages::{OutageQuery, OutagesQuery};
+use leasehold_driver::catalog::node_names::check_node;
+use leasehold_driver::outages::Outage;
+use leasehold_driver::records::outages;
+use leasehold_format::model::ids::GroupSelection;
+use serde_json::json;
+
+use crate::outage_table::{duration, marked_duration, outage_table};
+use crate::output::{
+    CommandError, count, counted, more_in_json, utc, utc_seconds, wrapped_list, wrapped_text,
+    {self},
+};
+use crate::query::leases::has_lease;
+use crate::query::range::TimeRangeArgs;
+use crate::query::{Source, SourceArgs, read_error};
+
+/// Number of tables and zones that `--explain` names without `--json`.
+const MAX_TABLES: usize = 12;
+
+/// Show when partitions were not served, and why
+///
+/// Prints one line for each outage, also for those of earlier runs and of an imported history. They
+/// are sorted by their begin, and numbered in the order of their detection.
+/// Queries the instance that runs on the data directory. If there is none, reads the directory.
+///
+/// The active driver records an outage when a lease has expired, or when a node reports that it did
+/// not serve. So the outage of a crashed node appears a few seconds after its begin. The cause
+/// follows from what the driver has observed. A planned move of leases counts only if it takes more
+/// than a second. The newest 10,000 outages are kept, and at most 16 MiB.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    leasehold outages --since 1d\n  \
+    leasehold outages table/7 --node node2 --json\n  \
+    leasehold outages --explain 3")]
+pub(crate) struct Outages {
+    /// Show only outages of this table, zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "GROUP")]
+    group: Option<GroupSelection>,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    range: TimeRangeArgs,
+    /// Show only outages of leases of this node
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Show the timeline and the tables of the outage with this number
+    #[arg(long, value_name = "N", conflicts_with_all = ["group", "since", "until", "node"])]
+    explain: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Outages {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let source = self.source.open()?;
+        let now = cluster_time(&source)?;
+        if let Some(number) = self.explain {
+            let details = source.ask(&OutageQuery { number })?;
+            return match self.json {
+                true => output::print_json(&json!(details)),
+                false => output::print(&explain(&details, now)),
+            };
+        }
+        let (since, until) = self.range.resolve(now)?;
+        let list = source.ask(&OutagesQuery {
+            since: Some(since),
+            until,
+            node: self.node.clone(),
+            group: self.group,
+        })?;
+        if let Some(error) = &list.error {
+            output::warn(format_args!("only open outages are listed: {error}"));
+        }
+        if let (Some(node), []) = (&self.node, &list.outages[..]) {
+            check_node(node, &source.nodes()?)
+                .map_err(|reason| CommandError::Usage(format!("--node: {reason}")))?;
+        }
+        if let (Some(group), []) = (self.group, &list.outages[..])
+            && matches!(has_lease(&source, group), Ok(false))
+        {
+            output::warn(format_args!(
+                "{group} has no lease: it does not exist, or was dropped"
+            ));
+        }
+        // A slow store may have taken seconds.
+        let now = cluster_time(&source)?;
+        if self.json {
+            return output::print_json(&json!(list));
+        }
+        let is_filtered = !self.range.is_unlimited() || self.node.is_some() || self.group.is_some();
+        let mut text = match (&list.outages[..], is_filtered) {
+            ([], true) => "No recorded outage matches.\n".to_owned(),
+            ([], false) => "No outage is recorded.\n".to_owned(),
+            (outages, _) => {
+                let table = outage_table(outages, ("began (UTC)", &utc_seconds), now);
+                format!("{table}\n{}", summarize(outages, now))
+            }
+        };
+        text.extend(list.note.map(|note| wrapped_text(&note) + "\n"));
+        if list.deleted > 0 {
+            let deleted = counted(list.deleted, "older outage");
+            let _ = writeln!(text, "No longer stored: {deleted}.");
+        }
+        output::print(&text)
+    }
+}
+
+/// The time until which an open outage counts. An outage can be stored long after the last heartbeat.
+fn cluster_time(source: &Source) -> Result<u64, CommandError> {
+    let time = source.cluster_time()?;
+    let Source::Store(store) = source else {
+        return Ok(time);
+    };
+    let stored = outages::read_stored(&**store).map_err(|error| read_error(error.into()))?;
+    Ok(time.max(stored.progress.time_ms))
+}
+
+/// The time during which there was at least one outage.
+fn total_ms(outages: &[Outage], now: u64) -> u64 {
+    let period = |it: &Outage| (it.from_ms, it.to_ms.unwrap_or(now));
+    let mut periods: Vec<_> = outages.iter().map(period).collect();
+    periods.sort_unstable();
+    let (mut total, mut counted_until) = (0, 0);
+    for (from, to) in periods {
+        total += to.saturating_sub(from.max(counted_until));
+        counted_until = counted_until.max(to);
+    }
+    total
+}
+
+/// The number of outages, their durations and their causes.
+fn summarize(outages: &[Outage], now: u64) -> String {
+    let Some(longest) = outages.iter().max_by_key(|it| it.duration_ms(now)) else {
+        return String::new();
+    };
+    let is_exact = outages.iter().all(|it| it.to_ms.is_some() && !it.at_least);
+    let mut text = format!(
+        "{}, {}{} in total. `--explain {}` shows the longest, {}.\n",
+        counted(outages.len() as u64, "outage"),
+        if is_exact { "" } else { "≥" },
+        duration(total_ms(outages, now)),
+        longest.number,
+        marked_duration(longest, now),
+    );
+    let mut causes = BTreeMap::<_, u64>::new();
+    for outage in outages {
+        *causes.entry(outage.cause).or_default() += 1;
+    }
+    if causes.len() < outages.len() {
+        let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));
+        let causes = ["by cause:".to_owned()].into_iter().chain(causes);
+        let _ = writeln!(text, "{}", wrapped_list(causes));
+    }
+    text
+}
+
+fn explain(details: &OutageDetails, now: u64) -> String {
+    let outage = &details.outage;
+    let length = duration(outage.duration_ms(now));
+    let mut text = format!(
+        "outage {}: {}, {}\n{} UTC, {}\n\n{}\n\n",
+        outage.number,
+        outage.cause,
+        counted(outage.partitions, "partition"),
+        utc(outage.from_ms),
+        match (outage.to_ms, outage.at_least) {
+            (None, _) => format!(
+                "for {length} so far; {} still not served",
+                count(outage.unserved)
+            ),
+            (_, true) => format!("for at least {length}"),
+            (_, false) => format!("for {length}"),
+        },
+        wrapped_text(&details.explanation),
+    );
+    for step in &details.timeline {
+        let sign = if step.time_ms < outage.from_ms {
+            '-'
+        } else {
+            '+'
+        };
+        let offset = step.time_ms.abs_diff(outage.from_ms) as f64 / 1e3;
+        let line = format!("{:>11}  {}", format!("{sign}{offset:.3} s"), step.text);
+        let _ = match &step.setting {
+            None => writeln!(text, "{line}"),
+            Some(setting) if line.chars().count() <= 52 && setting.len() <= 26 => {
+                writeln!(text, "{line:<52}  {setting}")
+            }
+            Some(setting) => writeln!(text, "{line}\n{:15}{setting}", ""),
+        };
+    }
+    if !outage.nodes.is_empty() {
+        let names = outage.nodes.iter().map(ToString::to_string);
+        let _ = writeln!(text, "\nleases of:\n{}", wrapped_list(names));
+    }
+    let mut tables: Vec<_> = details.tables.iter().collect();
+    tables.sort_by_key(|it| std::cmp::Reverse(it.partitions));
+    let (shown, others) = tables.split_at(tables.len().min(MAX_TABLES));
+    let shown = (shown.iter()).map(|it| format!("{} ({})", it.table, count(it.partitions)));
+    let _ = writeln!(
+        text,
+        "\ntables and zones (partitions):\n{}",
+        wrapped_list(shown)
+    );
+    text + &more_in_json(others.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_driver::outages::OutageCause;
+
+    use super::*;
+
+    #[test]
+    fn total_counts_overlapping_outages_once() {
+        let periods = [
+            (30, Some(35)),
+            (10, Some(20)),
+            (12, Some(14)),
+            (15, Some(22)),
+            (33, None),
+        ];
+        let outages = periods.map(|(from_ms, to_ms)| Outage {
+            number: 1,
+            from_ms,
+            to_ms,
+            partitions: 1,
+            nodes: Vec::new(),
+            cause: OutageCause::NodeLost,
+            at_least: false,
+            unserved: 0,
+        });
+        assert_eq!(total_ms(&outages, 40), 12 + 10);
+    }
+}

@@ -1,0 +1,142 @@
+//! Cluster times on the command line, and the range of `--since` and `--until`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Args;
+
+use crate::output::{CommandError, utc};
+
+/// Shorter numbers are probably seconds, years, or durations without a unit.
+const MIN_UNIX_MS_DIGITS: usize = 12;
+
+/// A cluster time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PastTime {
+    /// Time before the newest stored time, milliseconds.
+    Ago(u64),
+    /// Milliseconds since the Unix epoch.
+    At(u64),
+}
+
+impl PastTime {
+    /// Milliseconds since the Unix epoch.
+    pub(crate) const fn resolve(self, newest_ms: u64) -> u64 {
+        match self {
+            Self::Ago(duration) => newest_ms.saturating_sub(duration),
+            Self::At(time) => time,
+        }
+    }
+}
+
+/// Parses a duration, a date with an optional time of day, or milliseconds since the Unix epoch.
+pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, String> {
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    if let Ok(ago) = humantime::parse_duration(text) {
+        return Ok(PastTime::Ago(millis(ago)));
+    }
+    let unix_ms = (text.parse().ok()).filter(|_| text.len() >= MIN_UNIX_MS_DIGITS);
+    let time = unix_ms.or_else(|| parse_date(text).map(millis));
+    time.map(PastTime::At).ok_or_else(|| {
+        "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
+         Unix milliseconds"
+            .to_owned()
+    })
+}
+
+/// Returns the time since the Unix epoch.
+pub(crate) fn parse_date(text: &str) -> Option<Duration> {
+    let text = text.trim_end_matches(" UTC").trim_end_matches('Z');
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+    let parse = |date: &str, time: &str| {
+        let seconds = if time.len() == 5 { ":00" } else { "" };
+        let time = humantime::parse_rfc3339_weak(&format!("{date}T{time}{seconds}")).ok()?;
+        time.duration_since(UNIX_EPOCH).ok()
+    };
+    let time = parse(date, time)?;
+    // PostgreSQL writes only the hours of an offset.
+    let offset = format!("{offset}{}", if offset.len() == 3 { ":00" } else { "" });
+    match offset.split_at_checked(1) {
+        None => Some(time),
+        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),
+        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?),
+    }
+}
+
+/// Selects a range of cluster time.
+#[derive(Debug, Args)]
+pub(crate) struct TimeRangeArgs {
+    /// Begin of the range: a duration before the newest stored time (90s, 1h, 2d), a time in UTC
+    /// (2026-03-20, "2026-03-20 09:46", RFC 3339), or Unix milliseconds
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    since: Option<PastTime>,
+    /// End of the range, which is not part of it. Written as --since
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    until: Option<PastTime>,
+}
+
+impl TimeRangeArgs {
+    /// Whether neither end is given.
+    pub(crate) const fn is_unlimited(&self) -> bool {
+        self.since.is_none() && self.until.is_none()
+    }
+
+    /// Returns the begin (inclusive) and the end (exclusive), milliseconds since the Unix epoch.
+    /// Fails if the end is not after the begin.
+    pub(crate) fn resolve(&self, newest_ms: u64) -> Result<(u64, Option<u64>), CommandError> {
+        let since = self.since.map(|time| time.resolve(newest_ms));
+        let until = self.until.map(|time| time.resolve(newest_ms));
+        let is_empty = match (self.since, self.until) {
+            // Also if nothing is stored, and both ends are 0.
+            (Some(PastTime::Ago(since)), Some(PastTime::Ago(until))) => since <= until,
+            _ => (since.zip(until)).is_some_and(|(since, until)| since >= until),
+        };
+        let since = since.unwrap_or(0);
+        match until {
+            Some(until) if is_empty => Err(CommandError::Usage(format!(
+                "the range is empty: --since ({} UTC) must be before --until ({} UTC). Durations \
+                 count back from the newest stored time, as in --since 2h --until 1h",
+                utc(since),
+                utc(until)
+            ))),
+            _ => Ok((since, until)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_parsed_in_all_notations() {
+        const MIDNIGHT: u64 = 1_773_964_800_000;
+        const MINUTE: u64 = MIDNIGHT + (9 * 60 + 46) * 60_000;
+        for (text, time) in [
+            ("2026-03-20", MIDNIGHT),
+            ("2026-03-20 09:46", MINUTE),
+            ("2026-03-20T09:46:40Z", MINUTE + 40_000),
+            ("2026-03-20 09:46:40.123 UTC", MINUTE + 40_123),
+            ("2026-03-20T11:16:00+01:30", MINUTE),
+            ("2026-03-20T04:46-05:00", MINUTE),
+            ("1774000000123", MINUTE + 40_123),
+        ] {
+            assert_eq!(parse_past_time(text), Ok(PastTime::At(time)), "{text}");
+        }
+        assert_eq!(parse_past_time("90s"), Ok(PastTime::Ago(90_000)));
+        for text in ["", "10", "1774000000", "2026-13-01", "2026-03-20 9", "ä+ä"] {
+            assert!(parse_past_time(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn range_must_not_be_empty() {
+        use PastTime::{Ago, At};
+        let resolve = |since, until| TimeRangeArgs { since, until }.resolve(100).ok();
+        assert_eq!(resolve(None, None), Some((0, None)));
+        assert_eq!(resolve(Some(Ago(30)), Some(Ago(10))), Some((70, Some(90))));
+        assert_eq!(resolve(None, Some(At(5))), Some((0, Some(5))));
+        assert_eq!(resolve(Some(Ago(10)), Some(Ago(30))), None);
+        assert_eq!(resolve(Some(At(90)), Some(Ago(10))), None);
+    }
+}

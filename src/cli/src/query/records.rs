@@ -1,0 +1,123 @@
+//! Stored records and leases, for `decode` and `inspect`.
+
+use std::io::{BufRead, Read, Write};
+use std::path::Path;
+
+use leasehold_driver::records;
+use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
+use leasehold_format::codec::is_delta;
+use leasehold_format::codec::record::decode_record;
+use leasehold_metastorage::store::Revision;
+
+use crate::output::{CommandError, Context, print_with, write_json};
+use crate::query::{Client, Source, open_data, read_error};
+
+/// The last record at a revision.
+pub(crate) struct StoredRecord {
+    pub revision: Revision,
+    /// A snapshot or a delta.
+    pub bytes: Vec<u8>,
+    /// The leases that a delta applies to. `None` for a snapshot, and if an instance has deleted the
+    /// earlier records.
+    pub previous: Option<DeltaLog>,
+}
+
+/// Reads the last record of a data directory or of the instance that runs on it, at the newest or
+/// the given revision.
+pub(crate) fn read_last_record(
+    data: &Path,
+    revision: Option<Revision>,
+) -> Result<StoredRecord, CommandError> {
+    let store = match open_data(data)? {
+        Source::Instance(client) => return fetch_last_record(&client, revision),
+        Source::Store(store) => store,
+    };
+    let last = records::read_last_record(&*store, revision).map_err(read_error)?;
+    let last = last.ok_or_else(|| no_batch_error(data, revision))?;
+    Ok(StoredRecord {
+        revision: last.entry.mod_revision,
+        bytes: last.entry.value.to_vec(),
+        previous: last.previous_state.map(|state| state.delta_log),
+    })
+}
+
+/// Prints the leases of a data directory or of the instance that runs on it, at the newest or the
+/// given revision: one JSON object per line.
+pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<(), CommandError> {
+    let client = match open_data(data)? {
+        Source::Instance(client) => client,
+        Source::Store(store) => {
+            let state = records::read(&*store, revision).map_err(read_error)?;
+            let state = state.ok_or_else(|| no_batch_error(data, revision))?;
+            let mut leases = state.delta_log.batch().leases();
+            return print_with(|out| leases.try_for_each(|lease| write_json(out, &lease)));
+        }
+    };
+    let mut lines = client.stream(&batch_path(revision))?;
+    loop {
+        let part = lines.fill_buf().context(client.url())?;
+        if part.is_empty() {
+            return Ok(());
+        }
+        print_with(|out| out.write_all(part))?;
+        let length = part.len();
+        lines.consume(length);
+    }
+}
+
+fn no_batch_error(data: &Path, revision: Option<Revision>) -> CommandError {
+    let data = data.display();
+    CommandError::Failed(match revision {
+        None => format!("no batch is stored in {data}"),
+        Some(revision) => format!("no batch was stored in {data} at or before revision {revision}"),
+    })
+}
+
+fn batch_path(revision: Option<Revision>) -> String {
+    let revision = revision.map_or("latest".to_owned(), |revision| revision.to_string());
+    format!("/v1/batches/{revision}")
+}
+
+fn fetch_last_record(
+    client: &Client,
+    revision: Option<Revision>,
+) -> Result<StoredRecord, CommandError> {
+    let (revision, bytes) = fetch_record(client, revision, None)?;
+    let previous = match is_delta(&bytes) {
+        true => fetch_log_before(client, revision, &bytes),
+        false => None,
+    };
+    Ok(StoredRecord {
+        revision,
+        bytes,
+        previous,
+    })
+}
+
+/// Fetches the last record, or the one with an index, and its revision.
+fn fetch_record(
+    client: &Client,
+    at: Option<Revision>,
+    index: Option<u64>,
+) -> Result<(Revision, Vec<u8>), CommandError> {
+    let index = index.map_or(String::new(), |index| format!("&index={index}"));
+    let path = format!("{}?format=stored{index}", batch_path(at));
+    let mut response = client.request(hyper::Method::GET, &path)?;
+    let revision = response.header("leasehold-revision");
+    let revision = revision.and_then(|revision| revision.parse().ok());
+    let revision = revision.ok_or("the response has no revision");
+    let revision = revision.context(client.url())?;
+    let mut bytes = Vec::new();
+    response.read_to_end(&mut bytes).context(client.url())?;
+    Ok((revision, bytes))
+}
+
+/// Fetches the snapshot and all deltas before a delta. Returns `None` if one of them can't be read.
+fn fetch_log_before(client: &Client, revision: Revision, delta: &[u8]) -> Option<DeltaLog> {
+    let fetch = |index| fetch_record(client, Some(revision), Some(index)).ok();
+    let (snapshot_revision, snapshot) = fetch(0)?;
+    let snapshot = decode_record(&snapshot).ok()?.decode().ok()?;
+    let log = DeltaLog::new(snapshot_revision, snapshot.batch);
+    let mut earlier = 1..DeltaFrame::read(delta).ok()?.delta_index;
+    earlier.try_fold(log, |log, index| Some(log.apply(&fetch(index)?.1).ok()?.0))
+}

@@ -1,0 +1,86 @@
+//! Reads sizes from an instance or a store. Times are milliseconds since the Unix epoch.
+
+use std::num::NonZero;
+
+use leasehold_daemon::server::api::Formats;
+use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
+use leasehold_daemon::server::api::sizes::SizesQuery;
+use leasehold_driver::records;
+use leasehold_driver::records::SizeRow;
+use leasehold_driver::records::sizes::{BucketWidth, SizeReport};
+use leasehold_format::model::batch::LeaseBatch;
+
+use crate::output::CommandError;
+use crate::query::{Source, read_error};
+
+impl Source {
+    /// The sums of a range, single and merged rows.
+    pub(crate) fn size_report(
+        &self,
+        since: u64,
+        until: Option<u64>,
+        width: BucketWidth,
+    ) -> Result<SizeReport, CommandError> {
+        let (by, max_buckets) = match width {
+            BucketWidth::Millis(by) => (Some(by), None),
+            BucketWidth::ForCount(count) => (None, NonZero::new(count)),
+        };
+        self.ask(&SizesQuery {
+            since: Some(since),
+            until,
+            by,
+            max_buckets,
+        })
+    }
+
+    /// The size of the latest batch in each format.
+    pub(super) fn format_sizes(&self) -> Result<Formats, CommandError> {
+        match self {
+            Self::Instance(client) => client.get("/v1/formats", &[]),
+            Self::Store(store) => Ok(match records::read(&**store, None).map_err(read_error)? {
+                Some(state) => Formats::of(state.revision, state.batch()),
+                None => Formats::of(0, &LeaseBatch::default()),
+            }),
+        }
+    }
+
+    /// The newest single row before `until`.
+    pub(crate) fn last_size_row(&self, until: u64) -> Result<Option<SizeRow>, CommandError> {
+        Ok(self.last_size_rows(1, Some(until))?.pop())
+    }
+
+    /// The newest single rows before `until`, oldest first.
+    pub(super) fn last_size_rows(
+        &self,
+        count: usize,
+        until: Option<u64>,
+    ) -> Result<Vec<SizeRow>, CommandError> {
+        if count <= MAX_ROWS {
+            let (last, since) = (NonZero::new(count), None);
+            return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
+        }
+        let mut rows = Vec::new();
+        self.for_each_size_page(0, until, |page| {
+            rows.extend(page);
+            rows.drain(..rows.len().saturating_sub(count));
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Visits the single rows of a range in pages, oldest first.
+    pub(super) fn for_each_size_page(
+        &self,
+        since: u64,
+        until: Option<u64>,
+        mut visit: impl FnMut(Vec<SizeRow>) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let (last, mut since) = (None, Some(since));
+        while since.is_some() {
+            let page = self.ask(&BatchesQuery { last, since, until })?;
+            since = page.next.filter(|_| page.next > since);
+            visit(page.rows)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! `leasehold verify`: checks everything in a store.
+
+use std::io::{
+    Write, {self},
+};
+
+use clap::Args;
+use leasehold_driver::catalog::duration::parse_millis;
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_driver::records::verify::{Finding, VerifyReport, verify};
+use leasehold_metastorage::store::Metastorage;
+
+use crate::output::{CommandError, count, counted, print_with, write_json};
+use crate::query::{DataArgs, OpenStoreError};
+
+/// Check all stored data for damage
+///
+/// Reads the whole store and reports wrong checksums, unreadable batches, leases that violate the
+/// protocol, size rows that do not match their batches, and invalid sums of merged rows. The exit
+/// code is 1 if anything is wrong. No instance may run on the directory or write to the etcd.
+///
+/// The command changes nothing: it reads a temporary copy of the directory.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    leasehold verify --data leasehold-data\n  \
+    leasehold verify --store etcd://127.0.0.1:2379/prod")]
+pub(crate) struct Verify {
+    #[command(flatten)]
+    data: DataArgs,
+    /// Maximum clock skew of the cluster. Accepted leases of a group must be at least this far
+    /// apart [default: the lowest with which the cluster has run, or 500ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
+    max_skew: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The default applies also to damaged metadata, so that the rest is still verified.
+fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
+    read_catalog(store)
+        .ok()
+        .flatten()
+        .map_or(Timings::default().max_skew_ms, |it| {
+            it.record().settings.lowest_max_skew_ms
+        })
+}
+
+impl Verify {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let report = match self.data.open() {
+            Ok(store) => verify(
+                &*store,
+                self.max_skew.unwrap_or_else(|| lowest_max_skew_ms(&*store)),
+            )
+            .map_err(|error| CommandError::Failed(error.to_string()))?,
+            Err(OpenStoreError::Damaged(why)) => VerifyReport {
+                damaged: 1,
+                damage: vec![Finding {
+                    revision: None,
+                    key: None,
+                    what: why,
+                }],
+                ..VerifyReport::default()
+            },
+            Err(error) => return Err(error.into()),
+        };
+        print_with(|out| match self.json {
+            true => write_json(out, &report),
+            false => print_report(out, &report),
+        })?;
+        match report.damaged {
+            0 => Ok(()),
+            damaged => Err(CommandError::Failed(format!(
+                "{} found",
+                counted(damaged, "problem")
+            ))),
+        }
+    }
+}
+
+fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
+    for finding in &report.damage {
+        let place = match (finding.revision, finding.key.as_deref()) {
+            (Some(revision), Some(key)) => format!("revision {revision}, {key}: "),
+            (Some(revision), None) => format!("revision {revision}: "),
+            (None, Some(key)) => format!("{key}: "),
+            (None, None) => String::new(),
+        };
+        writeln!(out, "{place}{}", finding.what)?;
+    }
+    let more = report.damaged.saturating_sub(report.damage.len() as u64);
+    if more > 0 {
+        writeln!(out, "and {} more", count(more))?;
+    }
+    if report.damaged > 0 {
+        writeln!(out)?;
+    }
+    if report.unchecked > 0 {
+        writeln!(
+            out,
+            "The leases of {} could not be checked: an earlier record is damaged.",
+            counted(report.unchecked, "delta")
+        )?;
+    }
+    if report.has_unread_size_rows {
+        writeln!(
+            out,
+            "Not all size rows were read: reading ended at a damaged one."
+        )?;
+    }
+    let buckets = match report.size_buckets {
+        0 => String::new(),
+        buckets => format!(", {}", counted(buckets, "size bucket")),
+    };
+    writeln!(
+        out,
+        "{}{buckets} and {} read{}",
+        counted(report.batches, "batch"),
+        counted(report.size_rows, "size row"),
+        if report.damaged == 0 {
+            ": no damage found"
+        } else {
+            ""
+        }
+    )?;
+    let (first, last) = (report.compacted.saturating_add(1), report.revision);
+    let last_text = count(last);
+    match first {
+        // The store could not be opened.
+        _ if last == 0 => Ok(()),
+        1 => writeln!(out, "Checked: all changes up to revision {last_text}."),
+        first if first <= last => writeln!(
+            out,
+            "Checked: all changes from revision {} to {last_text}. Earlier ones are deleted.",
+            count(first)
+        ),
+        _ => writeln!(
+            out,
+            "Checked: the values at revision {last_text}. After a restore there is no history."
+        ),
+    }
+}

@@ -1,0 +1,117 @@
+//! [`Destination`]: a node that `replay` sends chunks to.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use leasehold_embed::http_client::{HttpClient, HttpError, ServerUrl, read_body};
+use leasehold_embed::statistics::REQUESTS;
+use leasehold_exchange::chunk::{ChunkReply, MAX_CHUNK_BYTES};
+use leasehold_exchange::compression::Compression;
+use leasehold_exchange::message::{Encoded, Encoding};
+use leasehold_exchange::partition_writer::Delivery;
+use leasehold_exchange::stats::PacketStats;
+use leasehold_format::model::ids::NodeName;
+use tokio::time::timeout;
+
+use crate::output::{CommandError, warn};
+
+/// Time after which a chunk has no reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Destination {
+    pub name: NodeName,
+    /// `None` if the node has no HTTP server that the driver knows.
+    pub url: Option<ServerUrl>,
+    pub encoding: Encoding,
+    /// Rows that the node has counted.
+    pub counted: u64,
+    /// The chunks that have reached the node, or may have.
+    pub sent: PacketStats,
+    /// The strongest method among these chunks.
+    pub compression: Compression,
+    in_flight: (Compression, PacketStats),
+    /// Whether the latest chunk has failed. Only the first failure of a series is reported.
+    is_failing: bool,
+}
+
+impl Destination {
+    pub(crate) fn new(name: NodeName, url: Option<ServerUrl>, encoding: Encoding) -> Self {
+        Self {
+            name,
+            url,
+            encoding,
+            counted: 0,
+            sent: PacketStats::default(),
+            compression: Compression::None,
+            in_flight: (Compression::None, PacketStats::default()),
+            is_failing: false,
+        }
+    }
+
+    /// Sends a chunk. Its result must be passed to [`on_result`](Self::on_result) before the next one.
+    pub(crate) fn send(
+        &mut self,
+        http: HttpClient,
+        chunk: Encoded,
+    ) -> impl Future<Output = Result<ChunkReply, HttpError>> + use<> {
+        self.in_flight = (chunk.compression, chunk.stats);
+        let content_type = match self.encoding.version {
+            0 => "application/json",
+            _ => "application/octet-stream",
+        };
+        let url = self.url.clone().ok_or_else(|| {
+            let why = "it has no HTTP address: start `leasehold node` with --listen and an address that the driver reaches";
+            HttpError::NoConnection(why.to_owned())
+        });
+        let exchange = async move {
+            let response = http
+                .post(&url?, REQUESTS, content_type, chunk.bytes)
+                .await?;
+            let body = read_body(response, MAX_CHUNK_BYTES).await?;
+            serde_json::from_slice(&body)
+                .map_err(|error| HttpError::Unreachable(format!("invalid reply: {error}")))
+        };
+        async {
+            let late = |_| HttpError::Unreachable(format!("no reply within {REPLY_TIMEOUT:?}"));
+            timeout(REPLY_TIMEOUT, exchange).await.map_err(late)?
+        }
+    }
+
+    /// Decides whether the node may have counted the chunk. Also returns an error if further chunks are useless.
+    pub(crate) fn on_result(
+        &mut self,
+        result: Result<ChunkReply, HttpError>,
+    ) -> (Delivery, Option<CommandError>) {
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        let name = &self.name;
+        let delivery = match result {
+            Ok(reply) => Delivery::Replied(reply),
+            // 415: the node has restarted with other versions, which the next routes have.
+            Err(
+                error @ (HttpError::NoConnection(_)
+                | HttpError::Refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, _)),
+            ) => {
+                if !was_failing {
+                    warn(format_args!("can't send rows to {name}: {error}"));
+                }
+                return (Delivery::Failed, None);
+            }
+            Err(error) if error.is_temporary() => {
+                warn(format_args!(
+                    "the rows of a chunk to {name} are unknown: {error}"
+                ));
+                Delivery::Unknown
+            }
+            Err(error) => {
+                return (
+                    Delivery::Failed,
+                    Some(CommandError::with_context(name, error.with_token_hint())),
+                );
+            }
+        };
+        let (compression, stats) = &self.in_flight;
+        self.compression = self.compression.max(*compression);
+        self.sent.add(stats);
+        (delivery, None)
+    }
+}

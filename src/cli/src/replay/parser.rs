@@ -1,0 +1,179 @@
+//! [`RowParser`]: reads `table,key,cost` from CSV that arrives in pieces.
+
+use csv_core::ReadRecordResult;
+use leasehold_exchange::partition_writer::{MAX_KEY_BYTES, RowError};
+use leasehold_format::model::ids::ObjectId;
+
+const HEADER: [&str; 3] = ["table", "key", "cost"];
+
+/// Bounds the memory for a file without line breaks, or with a quote that is not closed.
+const MAX_ROW_BYTES: usize = 2 * MAX_KEY_BYTES;
+
+/// Characters of a field that an error shows.
+const MAX_SHOWN_CHARS: usize = 40;
+
+pub(super) struct RowParser {
+    csv: csv_core::Reader,
+    /// The fields of the current row, without quotes and separators.
+    text: Vec<u8>,
+    text_len: usize,
+    /// Where each field ends in `text`.
+    ends: [usize; HEADER.len() + 1],
+    fields: usize,
+    /// The line on which the current row begins. `None` between rows.
+    line: Option<u64>,
+    is_first_row: bool,
+}
+
+impl RowParser {
+    pub(crate) fn new() -> Self {
+        Self {
+            csv: csv_core::Reader::new(),
+            text: vec![0; MAX_ROW_BYTES],
+            text_len: 0,
+            ends: Default::default(),
+            fields: 0,
+            line: None,
+            is_first_row: true,
+        }
+    }
+
+    /// Calls `push` for each row that ends in `input`. An empty input is the end of the file. An error names its line.
+    pub(crate) fn parse(
+        &mut self,
+        mut input: &[u8],
+        mut push: impl FnMut(ObjectId, &str, u64) -> Result<(), RowError>,
+    ) -> Result<(), String> {
+        let is_end = input.is_empty();
+        loop {
+            // Skipping empty lines here gives the line on which the row begins.
+            while let (None, [byte @ (b'\n' | b'\r'), rest @ ..]) = (self.line, input) {
+                self.csv
+                    .set_line(self.csv.line() + u64::from(*byte == b'\n'));
+                input = rest;
+            }
+            if input.is_empty() && !is_end {
+                return Ok(());
+            }
+            let line = *self.line.get_or_insert(self.csv.line());
+            let (text, ends) = (
+                &mut self.text[self.text_len..],
+                &mut self.ends[self.fields..],
+            );
+            let (result, read, written, fields) = self.csv.read_record(input, text, ends);
+            input = &input[read..];
+            self.text_len += written;
+            self.fields += fields;
+            let result = match result {
+                ReadRecordResult::InputEmpty | ReadRecordResult::End => return Ok(()),
+                ReadRecordResult::Record | ReadRecordResult::OutputEndsFull => {
+                    self.finish_row(&mut push)
+                }
+                ReadRecordResult::OutputFull => Err(format!(
+                    "the row has more than {MAX_ROW_BYTES} bytes: is a closing quote missing?"
+                )),
+            };
+            result.map_err(|error| format!("line {line}: {error}"))?;
+            (self.text_len, self.fields, self.line, self.is_first_row) = (0, 0, None, false);
+        }
+    }
+
+    #[inline]
+    fn finish_row(
+        &self,
+        push: impl FnOnce(ObjectId, &str, u64) -> Result<(), RowError>,
+    ) -> Result<(), String> {
+        let [table_end, key_end, end] = self.ends[..self.fields] else {
+            let found = match self.fields {
+                fields @ ..3 => format!("{fields}: is a comma or a closing quote missing?"),
+                _ => "more: put a key with commas in double quotes".to_owned(),
+            };
+            return Err(format!(
+                "expected the 3 fields table,key,cost, found {found}"
+            ));
+        };
+        let split = || {
+            let (rest, cost) = str::from_utf8(&self.text[..end])
+                .ok()?
+                .split_at_checked(key_end)?;
+            let (table, key) = rest.split_at_checked(table_end)?;
+            Some([table.trim_ascii(), key, cost.trim_ascii()])
+        };
+        let fields @ [table, key, cost] =
+            split().ok_or("the row is not UTF-8: write binary keys in hexadecimal")?;
+        if self.is_first_row && fields.map(|it| it.trim().to_lowercase()) == HEADER {
+            return Ok(());
+        }
+        let table = (table.parse().map(ObjectId::table))
+            .or_else(|_| table.parse())
+            .map_err(|_| {
+                format!(
+                    "table `{table:.MAX_SHOWN_CHARS$}`: expected an id such as 7, table/7 or zone/1"
+                )
+            })?;
+        let cost = cost.parse().map_err(|_| {
+            format!("cost `{cost:.MAX_SHOWN_CHARS$}`: expected a whole number from 0 to 2^64 - 1")
+        })?;
+        push(table, key, cost).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rows, and then the error if there is one. They must not depend on the size of the pieces.
+    fn parse(text: &[u8]) -> Vec<String> {
+        let [whole, others @ ..] = [usize::MAX, 4, 5, 7].map(|size| {
+            let (mut parser, mut rows) = (RowParser::new(), Vec::new());
+            let result = text.chunks(size).chain([&[][..]]).try_for_each(|piece| {
+                parser.parse(piece, |table, key, cost| {
+                    rows.push(format!("{table} {key} {cost}"));
+                    Ok(())
+                })
+            });
+            rows.extend(result.err());
+            rows
+        });
+        others.iter().for_each(|other| assert_eq!(*other, whole));
+        whole
+    }
+
+    #[test]
+    fn header_quotes_and_line_ends_are_read() {
+        let text = "\u{feff}Table, key,cost\r\n7,é,1\r\n\r\nzone/1,\"a,\"\"\nb\", 0\ntable/2,,3";
+        assert_eq!(
+            parse(text.as_bytes()),
+            ["table/7 é 1", "zone/1 a,\"\nb 0", "table/2  3"]
+        );
+        assert_eq!(parse(b"1,a,1\r\n\n"), ["table/1 a 1"]);
+        assert!(parse(b"").is_empty());
+    }
+
+    #[test]
+    fn error_names_the_line_on_which_its_row_begins() {
+        let unclosed = format!("1,\"a,1\n{}", "1,a,1\n".repeat(30_000));
+        for (row, expected) in [
+            (&b"1,a"[..], "expected the 3 fields table,key,cost, found 2"),
+            (
+                b"1,a,b,1\n",
+                "expected the 3 fields table,key,cost, found more",
+            ),
+            (
+                b"1,a,1,,,,,\n",
+                "expected the 3 fields table,key,cost, found more",
+            ),
+            (b"table,key,cost\n", "table `table`: expected an id"),
+            (b"1,\"a\nb\",-1\n", "cost `-1`: expected a whole number"),
+            (b"1,\xff,1\n", "the row is not UTF-8"),
+            (b"1,\xc3,\xa9\n", "the row is not UTF-8"),
+            (unclosed.as_bytes(), "the row has more than 131072 bytes"),
+        ] {
+            let rows = parse(&[b"1,\"a\nb\",1\r\n\r\n\n", row].concat());
+            assert!(
+                rows[1].starts_with(&format!("line 5: {expected}")),
+                "{rows:?}"
+            );
+        }
+    }
+}

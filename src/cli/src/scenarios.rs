@@ -1,0 +1,268 @@
+//! `leasehold scenarios`, `completions` and `man`, and loading of scenarios by name or file.
+
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Command};
+use clap_complete::Shell;
+use clap_mangen::Man;
+use leasehold_scenario::Scenario;
+use leasehold_scenario::settings::{FileError, Origin, SettingsFile};
+use serde_json::{Value, json};
+
+use crate::input::{MAX_SCENARIO_BYTES, read_text};
+use crate::output::{
+    CommandError, Context, {self},
+};
+
+macro_rules! built_in {
+    ($($name:literal)*) => {
+        /// Names and TOML texts of the built-in scenarios: the files in `sims/`.
+        const BUILT_IN: &[(&str, &str)] = &[
+            $(($name, include_str!(concat!("../../../sims/", $name, ".toml"))),)*
+        ];
+    };
+}
+
+built_in! {
+    "steady"
+    "table-churn"
+    "rolling-restart"
+    "handover"
+    "failover"
+    "hot-spot"
+    "day"
+    "swarm"
+    "one-fault"
+    "incidents"
+    "balance"
+    "beyond-skew"
+    "clock-step"
+    "compaction-lag"
+    "cut-off-holder"
+    "exchange"
+    "flapping-node"
+    "late-offer"
+    "lockstep-renewals"
+    "lost-ack"
+    "one-fast-clock"
+    "restart-storm"
+    "slow-store"
+    "store-stall"
+    "thundering-herd"
+    "two-drivers"
+    "unreachable-node"
+    "upgrade"
+    "watch-lag"
+}
+
+/// List the built-in scenarios, or print one as a template
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold scenarios
+  leasehold scenarios failover > my.toml   a copy to edit and to check")]
+pub(crate) struct Scenarios {
+    /// Print this scenario as a TOML file
+    name: Option<String>,
+    /// Print JSON
+    #[arg(long, conflicts_with = "name")]
+    json: bool,
+}
+
+impl Scenarios {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        if let Some(name) = &self.name {
+            let (_, text) = find(name).ok_or_else(|| unknown_scenario(name))?;
+            return output::print(text);
+        }
+        let known = BUILT_IN
+            .iter()
+            .map(|(name, text)| Ok((*name, Scenario::parse(text)?)));
+        let known: Vec<_> = known.collect::<Result<_, CommandError>>()?;
+        if self.json {
+            let rows = known.iter().map(|(name, scenario)| to_json(name, scenario));
+            return output::print_json(&rows.collect());
+        }
+        output::print(&to_text(&known))
+    }
+}
+
+fn to_text(known: &[(&str, Scenario)]) -> String {
+    let width = known.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    let mut text = String::new();
+    for (head, commands) in [
+        ("for `leasehold run` and `leasehold check`", RUN_AND_CHECK),
+        (
+            "for `leasehold check` only: they need a simulated store",
+            CHECK_ONLY,
+        ),
+    ] {
+        let _ = writeln!(text, "{head}:");
+        let scenarios = known.iter();
+        for (name, scenario) in scenarios.filter(|(_, it)| commands_for(it) == commands) {
+            let _ = writeln!(text, "  {name:<width$}  {}", scenario.description);
+        }
+    }
+    text
+}
+
+const RUN_AND_CHECK: &[&str] = &["run", "check"];
+const CHECK_ONLY: &[&str] = &["check"];
+
+/// The commands that accept a scenario.
+fn commands_for(scenario: &Scenario) -> &'static [&'static str] {
+    match scenario.validate_for_real_store() {
+        Ok(()) => RUN_AND_CHECK,
+        Err(_) => CHECK_ONLY,
+    }
+}
+
+fn to_json(name: &str, scenario: &Scenario) -> Value {
+    json!({ "name": name, "about": scenario.description, "commands": commands_for(scenario) })
+}
+
+fn find(name: &str) -> Option<&'static (&'static str, &'static str)> {
+    BUILT_IN.iter().find(|(known, _)| *known == name)
+}
+
+pub(crate) fn is_built_in(name: &str) -> bool {
+    find(name).is_some()
+}
+
+/// Loads a built-in scenario by name, or a file by path. It may also have the keys `flags`.
+pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandError> {
+    let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
+    let text = match find(name) {
+        Some((_, text)) => (*text).to_owned(),
+        None if is_path => read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
+            CommandError::Usage(format!("can't read the scenario {name}: {error}"))
+        })?,
+        None => return Err(unknown_scenario(name)),
+    };
+    let origin = if is_built_in(name) {
+        Origin::BuiltIn
+    } else {
+        Origin::File
+    };
+    SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
+        CommandError::Usage(format!("{name}:{line}: {reason}"))
+    })
+}
+
+fn unknown_scenario(name: &str) -> CommandError {
+    let names = BUILT_IN.iter().map(|(known, _)| *known);
+    let likeness = |known: &&str| strsim::normalized_damerau_levenshtein(known, name);
+    let nearest = names.max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
+    let hint = nearest.filter(|known| likeness(known) >= 0.5);
+    let hint = hint.map(|known| format!(": did you mean `{known}`?"));
+    CommandError::Usage(format!(
+        "there is no scenario `{name}`{} `leasehold scenarios` lists the built-in ones; for a file, \
+         give a path that ends with .toml",
+        hint.unwrap_or_else(|| ":".to_owned()),
+    ))
+}
+
+/// Print a shell completion script
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold completions bash \\
+      > ~/.local/share/bash-completion/completions/leasehold
+  leasehold completions zsh > ~/.zfunc/_leasehold   with ~/.zfunc in zsh's fpath
+  leasehold completions fish > ~/.config/fish/completions/leasehold.fish")]
+pub(crate) struct Completions {
+    /// Shell to complete for
+    #[arg(value_enum)]
+    shell: Shell,
+}
+
+impl Completions {
+    pub(crate) fn run(self, mut program: Command) -> Result<(), CommandError> {
+        let name = program.get_name().to_owned();
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut program, name, &mut script);
+        output::print(&String::from_utf8_lossy(&script))
+    }
+}
+
+/// Print the manual page, or write all pages into a directory
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold man | man -l -
+  leasehold man ~/.local/share/man/man1             then: man leasehold-run")]
+pub(crate) struct Manual {
+    /// Write one page per command into this directory. It is created if missing
+    #[arg(value_name = "DIR")]
+    directory: Option<PathBuf>,
+}
+
+impl Manual {
+    pub(crate) fn run(self, program: Command) -> Result<(), CommandError> {
+        let mut program = program.disable_help_subcommand(true);
+        program.build();
+        let Some(directory) = &self.directory else {
+            return output::print(&String::from_utf8_lossy(&page(program)?.1));
+        };
+        fs::create_dir_all(directory).context(directory.display())?;
+        let commands: Vec<_> = program.get_subcommands().cloned().collect();
+        for command in [program].into_iter().chain(commands) {
+            let (name, page) = page(command)?;
+            output::write_atomically(&directory.join(name), &page).context(directory.display())?;
+        }
+        Ok(())
+    }
+}
+
+/// File name and text of a command's manual page.
+fn page(command: Command) -> Result<(String, Vec<u8>), CommandError> {
+    // The page of a subcommand has its full name: `leasehold-run`.
+    let name = command.get_display_name().unwrap_or(command.get_name());
+    let name = name.to_owned();
+    let page = Man::new(command.name(name));
+    let mut text = Vec::new();
+    page.render(&mut text).context("the manual page")?;
+    let text = String::from_utf8_lossy(&text);
+    Ok((page.get_filename(), with_examples(&text).into_bytes()))
+}
+
+/// Moves the examples to a section EXAMPLES and keeps their line breaks.
+fn with_examples(page: &str) -> String {
+    let Some((before, examples)) = page.split_once(".SH EXTRA\n") else {
+        return page.to_owned();
+    };
+    let (examples, after) = examples.split_once(".SH ").unwrap_or((examples, ""));
+    let headings = ["Examples:\n", "Example:\n"];
+    let text = (headings.iter()).find_map(|heading| examples.strip_prefix(heading));
+    let text = text.unwrap_or(examples);
+    format!("{before}.SH EXAMPLES\n.nf\n{text}.fi\n.SH {after}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_scenario_files_are_built_in_and_valid() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sims");
+        let files = std::fs::read_dir(folder).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let scenarios = files.filter(|path| path.extension().is_some_and(|end| end == "toml"));
+        let mut names: Vec<_> = scenarios
+            .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
+            .collect();
+        let mut known: Vec<_> = BUILT_IN.iter().map(|(name, _)| *name).collect();
+        names.sort();
+        known.sort();
+        assert_eq!(names, known);
+        let all = (BUILT_IN.iter()).map(|(name, text)| (*name, Scenario::parse(text).unwrap()));
+        output::assert_fits_80_columns(&to_text(&all.collect::<Vec<_>>()));
+        for (name, text) in BUILT_IN {
+            assert!(
+                text.starts_with("# "),
+                "{name}: the first line must be a comment"
+            );
+            let scenario = Scenario::parse(text).unwrap();
+            assert!(!scenario.description.is_empty(), "{name}");
+        }
+    }
+}

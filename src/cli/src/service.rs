@@ -1,0 +1,385 @@
+//! What `run` and `driver` share: flags, the store, the server and the thread of the event loop.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_daemon::DaemonError;
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::commands::{
+    Command, CommandQueue, {self},
+};
+use leasehold_daemon::event_loop::EventLoop;
+use leasehold_daemon::format_sampler::FormatSampler;
+use leasehold_daemon::init::Initializer;
+use leasehold_daemon::recovery::{
+    Instance, StoreKind, store_path, {self},
+};
+use leasehold_daemon::server::auth::Access;
+use leasehold_daemon::server::waiting::serve_until_initialized;
+use leasehold_daemon::server::{Service, serve};
+use leasehold_daemon::state_machine::{Recovered, StateMachine};
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::view::{Status, View};
+use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_driver::catalog::settings::Layout;
+use leasehold_metastorage::faulty::StoreFaults;
+use leasehold_scenario::Scenario;
+use leasehold_scenario::settings::{Origin, Settings};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+use tracing::info;
+
+use crate::args::AccessArgs;
+use crate::args::given::Given;
+use crate::args::store::StoreArgs;
+use crate::daemon_input::parse_operation;
+use crate::live::{
+    LogArgs, {self},
+};
+use crate::output::{CommandError, Context, print_message};
+use crate::query::ensure_restored;
+use crate::signals::Signals;
+use crate::start::init::initialize;
+use crate::start::{Start, StartError, wait_for_running_drivers};
+
+/// Flags of `run` and `driver`.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceArgs {
+    /// Data directory
+    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    data: PathBuf,
+
+    #[command(flatten)]
+    pub access: AccessArgs,
+
+    #[command(flatten)]
+    pub store: StoreArgs,
+
+    /// Inject store faults: constant extra latency, random extra delay up to TIME, and percentages
+    /// of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
+    #[arg(
+        long,
+        hide_short_help = true,
+        value_name = "latency=TIME,delay=TIME,fail=N,lose=N,corrupt=N"
+    )]
+    store_faults: Option<StoreFaults>,
+
+    #[command(flatten)]
+    pub log: LogArgs,
+}
+
+impl ServiceArgs {
+    /// Validates the settings of a new cluster, catches signals, starts to listen and opens the store.
+    pub(crate) fn prepare(
+        &self,
+        given: &Given,
+        speed: Speed,
+        live: bool,
+    ) -> Result<ServiceContext, CommandError> {
+        let mut access = self.access.access()?;
+        let kind = self.store.kind(&self.data)?;
+        access.store_tls = kind.certificates().unwrap_or_default();
+        // The settings of a stored cluster are known when the store is open. A new one gets no directory if they are invalid.
+        if kind == StoreKind::Memory
+            || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
+        {
+            check_new_cluster(given)?;
+        }
+        // First, so that a signal during the start also ends the process cleanly.
+        let (runtime, signals) = live::start_runtime(2)?;
+        let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
+        if let Some(data) = self.store.directory(&self.data) {
+            ensure_restored(data)?;
+        }
+        let store = recovery::open(&kind, speed)?;
+        let (command_queue, commands) = commands::queue();
+        Ok(ServiceContext {
+            runtime,
+            signals,
+            listener,
+            url,
+            access,
+            store,
+            store_kind: kind,
+            command_queue,
+            commands,
+            live,
+        })
+    }
+
+    /// Combines the stored cluster with the given settings, stores the result if `check` accepts it, and prints the changes.
+    pub(crate) fn start(
+        &self,
+        context: &ServiceContext,
+        given: &Given,
+        kind: ClusterKind,
+        may_resize: bool,
+        check: impl Fn(&Start) -> Result<(), CommandError>,
+    ) -> Result<Start, CommandError> {
+        let store = &*context.store.store;
+        let plan = || Start::plan(store, &given.settings, kind, may_resize);
+        if context.store.is_shared && plan().is_ok_and(|it| it.changes_cluster()) {
+            wait_for_running_drivers();
+        }
+        loop {
+            let start = plan().map_err(|error| match error {
+                StartError::Scenario(error) => given.error(error),
+                error => error.into(),
+            })?;
+            to_scenario(&start.settings)?;
+            check(&start)?;
+            if start.commit(store)? {
+                start.notes.iter().for_each(|note| print_message(note));
+                return Ok(start);
+            }
+        }
+    }
+
+    /// Creates the event loop and its view. `command` is the name of this command.
+    pub(crate) fn event_loop(
+        &self,
+        context: &ServiceContext,
+        mut recovered: Recovered<impl StateMachine + 'static>,
+        command: &str,
+        speed: Speed,
+        run_for: Option<Duration>,
+    ) -> Result<(EventLoop, Arc<View>), CommandError> {
+        let settings = recovered.machine.process_settings();
+        let mut status = Status {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            command: command.to_owned(),
+            pid: std::process::id(),
+            url: context.url.clone(),
+            store: self.store.name().to_owned(),
+            data: self
+                .store
+                .directory(&self.data)
+                .map(|data| data.display().to_string()),
+            speed: speed.to_string(),
+            seed: settings.seed,
+            faults_allowed: context.access.allow_faults && !context.access.allow_nodes,
+            ..Status::default()
+        };
+        status.set_store_settings(&settings.cluster.store);
+        info!(seed = settings.seed, speed = %speed, store = status.store, "leasehold {}", status.version);
+        let store = match self.store_faults {
+            Some(faults) => context.store.clone().with_faults(faults, settings.seed),
+            None => context.store.clone(),
+        };
+        let view = Arc::new(View::new(context.store.store.clone(), status));
+        Ok((
+            EventLoop::new(recovered, store, view.clone(), speed, run_for)?,
+            view,
+        ))
+    }
+
+    /// Writes the instance file, by which other commands find this process, into the data directory.
+    pub(crate) fn write_instance_file(
+        &self,
+        url: &str,
+    ) -> Result<Option<InstanceFile>, CommandError> {
+        let Some(data) = self.store.directory(&self.data) else {
+            return Ok(None);
+        };
+        let instance = Instance {
+            pid: std::process::id(),
+            url: url.to_owned(),
+            token_file: self.access.token_file(),
+            tls: self.access.tls_files()?,
+        };
+        instance.write(data).context(data.display())?;
+        Ok(Some(InstanceFile(data.to_owned())))
+    }
+}
+
+/// Validates the settings of a cluster that is not stored yet.
+pub(crate) fn check_new_cluster(given: &Given) -> Result<(), CommandError> {
+    let scenario = to_scenario(&given.settings)?;
+    given.settings.check_size_flags(&scenario)?;
+    let valid = scenario
+        .validate()
+        .and_then(|()| scenario.validate_for_real_store());
+    valid.map_err(|error| given.error(error))
+}
+
+/// Checks that the settings need no simulation.
+pub(crate) fn check_real_settings(given: &Given) -> Result<(), CommandError> {
+    if given.scenario.is_some() {
+        return Err(CommandError::Usage(
+            "`scenario` needs a simulated cluster: remove it, or use `leasehold run`".to_owned(),
+        ));
+    }
+    given
+        .settings
+        .to_scenario()?
+        .validate_for_several_processes()
+        .map_err(|error| given.error(error))
+}
+
+/// The scenario of these settings. It is not validated.
+fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
+    let scenario = settings.to_scenario()?;
+    if settings.origin("snapshot-every") == Origin::Flag && scenario.store.layout == Layout::Full {
+        let why = "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
+        return Err(CommandError::Usage(why.to_owned()));
+    }
+    Ok(scenario)
+}
+
+/// What [`ServiceArgs::prepare`] has opened for the event loop and the server.
+pub(crate) struct ServiceContext {
+    pub runtime: Runtime,
+    signals: Signals,
+    listener: TcpListener,
+    /// URL of `listener`.
+    pub url: String,
+    pub access: Access,
+    pub store: OpenStore,
+    pub store_kind: StoreKind,
+    pub command_queue: CommandQueue,
+    commands: Receiver<Command>,
+    /// Whether to show a status line.
+    live: bool,
+}
+
+impl ServiceContext {
+    /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit ends the process before that.
+    #[allow(clippy::disallowed_methods, reason = "it waits for an operator")]
+    pub(crate) fn wait_for_cluster(
+        &mut self,
+        reason: String,
+        limit: Option<Duration>,
+    ) -> Result<bool, CommandError> {
+        let _runtime = self.runtime.enter();
+        let socket = socket2::SockRef::from(&self.listener).try_clone();
+        let listener = socket
+            .and_then(|it| TcpListener::from_std(it.into()))
+            .context("can't listen")?;
+        let initializer: Initializer = |request, store| Ok(initialize(request, store)?);
+        let waiting = serve_until_initialized(
+            listener,
+            self.access.clone(),
+            self.store.clone(),
+            initializer,
+            reason,
+        );
+        Ok(self.runtime.block_on(async {
+            tokio::select! {
+                () = waiting => true,
+                () = tokio::time::sleep(limit.unwrap_or(Duration::MAX)) => false,
+                signal = self.signals.wait() => {
+                    print_message(&format!("{signal}, ending"));
+                    false
+                }
+            }
+        }))
+    }
+
+    /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
+    /// end of the event loop. Then prints a summary.
+    pub(crate) fn run(
+        self,
+        mut event_loop: EventLoop,
+        view: Arc<View>,
+    ) -> Result<(), CommandError> {
+        let Self {
+            runtime,
+            mut signals,
+            listener,
+            access,
+            command_queue,
+            commands,
+            live,
+            ..
+        } = self;
+        event_loop.start_store_threads(&command_queue)?;
+        let sampler = FormatSampler::start(view.clone()).context("can't start a thread")?;
+        let service = Service {
+            view: view.clone(),
+            commands: Some(command_queue.clone()),
+            parse_operation,
+            access,
+        };
+        let (ended, mut end) = oneshot::channel();
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the event loop blocks on the store, so it needs its own thread"
+        )]
+        let thread = std::thread::spawn(move || {
+            let result = event_loop.run(&commands);
+            // The receiver may be gone if the process is ending.
+            let _ = ended.send(());
+            match result {
+                // After a failed write sled may hang when it is dropped.
+                Err(DaemonError::StoreFailed(_)) => std::mem::forget(event_loop),
+                // Closes the connections to nodes.
+                _ => drop(event_loop),
+            }
+            result
+        });
+        runtime.block_on(async {
+            let (stop_server, server_stops) = oneshot::channel::<()>();
+            let shutdown = async {
+                let _ = server_stops.await;
+            };
+            let server = tokio::spawn(serve(listener, service, shutdown));
+            let shown = view.clone();
+            let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
+                let status = shown.status();
+                if shown.sync_store().is_ok() {
+                    bar.set_message(live::lease_line(&status));
+                    bar.set_prefix(live::size_lines(&status));
+                }
+            }));
+            tokio::select! {
+                _ = &mut end => {}
+                signal = signals.wait() => {
+                    print_message(&format!("{signal}, ending"));
+                    command_queue.stop();
+                    let _ = end.await;
+                }
+            }
+            status_line.abort();
+            let _ = status_line.await;
+            let _ = stop_server.send(());
+            let _ = server.await;
+        });
+        let result = thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        runtime.shutdown_timeout(Duration::from_secs(1));
+        result?;
+        sampler.finish();
+        live::print_summary(&view.status())
+    }
+}
+
+/// The data directory whose instance file is removed on drop.
+pub(crate) struct InstanceFile(PathBuf);
+
+impl Drop for InstanceFile {
+    fn drop(&mut self) {
+        Instance::remove(&self.0);
+    }
+}
+
+impl From<DaemonError> for CommandError {
+    fn from(error: DaemonError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<StartError> for CommandError {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Scenario(_) | StartError::ClusterMismatch(_) => {
+                Self::Usage(error.to_string())
+            }
+            StartError::RecordMissing(_) | StartError::Daemon(_) => Self::Failed(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads a stored cluster as the scenario of a simulation, for `check --data` and `plan --data`.
+
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_driver::catalog::setting::Scope;
+use leasehold_driver::records::cluster::RECORD_KEY;
+use leasehold_driver::records::{
+    HEARTBEAT_KEY, RecordError, StoredState, decode_time, {self},
+};
+use leasehold_metastorage::store::{Entry, Metastorage, Range};
+use leasehold_scenario::settings::{Settings, stored};
+use leasehold_scenario::{InitialState, Scenario};
+
+use crate::start::StartError;
+
+/// The stored cluster as the scenario of a simulation, and its settings. `None` if no leases are stored.
+///
+/// # Errors
+/// If the store can't be read.
+pub(crate) fn load_scenario(
+    store: &dyn Metastorage,
+) -> Result<Option<(Scenario, Settings)>, StartError> {
+    let mut entries = store.range(&Range::prefix(records::LEASE_PREFIX))?;
+    entries.extend(store.get(RECORD_KEY, None)?);
+    scenario_of_entries(&entries)
+}
+
+/// The scenario and the settings in the entries of one revision, with the deltas in ascending order. `None` if they have no leases.
+///
+/// # Errors
+/// If an entry is damaged or a delta is missing.
+pub(crate) fn scenario_of_entries(
+    entries: &[Entry],
+) -> Result<Option<(Scenario, Settings)>, StartError> {
+    let get = |key: &[u8]| entries.iter().find(|it| *it.key == *key);
+    let mut batches = vec![get(records::BATCH_KEY).cloned()];
+    batches.extend(
+        entries
+            .iter()
+            .filter(|it| it.key.starts_with(records::DELTA_PREFIX))
+            .cloned()
+            .map(Some),
+    );
+    let state = StoredState::from_entries(&batches)?.filter(|it| !it.batch().is_empty());
+    let (Some(record), Some(state), Some(heartbeat)) = (get(RECORD_KEY), state, get(HEARTBEAT_KEY))
+    else {
+        return Ok(None);
+    };
+    let catalog = Catalog::decode(record.value.clone()).map_err(RecordError::Cluster)?;
+    let mut settings = stored::to_layer(catalog.record())?;
+    // Real drivers don't know their number.
+    let is_real = catalog.record().kind == ClusterKind::Real;
+    settings.remove(|key| key.scope == Scope::Workload || (is_real && key.name == "drivers"));
+    let mut scenario = settings.to_scenario()?;
+    scenario.initial_state = Some(Arc::new(InitialState {
+        catalog: Arc::new(catalog),
+        leases: state.batch().clone(),
+        time: decode_time(heartbeat)?,
+    }));
+    Ok(Some((scenario, settings)))
+}

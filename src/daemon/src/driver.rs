@@ -1,0 +1,450 @@
+//! [`DriverRuntime`]: the [`Driver`] of `leasehold driver`, with its sockets and its timers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::change::CatalogChange;
+use leasehold_driver::catalog::command::{AdminError, CommandId};
+use leasehold_driver::catalog::members::MemberState;
+use leasehold_driver::catalog::settings::ClusterSettings;
+use leasehold_driver::clock::ClockState;
+use leasehold_driver::membership::Member;
+use leasehold_driver::messages::{Input, Output};
+use leasehold_driver::records::request::StoreReply;
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::store_call::{CallId, StoreCall};
+use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
+use leasehold_embed::clock::wall_clock;
+use leasehold_embed::sockets::{Socket, SocketEvent};
+use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use tracing::warn;
+
+use crate::commands::{AdminRequest, DriverCommand};
+use crate::event::{DaemonEvent, DaemonOutput};
+use crate::settings::ProcessSettings;
+use crate::state_machine::{LeasesByHolder, StateMachine, driver_state};
+use crate::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
+
+/// The index of the only driver of this process.
+const DRIVER_INDEX: usize = 0;
+
+/// A driver in real time.
+pub struct DriverRuntime {
+    driver: Driver,
+    settings: Arc<ProcessSettings>,
+    /// Maximum number of bytes that wait to be sent on one connection.
+    queue_bytes: u64,
+    /// The version of the record whose changes were reported last.
+    catalog: Arc<Catalog>,
+    connections: BTreeMap<ConnectionId, Connection>,
+    /// When each connection has something to send.
+    timers: BTreeSet<(Micros, ConnectionId)>,
+    started_at: Micros,
+    now: Micros,
+    next_tick_at: Micros,
+    /// The machine's clock minus the event loop's. It changes only while the nodes find the clock wrong.
+    clock_offset: i64,
+    /// Whether the log has said that the cluster has a later generation.
+    is_outdated: bool,
+    served: ServedGroups,
+    outputs: Vec<DaemonOutput>,
+}
+
+struct Connection {
+    socket: Socket,
+    peer: IpAddr,
+    timer_at: Micros,
+}
+
+impl DriverRuntime {
+    /// Starts a driver. At most `queue_bytes` wait to be sent to each node.
+    pub fn start(driver: Driver, settings: ProcessSettings, queue_bytes: u64) -> Self {
+        let now = wall_clock();
+        let mut process = Self {
+            catalog: driver.catalog().clone(),
+            driver,
+            next_tick_at: now + settings.cluster.timings.tick_ms * MICROS_PER_MILLI,
+            settings: Arc::new(settings),
+            queue_bytes,
+            connections: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            started_at: now,
+            now,
+            clock_offset: 0,
+            is_outdated: false,
+            served: ServedGroups::default(),
+            outputs: Vec::new(),
+        };
+        process.show_catalog();
+        process.step(DriverInput::Placement(Input::Start));
+        process
+    }
+
+    fn clocks(&self) -> DriverClocks {
+        DriverClocks {
+            physical: self.now.saturating_add_signed(self.clock_offset),
+            monotonic: self.now,
+        }
+    }
+
+    fn emit(&mut self, event: DaemonEvent) {
+        self.outputs.push(DaemonOutput::Event(event));
+    }
+
+    /// Gives the driver an input, and carries out its outputs.
+    fn step(&mut self, input: DriverInput<'_>) {
+        let mut outputs = Vec::new();
+        self.driver.step(self.clocks(), input, &mut outputs);
+        for output in outputs {
+            match output {
+                DriverOutput::Placement(Output::Store(id, request)) => self
+                    .outputs
+                    .push(DaemonOutput::Store(StoreCall::new(id, self.now, request))),
+                DriverOutput::Placement(Output::Event(event)) => {
+                    self.emit(DaemonEvent::Driver {
+                        driver: DRIVER_INDEX,
+                        event,
+                    });
+                }
+                // The node has lost its connection. The driver repeats the offer.
+                DriverOutput::Placement(Output::Offers(..) | Output::Prepare(..))
+                | DriverOutput::Topology(_) => {}
+                DriverOutput::Catalog => self.show_catalog(),
+                DriverOutput::Answer(id, answer) => {
+                    self.outputs.push(DaemonOutput::Answer(id, answer))
+                }
+                DriverOutput::TickDue => self.next_tick_at = self.now,
+                DriverOutput::Transmit(id) => self.transmit(id),
+                DriverOutput::NodeUp(node) => {
+                    self.emit(DaemonEvent::NodeUp(node));
+                }
+                DriverOutput::NodeDown(node) => {
+                    let member = self.driver.members().get(&node.name);
+                    if member.is_some_and(|member| member.id == node.id && !member.is_leaving) {
+                        warn!(node = %node.name, "the heartbeats of a node are missing or too late: its leases are not prolonged");
+                    }
+                    self.emit(DaemonEvent::NodeDown(node.name));
+                }
+                DriverOutput::Disconnected(node, reason) => {
+                    self.emit(DaemonEvent::Disconnected(node, reason))
+                }
+                DriverOutput::Clock(state) => self.emit(DaemonEvent::DriverClock {
+                    driver: DRIVER_INDEX,
+                    state,
+                }),
+                DriverOutput::ClockMoved(added_ms) => self.emit(DaemonEvent::DriverClockMoved {
+                    driver: DRIVER_INDEX,
+                    added_ms,
+                }),
+            }
+        }
+    }
+
+    /// Sends the pending packets of a connection, as far as its queue takes them, and sets its timer.
+    fn transmit(&mut self, id: ConnectionId) {
+        let clocks = self.clocks();
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        let has_room = connection
+            .socket
+            .fill(self.queue_bytes, || self.driver.poll_transmit(clocks, id));
+        if self.driver.must_close(clocks, id) {
+            return self.close(id);
+        }
+        let next_at = self.driver.endpoint().next_at(id).filter(|_| has_room);
+        self.timers.remove(&(connection.timer_at, id));
+        connection.timer_at = next_at
+            .unwrap_or(self.now + FULL_POLL_INTERVAL)
+            .max(self.now + MICROS_PER_MILLI);
+        self.timers.insert((connection.timer_at, id));
+    }
+
+    fn close(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.remove(&id) {
+            self.timers.remove(&(connection.timer_at, id));
+            self.step(DriverInput::Closed(id));
+        }
+    }
+
+    fn tick(&mut self) {
+        let generation = self.driver.endpoint().check_generation();
+        if !std::mem::replace(&mut self.is_outdated, generation.is_err())
+            && let Err(reason) = generation
+        {
+            warn!("{reason}");
+        }
+        self.next_tick_at = self.now + self.driver.placement().timings().tick_ms * MICROS_PER_MILLI;
+        if self.driver.must_read_wall_clock() {
+            self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
+        }
+        self.step(DriverInput::Placement(Input::Tick));
+    }
+
+    fn show_catalog(&mut self) {
+        let old = std::mem::replace(&mut self.catalog, self.driver.catalog().clone());
+        for change in CatalogChange::between(&old, &self.catalog) {
+            self.emit(DaemonEvent::Catalog(change));
+        }
+        self.settings = Arc::new(self.settings.with_catalog(&self.catalog));
+    }
+}
+
+impl StateMachine for DriverRuntime {
+    fn is_simulated(&self) -> bool {
+        false
+    }
+
+    fn cluster_settings(&self) -> ClusterSettings {
+        self.settings.cluster
+    }
+
+    fn process_settings(&mut self) -> Arc<ProcessSettings> {
+        self.settings.clone()
+    }
+
+    fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    fn started_at(&self) -> Micros {
+        self.started_at
+    }
+
+    fn now(&self) -> Micros {
+        self.now
+    }
+
+    fn time_ms(&self, at: Micros) -> u64 {
+        self.driver
+            .cluster_time(at.saturating_add_signed(self.clock_offset))
+            / MICROS_PER_MILLI
+    }
+
+    fn next_at(&self) -> Option<Micros> {
+        let timer = self.timers.first().map_or(Micros::MAX, |(at, _)| *at);
+        Some(if self.outputs.is_empty() {
+            timer.min(self.next_tick_at)
+        } else {
+            self.now
+        })
+    }
+
+    fn advance_to(&mut self, time: Micros) {
+        self.now = self.now.max(time);
+    }
+
+    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput> {
+        self.advance_to(time);
+        if self.next_tick_at <= self.now {
+            self.tick();
+        }
+        while let Some((_, id)) = self
+            .timers
+            .first()
+            .copied()
+            .filter(|(at, _)| *at <= self.now)
+        {
+            self.transmit(id);
+        }
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros {
+        self.now += duration;
+        self.step(DriverInput::Placement(Input::Reply(call.id, reply)));
+        self.now
+    }
+
+    fn on_watched(&mut self, at: Micros, event: &LeaseEvent) {
+        self.advance_to(at);
+        Input::from_watch(event).for_each(|input| self.step(DriverInput::Placement(input)));
+    }
+
+    fn on_command(&mut self, at: Micros, command: DriverCommand) {
+        self.advance_to(at);
+        match command {
+            DriverCommand::Connected(id, socket, peer, certified_names) => {
+                self.connections.insert(
+                    id,
+                    Connection {
+                        socket,
+                        peer,
+                        timer_at: 0,
+                    },
+                );
+                self.step(DriverInput::Connected(id, certified_names));
+            }
+            DriverCommand::Socket(id, SocketEvent::Received(bytes, _permit)) => {
+                self.step(DriverInput::Received(id, &bytes))
+            }
+            DriverCommand::Socket(id, SocketEvent::Sent(bytes)) => {
+                if let Some(connection) = self.connections.get_mut(&id) {
+                    connection.socket.on_sent(bytes);
+                    self.transmit(id);
+                }
+            }
+            DriverCommand::Socket(id, SocketEvent::Closed) => self.close(id),
+            DriverCommand::Load(report) => self.step(DriverInput::Placement(Input::Load(report))),
+        }
+    }
+
+    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput> {
+        self.advance_to(at);
+        let command = match request {
+            AdminRequest::Command(command) => Ok(command),
+            AdminRequest::Operation(operation) => operation.command.ok_or(operation.description),
+        };
+        match command {
+            Ok(command) => self.step(DriverInput::Command(id, command)),
+            Err(operation) => {
+                let error = AdminError::Conflict(format!(
+                    "`{operation}` needs a simulated cluster, but these are real processes: use `leasehold run`. Here, /v1/tables changes tables, and /v1/nodes and /v1/leases move leases"
+                ));
+                self.outputs.push(DaemonOutput::Answer(id, Err(error)));
+            }
+        }
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn is_planned_end(&self, lease: &Lease) -> bool {
+        let holder = self.driver.members().get(&lease.holder_name);
+        !lease.prolongable
+            || !self.catalog.contains(lease.group)
+            || !self.catalog.has_replica_on(lease.group, &lease.holder_name)
+            || holder.is_some_and(|holder| holder.has_left(lease.holder_id))
+    }
+
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
+        let members = self.driver.members();
+        let states = self.catalog.members();
+        let names: BTreeSet<_> = states
+            .iter()
+            .map(|(name, _)| name)
+            .chain(members.keys())
+            .filter(|name| {
+                !matches!(
+                    states.of(name),
+                    MemberState::Removed | MemberState::Forgotten
+                )
+            })
+            .collect();
+        let reporting = members.values().filter(|member| member.status.is_some());
+        let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
+        let served = |member: &Member| member.status.map_or(0, |status| status.served);
+        status.served = reporting
+            .clone()
+            .map(served)
+            .fold(0, u64::saturating_add)
+            .min(status.groups);
+        status.unknown = (status.accepted - reporting.map(held_by).sum::<u64>())
+            .min(status.groups - status.served);
+        let node_status = |name: &NodeName| {
+            let member = members.get(name);
+            let state = match member {
+                Some(member) if member.status.is_some_and(|it| it.is_service_down) => {
+                    "service-down"
+                }
+                Some(member) if member.is_up || member.status.is_some() => "up",
+                // It may be running, and serve until its leases expire.
+                _ if member.map_or(status.unknown, held_by) > 0 => "unknown",
+                _ => "down",
+            };
+            let ahead_ms = member
+                .and_then(|member| member.status)
+                .map_or(0, |status| status.ahead_of_machine_ms);
+            NodeStatus {
+                name: name.clone(),
+                id: member.filter(|_| state != "down").map(|member| member.id),
+                state: state.to_owned(),
+                membership: states.of(name),
+                leases: member.map_or(0, served),
+                kept: KeptLeases::of(self.driver.placement().kept_by(name)),
+                trusted_in_ms: self.driver.placement().trusted_in_ms(name),
+                starts: 0,
+                clock_ahead_ms: ahead_ms.saturating_neg() as f64,
+            }
+        };
+        status.nodes = names.into_iter().map(node_status).collect();
+        status.cluster = Some(self.catalog.record().identity);
+        status.drivers = vec![driver_state(Some(self.driver.placement().role()))];
+        status.without_candidate = self.driver.placement().groups_without_candidate() as u64;
+        status.error = match self.driver.clock_state() {
+            _ if self.driver.topology().is_empty() => Some("no node is connected".to_owned()),
+            ClockState::Wrong(ahead_ms) => {
+                Some(format!("this driver's clock is off by {ahead_ms} ms"))
+            }
+            _ => None,
+        };
+        if let Err(reason) = self.driver.endpoint().check_generation() {
+            status.error = Some(reason);
+        }
+        self.served.update(self.now, status);
+        self.served.missing_since
+    }
+
+    fn write_exchange(&self, view: &View) {
+        let endpoint = self.driver.endpoint();
+        let mut peers = endpoint.peers(|id| {
+            self.connections
+                .get(&id)
+                .map_or(0, |it| it.socket.queued_bytes())
+        });
+        let connected = self
+            .connections
+            .iter()
+            .filter_map(|(id, it)| Some((&endpoint.peer(*id)?.node.name, it.peer)));
+        let addresses: BTreeMap<_, _> = connected.collect();
+        for peer in &mut peers {
+            // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
+            let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());
+            peer.address.take_if(|address| {
+                addresses
+                    .get(&peer.name)
+                    .is_none_or(|own| ip(address) != Some(*own))
+            });
+        }
+        view.set_exchange(peers, endpoint.counts());
+    }
+}
+
+/// Finds the periods in which the nodes report fewer served groups than before.
+#[derive(Debug, Default)]
+struct ServedGroups {
+    /// The highest number so far, without groups that were dropped.
+    highest: u64,
+    /// Since when the number is lower, cluster time in milliseconds.
+    lower_since: Option<u64>,
+    /// The highest number of groups that were certainly not served since then.
+    lost: u64,
+    /// Since when some group is certainly not served, also one that is new.
+    missing_since: Option<Micros>,
+}
+
+impl ServedGroups {
+    /// Writes the present period into the status, or one that has just ended.
+    fn update(&mut self, now: Micros, status: &mut Status) {
+        let possible = status.served + status.unknown;
+        self.missing_since = (possible < status.groups).then(|| self.missing_since.unwrap_or(now));
+        self.highest = self.highest.max(status.served).min(status.groups);
+        self.lost = self.lost.max(self.highest.saturating_sub(possible));
+        let from = *self.lower_since.get_or_insert(status.time);
+        let to = (status.served >= self.highest).then_some(status.time);
+        if self.lost > 0 {
+            status.outage = Some(UnservedPeriod {
+                from,
+                to,
+                groups: self.lost,
+                longest_ms: status.time.saturating_sub(from),
+            });
+        }
+        if to.is_some() {
+            (self.lower_since, self.lost) = (None, 0);
+        }
+    }
+}

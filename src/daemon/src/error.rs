@@ -1,0 +1,59 @@
+//! [`DaemonError`].
+
+use std::path::PathBuf;
+
+use leasehold_driver::records::{ReadError, RecordError};
+use leasehold_metastorage::store::StoreError;
+use thiserror::Error;
+
+/// Why the daemon can't start, or has ended.
+#[derive(Debug, Error)]
+pub enum DaemonError {
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Stored leases can't be read. They are not overwritten.
+    #[error("{0}; nothing was changed. For details run `leasehold verify`")]
+    Record(#[from] RecordError),
+    /// The data directory can't be created.
+    #[error("can't create the data directory {}: {reason}", path.display())]
+    Directory {
+        /// The directory.
+        path: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+    /// The store has no cluster for a driver, or has one already.
+    #[error("{0}")]
+    Identity(String),
+    /// Another process uses the store.
+    #[error("{0}")]
+    InUse(String),
+    /// This build has no support for etcd.
+    #[error(
+        "this build of leasehold has no etcd support: build it with `cargo build --release \
+         --features etcd` (which needs `protoc`, Debian's protobuf-compiler)"
+    )]
+    EtcdUnsupported,
+    /// The leases can't be encoded in any format that is left to try.
+    #[error("the leases can't be stored in the chosen format: {0}")]
+    Unencodable(String),
+    /// The driver has found stored data that it can't read and must not overwrite.
+    #[error("the driver has stopped: {0}; nothing was changed")]
+    Halted(String),
+    /// No thread can be started.
+    #[error("can't start a thread for store calls: {0}")]
+    Thread(String),
+    /// A write has failed, and the store must be opened again.
+    #[error("the store has failed and nothing more is written: {0}")]
+    StoreFailed(StoreError),
+}
+
+impl From<ReadError> for DaemonError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Store(error) => Self::Store(error),
+            ReadError::Record(error) => Self::Record(error),
+        }
+    }
+}

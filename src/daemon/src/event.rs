@@ -1,0 +1,78 @@
+//! What a [`StateMachine`](crate::state_machine::StateMachine) returns to the event loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_driver::catalog::change::CatalogChange;
+use leasehold_driver::catalog::command::{Answer, CommandId};
+use leasehold_driver::clock::ClockState;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::store_call::StoreCall;
+use leasehold_exchange::connection::CloseReason;
+use leasehold_format::model::ids::{Incarnation, NodeName};
+use leasehold_sketch::statistics::KeySnapshot;
+
+use crate::view::UnservedPeriod;
+
+/// An action for the event loop.
+#[derive(Debug)]
+pub enum DaemonOutput {
+    /// Execute the request, and pass its reply to the state machine.
+    Store(StoreCall),
+    /// Send the answer of an admin request to its client.
+    Answer(CommandId, Answer),
+    /// Show the key statistics of a node that runs in this process.
+    Load(Arc<KeySnapshot>),
+    /// Show and log an event.
+    Event(DaemonEvent),
+}
+
+/// An event for the view, the metrics and the log.
+///
+/// `driver` is the index of a driver among those of this process, from 0. `leasehold driver` has only one.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "fields have the same meaning in all variants")]
+pub enum DaemonEvent {
+    /// A driver reports an event.
+    Driver { driver: usize, event: DriverEvent },
+    /// The clock of a driver has become wrong, or right again.
+    DriverClock { driver: usize, state: ClockState },
+    /// A driver adds this number of milliseconds to its machine's clock from now on.
+    DriverClockMoved { driver: usize, added_ms: i64 },
+    /// A node has started or connected.
+    NodeUp(Incarnation),
+    /// A node has stopped, or its heartbeats are missing.
+    NodeDown(NodeName),
+    /// A connection of this node was closed.
+    Disconnected(NodeName, CloseReason),
+    /// The cluster record has changed.
+    Catalog(CatalogChange),
+    /// An event of a cluster whose drivers and nodes all run in this process.
+    Local(LocalClusterEvent),
+}
+
+/// An event that only a process with a whole cluster can observe.
+#[derive(Clone, Debug)]
+pub enum LocalClusterEvent {
+    /// The driver with this index has started.
+    DriverUp(usize),
+    /// The driver with this index has stopped.
+    DriverDown(usize),
+    /// An operation was executed.
+    OperationExecuted {
+        /// The operation as text.
+        description: String,
+        /// Whether it is a fault.
+        is_fault: bool,
+    },
+    /// An operation was refused, for this reason.
+    OperationRefused(String),
+    /// All faults have ended.
+    Healed,
+    /// Nodes serve groups that had no server. For each that was served before, this has the time without a server.
+    ServingStarted(Vec<Duration>),
+    /// All groups are served again that had been served before.
+    AllServed(UnservedPeriod),
+    /// The watch of the process with this name could not resume after a compaction, so it has read the leases again.
+    WatchResynced(String),
+}

@@ -1,0 +1,463 @@
+//! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use leasehold_driver::catalog::change::CatalogChange;
+use leasehold_driver::catalog::command::{AdminCommand, Answer, CommandId, RecordChange};
+use leasehold_driver::catalog::settings::{ClusterSettings, StoreSettings};
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::store_call::StoreCall;
+use leasehold_embed::clock::{monotonic as now, wall_clock};
+use leasehold_embed::random_seed;
+use leasehold_format::codec::Format;
+use leasehold_format::model::time::Micros;
+use tracing::warn;
+
+use crate::DaemonError;
+use crate::clock::{ScaledClock, Speed};
+use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
+use crate::event::{DaemonEvent, DaemonOutput};
+use crate::state_machine::{Recovered, StateMachine};
+use crate::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
+use crate::view::View;
+use crate::view_updater::ViewUpdater;
+
+/// Maximum number of queued commands that are handled before due events.
+const MAX_COMMANDS_PER_TURN: usize = 1_024;
+
+/// Shortest real time between two runs of the periodic tasks.
+const TASK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// With `--speed max`: real time until a refused store call is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Real time by which an event must be late to count as a stall, milliseconds. Less with short leases.
+const STALL_THRESHOLD_MS: u64 = 1_000;
+
+/// How long to wait for queued messages of other processes after a stall.
+const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
+
+/// Runs a [`StateMachine`] in real time, or faster: waits until its next event is due, processes it, and carries out the
+/// outputs.
+///
+/// In real time, store calls run on threads and cluster time advances
+/// meanwhile (see `StoreClient`). Otherwise they run in this thread, and cluster time waits for them: a cluster that
+/// can't keep up with its speed gets slower.
+pub struct EventLoop {
+    machine: Box<dyn StateMachine>,
+    store: StoreClient,
+    view: ViewUpdater,
+    clock: ScaledClock,
+    speed: Speed,
+    /// Cluster time at which the event loop ends.
+    end: Micros,
+    /// A store call that was refused at full speed. Cluster time waits until it succeeds.
+    refused_call: Option<StoreCall>,
+    /// The settings of the last batch that was sent to the store.
+    sent_settings: StoreSettings,
+    /// The settings of the last batch that was stored.
+    working_settings: Option<StoreSettings>,
+    /// The clients that wait for answers.
+    replies: BTreeMap<CommandId, AdminReply>,
+    /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
+    last_visible_at: Micros,
+    tasks_run_at: Option<Instant>,
+}
+
+impl EventLoop {
+    /// An event loop for a recovered cluster. It ends after `run_for` of cluster time.
+    pub fn new(
+        mut recovered: Recovered<impl StateMachine + 'static>,
+        store: OpenStore,
+        view: Arc<View>,
+        speed: Speed,
+        run_for: Option<Duration>,
+    ) -> Result<Self, DaemonError> {
+        let start = match recovered.machine.is_simulated() {
+            true => recovered.machine.now(),
+            // The time since the driver was created must not be missing on its clock.
+            false => wall_clock().max(recovered.machine.now()),
+        };
+        // Before the store is called, which may take seconds.
+        let clock = ScaledClock::new(start, speed);
+        let end = run_for.map_or(Micros::MAX, |run_for| {
+            start.saturating_add(u64::try_from(run_for.as_micros()).unwrap_or(u64::MAX))
+        });
+        let leases = recovered.state.as_ref().zip(recovered.update.as_ref());
+        Ok(Self {
+            store: StoreClient::new(
+                store,
+                recovered.revision,
+                leases,
+                view.history_pins().clone(),
+            )?,
+            view: ViewUpdater::new(view, &mut recovered.machine, leases, speed),
+            clock,
+            last_visible_at: 0,
+            sent_settings: recovered.machine.cluster_settings().store,
+            machine: Box::new(recovered.machine),
+            speed,
+            end,
+            refused_call: None,
+            working_settings: None,
+            replies: BTreeMap::new(),
+            tasks_run_at: None,
+        })
+    }
+
+    /// Moves store calls to threads, unless cluster time waits for the store. Results arrive through `commands`,
+    /// whose receiver must be passed to [`run`](Self::run).
+    pub fn start_store_threads(&mut self, commands: &CommandQueue) -> Result<(), DaemonError> {
+        let commands = commands.clone();
+        match self.speed {
+            Speed::Times(factor) if factor <= 1.0 => self.store.start_threads(move |event| {
+                commands.send(Command::Store(event));
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs until [`Command::Stop`] or until the time is over.
+    ///
+    /// # Errors
+    /// If the store fails for good, or if stored data can't be read.
+    pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
+        let result = self.run_loop(commands);
+        self.view.refresh(&mut *self.machine, 0);
+        self.store
+            .write_outages(self.view.outages.take_unstored(true));
+        self.store.end_threads();
+        self.view.on_end(&mut *self.machine, result)
+    }
+
+    fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
+        if self.is_time_shared() {
+            // The store calls of the start are no stall.
+            self.machine.advance_to(self.cluster_time());
+        }
+        loop {
+            let due = (self.machine.next_at()).map_or(self.end, |at| at.min(self.end));
+            let timeout = match self.refused_call {
+                Some(_) => RETRY_DELAY,
+                None => self.clock.time_until(due),
+            };
+            self.view.on_wait(timeout);
+            let command = commands.recv_timeout(timeout);
+            let has_stalled = self.catch_up_with_clock(due);
+            let has_command = match command {
+                Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                Ok(command) => {
+                    self.handle_command(command)?;
+                    true
+                }
+                Err(RecvTimeoutError::Timeout) => false,
+            };
+            if !self.handle_queued_commands(commands, has_stalled)? {
+                return Ok(());
+            }
+            if has_command && !timeout.is_zero() {
+                // The command has arrived before the next event was due.
+                self.run_periodic_tasks(0);
+            } else if let Some(call) = self.refused_call.take() {
+                self.send_store_call(call)?;
+            } else if due == self.end {
+                self.machine.advance_to(due);
+                return Ok(());
+            } else {
+                self.process_due_events(due)?;
+            }
+        }
+    }
+
+    /// Whether other processes use the same cluster time, so that it must not wait for this one.
+    fn is_time_shared(&self) -> bool {
+        !self.machine.is_simulated()
+    }
+
+    /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
+    /// processes may have queued up.
+    fn catch_up_with_clock(&mut self, due: Micros) -> bool {
+        let is_time_shared = self.is_time_shared();
+        let due = due.max(self.machine.now());
+        let Some(lag) = self.clock.time_since(due) else {
+            return false;
+        };
+        self.view.on_lag(lag);
+        if is_time_shared {
+            self.machine.advance_to(self.cluster_time());
+        }
+        if lag
+            < Duration::from_millis(
+                self.machine
+                    .cluster_settings()
+                    .timings
+                    .scaled(STALL_THRESHOLD_MS),
+            )
+        {
+            return false;
+        }
+        let stall = humantime::format_duration(Duration::from_millis(lag.as_millis() as u64));
+        if is_time_shared {
+            warn!("the event loop stalled for {stall}: this process was suspended or overloaded");
+        } else {
+            self.clock.resync(due);
+            warn!("cluster time stopped for {stall}: this process was suspended or overloaded");
+        }
+        is_time_shared
+    }
+
+    /// Handles the commands that have arrived. Returns false if the event loop must end.
+    ///
+    /// After a stall it also waits for messages that are on their way. Otherwise nodes would count as failed because
+    /// their messages were not read during the stall.
+    fn handle_queued_commands(
+        &mut self,
+        commands: &Receiver<Command>,
+        has_stalled: bool,
+    ) -> Result<bool, DaemonError> {
+        let deadline = match has_stalled {
+            true => now() + STALL_DRAIN_TIME,
+            false => now(),
+        };
+        for _ in 0..MAX_COMMANDS_PER_TURN {
+            match commands.recv_timeout(deadline.saturating_duration_since(now())) {
+                Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(false),
+                Ok(command) => self.handle_command(command)?,
+                Err(RecvTimeoutError::Timeout) => break,
+            }
+        }
+        Ok(true)
+    }
+
+    fn handle_command(&mut self, command: Command) -> Result<(), DaemonError> {
+        match command {
+            Command::Stop => {}
+            Command::Admin(command, reply) => return self.execute(command, Some(reply)),
+            Command::Store(event) => return self.on_store_event(event),
+            Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),
+        }
+        Ok(())
+    }
+
+    /// Processes the events that are due by now, the first of them at `due`.
+    fn process_due_events(&mut self, due: Micros) -> Result<(), DaemonError> {
+        let due = due.max(self.machine.now());
+        // At full speed all events are due.
+        let (until, late) = match self.clock.now() {
+            Some(now) => (now.max(due), now.saturating_sub(due)),
+            None => (Micros::MAX, 0),
+        };
+        // Events at `end` are not processed.
+        let outputs = self.machine.step_until(until.min(self.end - 1));
+        self.apply_outputs(outputs)?;
+        // The next store call may be a renewal away.
+        if self.store.is_watch_behind() {
+            self.read_watch(self.machine.now())?;
+        }
+        self.run_periodic_tasks(late);
+        Ok(())
+    }
+
+    fn apply_outputs(&mut self, outputs: Vec<DaemonOutput>) -> Result<(), DaemonError> {
+        for output in outputs {
+            match output {
+                DaemonOutput::Store(call) => self.send_store_call(call)?,
+                DaemonOutput::Answer(id, answer) => self.send_answer(id, answer),
+                DaemonOutput::Load(snapshot) => self.view.on_load(&*self.machine, snapshot),
+                DaemonOutput::Event(event) => self.on_event(&event)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn send_answer(&mut self, id: CommandId, answer: Answer) {
+        let Some(reply) = self.replies.remove(&id) else {
+            return;
+        };
+        // The next request of the client must find the change, also after a crash.
+        self.view.refresh(&mut *self.machine, 0);
+        if self.view.sync_store() {
+            let _ = reply.send(answer);
+        }
+    }
+
+    fn on_event(&mut self, event: &DaemonEvent) -> Result<(), DaemonError> {
+        match event {
+            DaemonEvent::Driver {
+                event: DriverEvent::Halted(reason),
+                ..
+            } => {
+                return Err(DaemonError::Halted(reason.clone()));
+            }
+            // The driver's time-out is over, but the write is still running: its result counts.
+            DaemonEvent::Driver {
+                event: DriverEvent::WriteUnknown(_),
+                ..
+            } if self.store.has_pending_write() => return Ok(()),
+            DaemonEvent::Catalog(CatalogChange::Settings(_)) => {
+                let timings = self.machine.cluster_settings().timings;
+                self.store.set_lease_interval(timings.lease_interval_ms);
+            }
+            _ => {}
+        }
+        self.view.on_event(&mut *self.machine, event);
+        Ok(())
+    }
+
+    fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
+        if let StoreRequest::Write(write) = &call.request {
+            self.sent_settings = StoreSettings {
+                format: write.format,
+                ..self.machine.cluster_settings().store
+            };
+        }
+        self.view.on_call(&call.request);
+        let retry = (self.speed == Speed::Max).then(|| call.clone());
+        let Some(completed) = self.store.request(call) else {
+            return Ok(());
+        };
+        if retry.is_some() && completed.is_refused() {
+            self.store.finish_call(completed.call)?;
+            self.view.on_call_completed(&completed);
+            self.refused_call = retry;
+            return Ok(());
+        }
+        self.on_call_completed(*completed)
+    }
+
+    fn on_store_event(&mut self, event: StoreEvent) -> Result<(), DaemonError> {
+        match event {
+            StoreEvent::CallCompleted(completed) => self.on_call_completed(*completed),
+            StoreEvent::Watched(event, decode_time) => {
+                let visible_at = self.cluster_time() + self.machine.injected_store_delay();
+                self.on_watched(visible_at, &event, decode_time);
+                Ok(())
+            }
+            StoreEvent::SizeRow(revision, row) => {
+                let stored = self.store.on_size_row(revision, row);
+                self.view.on_stored(&*self.machine, stored);
+                Ok(())
+            }
+            StoreEvent::WatchFailed(error) => Err(error),
+            StoreEvent::Panicked(panic) => std::panic::resume_unwind(panic),
+        }
+    }
+
+    fn on_call_completed(&mut self, completed: CompletedCall) -> Result<(), DaemonError> {
+        self.store.finish_call(completed.call)?;
+        self.view.on_call_completed(&completed);
+        let CompletedCall {
+            call,
+            mut reply,
+            write,
+            store_time,
+            ..
+        } = completed;
+        if let StoreReply::Unencodable(reason) = reply {
+            self.change_format(&reason)?;
+            reply = StoreReply::Unavailable(reason);
+        }
+        let duration = match self.speed {
+            // Cluster time has advanced during the call.
+            _ if self.store.has_threads() => self.cluster_time().saturating_sub(self.machine.now()),
+            Speed::Times(_) => store_time.as_micros() as Micros,
+            Speed::Max => self.machine.draw_store_latency(),
+        };
+        let completed_at = self.machine.complete_store_call(duration, call, reply);
+        if let Some(write) = write {
+            if write.is_stored() {
+                self.working_settings = Some(self.sent_settings);
+            }
+            let time = self.machine.time_ms(self.cluster_time().max(completed_at));
+            let stored = self.store.on_written_batch(write, time);
+            self.view.on_stored(&*self.machine, stored);
+        }
+        self.read_watch(completed_at)
+    }
+
+    /// Handles the new revisions of a watch that is read in place.
+    fn read_watch(&mut self, visible_at: Micros) -> Result<(), DaemonError> {
+        while let Some((event, decode_time)) = self.store.next_watched()? {
+            self.on_watched(visible_at, &event, decode_time);
+        }
+        Ok(())
+    }
+
+    /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
+    fn on_watched(&mut self, visible_at: Micros, event: &LeaseEvent, decode_time: Duration) {
+        self.last_visible_at = self.last_visible_at.max(visible_at);
+        self.machine.on_watched(self.last_visible_at, event);
+        if let Some(update) = &event.update {
+            let time = self
+                .machine
+                .time_ms(self.cluster_time().max(self.last_visible_at));
+            let stored = self.store.on_watched_batch(update, time);
+            self.view.on_stored(&*self.machine, stored);
+        }
+        self.view.on_watched(&*self.machine, event, decode_time);
+    }
+
+    fn execute(
+        &mut self,
+        request: AdminRequest,
+        reply: Option<AdminReply>,
+    ) -> Result<(), DaemonError> {
+        let id = random_seed();
+        self.replies.extend(reply.map(|reply| (id, reply)));
+        let outputs = self.machine.execute(self.cluster_time(), id, request);
+        self.apply_outputs(outputs)
+    }
+
+    /// Changes the format of batches after one could not be encoded or was too large for the store: back to the
+    /// settings before their latest change, or to `columnar` if any leases are stored.
+    ///
+    /// # Errors
+    /// If neither differs from the present settings.
+    fn change_format(&mut self, reason: &str) -> Result<(), DaemonError> {
+        let all = *self.machine.catalog().settings();
+        let present = all.store;
+        if self.sent_settings != present {
+            return Ok(());
+        }
+        let columnar = StoreSettings {
+            format: Format::Columnar,
+            ..present
+        };
+        let columnar = self.view.has_leases().then_some(columnar);
+        let mut candidates = [self.working_settings, columnar].into_iter().flatten();
+        let settings = candidates.find(|settings| *settings != present);
+        let settings = settings.ok_or_else(|| DaemonError::Unencodable(reason.to_owned()))?;
+        let (format, layout) = (settings.format, settings.layout.name());
+        warn!("from now on batches are stored as {format}, layout {layout}: {reason}");
+        let values = ClusterSettings {
+            store: settings,
+            ..all
+        }
+        .changes_since(&all);
+        self.execute(
+            AdminRequest::Command(AdminCommand::Change(RecordChange::Configure(values))),
+            None,
+        )
+    }
+
+    /// Updates the view. `late` is the cluster time by which the latest event was late.
+    fn run_periodic_tasks(&mut self, late: Micros) {
+        if (self.tasks_run_at).is_some_and(|at| at.elapsed() < TASK_INTERVAL) {
+            return;
+        }
+        self.tasks_run_at = Some(now());
+        self.view.refresh(&mut *self.machine, late);
+        self.store
+            .write_outages(self.view.outages.take_unstored(false));
+    }
+
+    /// Cluster time; at full speed that of the latest event.
+    fn cluster_time(&self) -> Micros {
+        self.clock.now().unwrap_or(self.machine.now())
+    }
+}

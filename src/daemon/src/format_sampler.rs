@@ -1,0 +1,213 @@
+//! [`FormatSampler`]: writes and reads the present leases in three formats, from time to time.
+//!
+//! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
+
+use std::hint::black_box;
+use std::sync::Arc;
+use std::sync::mpsc::{
+    Receiver, RecvTimeoutError, Sender, {self},
+};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use leasehold_embed::clock::monotonic as now;
+use leasehold_format::codec::{
+    Format, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::LeaseUpdate;
+
+use crate::view::{FormatMeasurement, FormatSample, View};
+
+/// Shortest real time between two samples.
+const MIN_PAUSE: Duration = Duration::from_millis(2_500);
+
+/// A pause is at least this many times as long as the sample before it. So samples take at most 1 % of a core.
+const PAUSE_FACTOR: u32 = 100;
+
+/// Real time between two looks for a new batch.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A time is the minimum of this many rounds. The first ones are slowed by cold caches and page faults.
+const MAX_ROUNDS: u32 = 5;
+
+/// No further round of a format starts after this time.
+const MAX_ROUNDS_TIME: Duration = Duration::from_millis(100);
+
+/// If a sample has taken longer, the end of the process does not wait for another one.
+const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
+
+/// A larger `naive` batch is not written, because that would multiply the memory of the process.
+const MAX_NAIVE_BYTES: usize = 64 << 20;
+
+/// The thread that adds a [`FormatSample`] to a view from time to time. It ends when the sampler is dropped.
+pub struct FormatSampler {
+    finish: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl FormatSampler {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If no thread can be started.
+    pub fn start(view: Arc<View>) -> std::io::Result<Self> {
+        let (finish, finished) = mpsc::channel();
+        let builder = std::thread::Builder::new().name("format-sampler".to_owned());
+        let thread = builder.spawn(move || run(&view, &finished))?;
+        Ok(Self { finish, thread })
+    }
+
+    /// Samples the last batch, unless samples take long, and waits for the end of the thread.
+    pub fn finish(self) {
+        // Both fail only after a panic of the thread, which is printed already.
+        let _ = self.finish.send(());
+        let _ = self.thread.join();
+    }
+}
+
+fn run(view: &View, finished: &Receiver<()>) {
+    let mut sampled_revision = None;
+    let mut sample_time = Duration::ZERO;
+    let mut pause = POLL_INTERVAL;
+    loop {
+        let is_last = match finished.recv_timeout(pause) {
+            Err(RecvTimeoutError::Timeout) => false,
+            Ok(()) if sample_time <= MAX_FINAL_SAMPLE_TIME => true,
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
+        };
+        pause = POLL_INTERVAL;
+        let newest = view.leases();
+        if let Some(update) = newest.filter(|update| Some(update.revision) != sampled_revision) {
+            let start = now();
+            view.add_format_sample(sample(&update));
+            sampled_revision = Some(update.revision);
+            sample_time = start.elapsed();
+            pause = pause_after(sample_time);
+        }
+        if is_last {
+            return;
+        }
+    }
+}
+
+fn pause_after(sample_time: Duration) -> Duration {
+    MIN_PAUSE.max(sample_time * PAUSE_FACTOR)
+}
+
+fn sample(update: &LeaseUpdate) -> FormatSample {
+    let measurements = Format::COMPARED.map(|format| measure(format, &update.batch));
+    FormatSample {
+        time: update.time.physical(),
+        revision: update.revision,
+        leases: update.batch.len() as u64,
+        formats: measurements.into(),
+    }
+}
+
+fn measure(format: Format, batch: &LeaseBatch) -> FormatMeasurement {
+    let mut measurement = FormatMeasurement {
+        format: format.name().to_owned(),
+        bytes: None,
+        write_us: None,
+        read_us: None,
+        note: None,
+    };
+    if format == Format::Naive {
+        let size = codec::naive_size(batch);
+        measurement.bytes = Some(size as u64);
+        if batch.first_zone().is_some() {
+            measurement.note = Some("it can't store zones, which count as tables".to_owned());
+        } else if size > MAX_NAIVE_BYTES {
+            measurement.note = Some("above 64 MiB it is not written, to save memory".to_owned());
+        }
+    }
+    if measurement.note.is_some() {
+        return measurement;
+    }
+    match run_rounds(format.variant_for(batch), batch) {
+        Ok(round) => {
+            measurement.bytes = Some(round.bytes as u64);
+            measurement.write_us = Some(round.write.as_secs_f64() * 1e6);
+            measurement.read_us = Some(round.read.as_secs_f64() * 1e6);
+        }
+        Err(error) => measurement.note = Some(error),
+    }
+    measurement
+}
+
+/// The result of writing a batch and reading it again.
+struct Round {
+    bytes: usize,
+    write: Duration,
+    read: Duration,
+}
+
+/// Returns the shortest times of some rounds, or why the format can't store the batch.
+fn run_rounds(format: Format, batch: &LeaseBatch) -> Result<Round, String> {
+    let start = now();
+    let mut fastest = run_round(format, batch)?;
+    for _ in 1..MAX_ROUNDS {
+        if start.elapsed() > MAX_ROUNDS_TIME {
+            break;
+        }
+        let round = run_round(format, batch)?;
+        fastest.write = fastest.write.min(round.write);
+        fastest.read = fastest.read.min(round.read);
+    }
+    Ok(fastest)
+}
+
+fn run_round(format: Format, batch: &LeaseBatch) -> Result<Round, String> {
+    let start = now();
+    let bytes = codec::encode(format, batch).map_err(|error| error.to_string())?;
+    let written = now();
+    black_box(codec::decode_as(format, &bytes)).map_err(|error| error.to_string())?;
+    Ok(Round {
+        bytes: bytes.len(),
+        write: written - start,
+        read: written.elapsed(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::codec::samples::Sample;
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+
+    #[test]
+    fn measured_sizes_are_those_of_the_formats() {
+        let batch = Workload::Reference.generate();
+        let measurements = Format::COMPARED.map(|format| measure(format, &batch));
+        let sizes = measurements.each_ref().map(|format| format.bytes);
+        assert_eq!(sizes, [4_712_658, 126_503, 49_663].map(Some));
+        for measurement in measurements {
+            assert!(measurement.write_us.is_some() && measurement.read_us.is_some());
+            assert_eq!(measurement.note, None);
+        }
+    }
+
+    #[test]
+    fn naive_has_a_size_but_no_times_if_it_is_not_written() {
+        let zones = "zones".parse::<Sample>().unwrap().batch().unwrap();
+        for (batch, reason) in [
+            (zones, "zones"),
+            (Workload::Steady.with_tables(16_000), "memory"),
+        ] {
+            let naive = measure(Format::Naive, &batch);
+            assert_eq!(naive.bytes, Some(codec::naive_size(&batch) as u64));
+            assert_eq!((naive.write_us, naive.read_us), (None, None));
+            assert!(naive.note.unwrap().contains(reason));
+        }
+    }
+
+    #[test]
+    fn samples_of_any_length_take_at_most_2_percent_of_the_time() {
+        for millis in [1, 25, 50, 1_000, 60_000] {
+            let sample_time = Duration::from_millis(millis);
+            assert!(pause_after(sample_time) >= 49 * sample_time, "{millis}");
+        }
+    }
+}

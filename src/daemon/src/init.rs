@@ -1,0 +1,84 @@
+//! The request that creates a cluster of real processes, and the check that a store has one.
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_format::model::identity::ClusterId;
+use leasehold_metastorage::store::Metastorage;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use thiserror::Error;
+
+use crate::DaemonError;
+use crate::store_client::OpenStore;
+
+/// What `leasehold init` does.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct InitRequest {
+    /// Size and settings, as at the top level of a settings file.
+    pub settings: Map<String, Value>,
+    /// The id of a lost cluster, to begin its next generation.
+    pub cluster_id: Option<ClusterId>,
+    /// Confirms that no driver of that cluster runs. Required with `cluster_id`.
+    pub old_drivers_stopped: bool,
+    /// Whether stored tables, replicas and settings may be changed.
+    pub change_cluster: bool,
+}
+
+/// A cluster after `leasehold init`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Initialized {
+    /// Its id.
+    pub cluster_id: ClusterId,
+    /// Its generation.
+    pub generation: u64,
+    /// Number of partitions.
+    pub groups: u64,
+    /// Number of nodes that the drivers expect.
+    pub nodes: u64,
+    /// Number of replicas of each partition.
+    pub replicas: u32,
+    /// The changes of what the store had before.
+    pub notes: Vec<String>,
+}
+
+/// Why an [`InitRequest`] has failed. Each variant has the message for the client.
+#[derive(Debug, Error)]
+pub enum InitError {
+    /// The settings are invalid, or do not fit the stored cluster.
+    #[error("{0}")]
+    Invalid(String),
+    /// The store has failed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The store has data that the request does not allow to change.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Executes an [`InitRequest`], and may block. The daemon does not know the format of its settings.
+pub type Initializer = fn(&InitRequest, &OpenStore) -> Result<Initialized, InitError>;
+
+/// Checks that a driver may run on a store. May block.
+///
+/// # Errors
+/// If the record can't be read, or neither `init` nor `import` has created it.
+pub fn find_cluster(store: &dyn Metastorage) -> Result<(), DaemonError> {
+    check_initialized(read_catalog(store)?.as_ref())
+}
+
+/// Checks that a stored record is that of real processes.
+///
+/// # Errors
+/// If there is no record, or it is that of a simulated cluster.
+pub fn check_initialized(catalog: Option<&Catalog>) -> Result<(), DaemonError> {
+    let found = match catalog {
+        Some(it) if it.record().identity.is_initialized() => return Ok(()),
+        Some(_) => "only a simulated cluster",
+        None => "no cluster",
+    };
+    Err(DaemonError::Identity(format!(
+        "the store has {found}: check --store and --data, or create the cluster with `leasehold init`"
+    )))
+}

@@ -1,0 +1,36 @@
+//! The daemon: runs a driver in real time on a real store, and serves its HTTP API, its metrics and its dashboard. It runs
+//! any [`StateMachine`](state_machine::StateMachine) in this way, so `leasehold run` can give it a simulated cluster. This
+//! crate does not depend on the simulator.
+//!
+//! Begin at [`event_loop`], then read [`driver`], the state machine of `leasehold driver`.
+//!
+//! * [`recovery`] opens the store, and [`init`] finds the cluster in it;
+//! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state machine reports;
+//! * `view_updater.rs` and `outage_log.rs` write these reports into the [`view`], the `metrics` and the log;
+//! * [`server`] reads the view, and changes the cluster through [`commands`];
+//! * [`format_sampler`] measures the present leases in three formats;
+//! * [`node_client`] calls the HTTP API of nodes.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod clock;
+pub mod commands;
+pub mod driver;
+mod error;
+pub mod event;
+pub mod event_loop;
+pub mod format_sampler;
+pub mod init;
+mod metrics;
+pub mod node_client;
+mod outage_log;
+pub mod recovery;
+pub mod server;
+pub mod settings;
+pub mod state_machine;
+pub mod store_client;
+pub mod view;
+mod view_updater;
+
+pub use crate::error::DaemonError;

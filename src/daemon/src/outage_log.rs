@@ -1,0 +1,168 @@
+//! `OutageLog`: shows the outages that the drivers of this process report, and logs the begin and the end of each once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use leasehold_driver::catalog::settings::ClusterSettings;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
+use leasehold_driver::records::outages;
+use leasehold_format::model::hlc::MAX_PHYSICAL;
+use tracing::{info, warn};
+
+use crate::view::{LiveEvent, View};
+
+/// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
+const STORE_AGAIN_DIVISOR: u64 = 64;
+
+/// The same, at least; milliseconds of cluster time.
+const MIN_STORE_AGAIN_MS: u64 = 1_000;
+
+/// The outages in the view and in the log.
+pub(crate) struct OutageLog {
+    view: Arc<View>,
+    /// Whether the drivers are simulated. The process then outlives them, and cluster time ends with the process.
+    is_simulated: bool,
+    /// The outages that have not ended, by number.
+    open: BTreeMap<u64, Arc<OutageRecord>>,
+    /// Whether one has begun or changed since [`take_unstored`](Self::take_unstored).
+    has_changed: bool,
+    /// The highest number and the latest end that were shown, or stored at the start; the time of the last write.
+    progress: OutageProgress,
+    /// The driver that has become active last. A replaced one can't store what it finds.
+    active_driver: usize,
+}
+
+impl OutageLog {
+    /// May block.
+    pub(crate) fn new(view: Arc<View>, is_simulated: bool) -> Self {
+        let stored = outages::read_stored(&**view.store()).unwrap_or_default();
+        // Until a driver is active, `check_expired_leases` would find these again.
+        let open = stored.open.into_iter().filter(|_| is_simulated);
+        Self {
+            progress: stored.progress,
+            view,
+            is_simulated,
+            open: open.map(|it| (it.outage.number, Arc::new(it))).collect(),
+            has_changed: false,
+            active_driver: 0,
+        }
+    }
+
+    pub(crate) fn on_driver_event(&mut self, driver: usize, event: &DriverEvent) {
+        match event {
+            // It reports the open outages that are stored, and finds the others again.
+            DriverEvent::Active { .. } => {
+                self.active_driver = driver;
+                self.clear();
+            }
+            DriverEvent::SteppedDown if !self.is_simulated => {
+                for number in self.open.keys() {
+                    info!("outage {number} is left to the next active driver");
+                }
+                self.clear();
+            }
+            // The numbers of lost outages are used again.
+            DriverEvent::StateLost(_) if self.open.is_empty() => self.progress.number = 0,
+            DriverEvent::Outage(record)
+                if driver == self.active_driver || record.outage.to_ms.is_some() =>
+            {
+                self.show(record);
+            }
+            _ => {}
+        }
+    }
+
+    fn clear(&mut self) {
+        self.open.clear();
+        self.view.set_open_outages(Vec::new());
+    }
+
+    /// Shows an outage of a simulated cluster if no node serves, the stored leases have expired, and no driver reports that.
+    pub(crate) fn check_expired_leases(&mut self, settings: &ClusterSettings) {
+        let status = self.view.status();
+        let is_unreported =
+            self.is_simulated && self.open.is_empty() && status.served + status.accepted == 0;
+        let Some(leases) = self.view.leases().filter(|_| is_unreported) else {
+            return;
+        };
+        // A standby or a starting driver may be waiting for the store.
+        let is_waiting = |state: &String| ["standby", "starting"].contains(&&**state);
+        let cause = match status.drivers.iter().any(is_waiting) {
+            true => OutageCause::Unknown,
+            false => OutageCause::NoDriver,
+        };
+        let (timings, rules) = (settings.timings, settings.model.rules());
+        if let Some(mut record) =
+            OutageDetector::preview(timings, rules, &leases.batch, status.time)
+        {
+            (record.outage.number, record.outage.cause) =
+                (self.progress.number.saturating_add(1), cause);
+            self.show(&Arc::new(record));
+        }
+    }
+
+    /// The open outages of a simulated cluster, if one has changed or become longer, or if the process ends. The process
+    /// stores them itself, with the cluster time, because its drivers may be unable to. The next run would otherwise
+    /// continue at an earlier time, and make an outage shorter than it was shown.
+    pub(crate) fn take_unstored(
+        &mut self,
+        is_ending: bool,
+    ) -> Vec<(Arc<OutageRecord>, OutageProgress)> {
+        if !self.is_simulated || self.open.is_empty() {
+            return Vec::new();
+        }
+        let time_ms = self.view.status().time;
+        let is_longer = self.open.values().any(|record| {
+            let step = record.outage.duration_ms(time_ms) / STORE_AGAIN_DIVISOR;
+            time_ms >= self.progress.time_ms + step.max(MIN_STORE_AGAIN_MS)
+        });
+        if !(std::mem::take(&mut self.has_changed) || is_longer || is_ending) {
+            return Vec::new();
+        }
+        self.progress.time_ms = time_ms;
+        let progress = self.progress;
+        self.open
+            .values()
+            .map(|record| (record.clone(), progress))
+            .collect()
+    }
+
+    fn show(&mut self, record: &Arc<OutageRecord>) {
+        let outage = &record.outage;
+        let (number, cause, partitions) = (outage.number, outage.cause.name(), outage.partitions);
+        let is_new = number > self.progress.number;
+        // The end is shown only when it is durable. If the store has failed, the next write ends the process.
+        if outage.to_ms.is_some() && self.view.sync_store().is_err() {
+            return;
+        }
+        self.progress.number = self.progress.number.max(number);
+        self.has_changed = true;
+        if is_new {
+            let at = utc(outage.from_ms);
+            warn!(%at, cause, partitions, "outage {number} began");
+        }
+        if let Some(to) = outage.to_ms {
+            let duration_ms = outage.duration_ms(to);
+            info!(at = %utc(to), cause, partitions, duration_ms, "outage {number} ended");
+            self.open.remove(&number);
+            self.progress.end_ms = self.progress.end_ms.max(to);
+            self.view.update_status(|status| {
+                status.outages += 1;
+                status.longest_outage_ms = status.longest_outage_ms.max(duration_ms);
+            });
+        } else {
+            self.open.insert(number, record.clone());
+        }
+        (self.view).set_open_outages(self.open.values().cloned().collect());
+        if is_new || outage.to_ms.is_some() {
+            self.view.publish(LiveEvent::Outage(outage.clone()));
+        }
+    }
+}
+
+/// A cluster time in the format of RFC 3339.
+fn utc(time_ms: u64) -> humantime::Rfc3339Timestamp {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_PHYSICAL)))
+}

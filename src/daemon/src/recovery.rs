@@ -1,0 +1,182 @@
+//! Start of the daemon: opens the store, and writes the instance file.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use leasehold_embed::tls::{Tls, TlsFiles};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::StoreError;
+#[cfg(feature = "etcd")]
+use leasehold_stores::etcd::EtcdStore;
+use leasehold_stores::etcd_options::EtcdOptions;
+use leasehold_stores::sled::{SledOptions, SledStore};
+use serde::{Deserialize, Serialize};
+
+use crate::DaemonError;
+use crate::clock::Speed;
+use crate::store_client::OpenStore;
+
+/// The kind and place of a store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum StoreKind {
+    /// sled, in this data directory.
+    Sled(PathBuf),
+    /// In memory, until the process ends.
+    Memory,
+    /// etcd.
+    Etcd(Box<EtcdOptions>),
+}
+
+impl StoreKind {
+    /// Follows the certificate files for etcd, for the warnings and the metric of their expiry.
+    pub fn certificates(&self) -> Option<Tls> {
+        let Self::Etcd(options) = self else {
+            return None;
+        };
+        // A pipe can be read only once, and the store needs it.
+        if ![&options.cacert, &options.cert, &options.key]
+            .into_iter()
+            .flatten()
+            .all(|it| it.is_file())
+        {
+            return None;
+        }
+        let files = TlsFiles {
+            trusted_ca: options.cacert.clone().or(options.cert.clone())?,
+            identity: options.cert.clone().zip(options.key.clone()),
+        };
+        Tls::load(&files, false).ok()
+    }
+}
+
+impl std::fmt::Display for StoreKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Sled(data) => write!(f, "the directory {}", data.display()),
+            Self::Memory => f.write_str("memory"),
+            Self::Etcd(options) => write!(f, "{}", options.address),
+        }
+    }
+}
+
+/// Cluster time between two cleanups of sled. Each one syncs its file.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Shortest real time between them.
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
+/// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).
+///
+/// # Errors
+/// If the store can't be opened, is in use, or holds leases that this build can't read.
+pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
+    let data = match kind {
+        StoreKind::Memory => {
+            return Ok(OpenStore {
+                store: Arc::new(MemoryStore::new()),
+                sled: None,
+                is_shared: false,
+            });
+        }
+        StoreKind::Etcd(options) => return open_etcd(options),
+        StoreKind::Sled(data) => data,
+    };
+    fs::create_dir_all(data).map_err(|error| DaemonError::Directory {
+        path: data.clone(),
+        reason: error.to_string(),
+    })?;
+    let mut options = SledOptions::create_if_missing();
+    let interval = match speed {
+        Speed::Max => Duration::ZERO,
+        Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
+    };
+    options.log_small_commits = true;
+    options.defer_sync = speed == Speed::Max;
+    options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
+    let sled = match SledStore::open(store_path(data), options) {
+        Ok(sled) => Arc::new(sled),
+        Err(StoreError::Locked(reason)) => {
+            return Err(DaemonError::InUse(in_use_message(data, reason)));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Ok(OpenStore {
+        store: sled.clone(),
+        sled: Some(sled),
+        is_shared: false,
+    })
+}
+
+#[cfg(feature = "etcd")]
+fn open_etcd(options: &EtcdOptions) -> Result<OpenStore, DaemonError> {
+    Ok(OpenStore {
+        store: Arc::new(EtcdStore::open(options)?),
+        sled: None,
+        is_shared: true,
+    })
+}
+
+#[cfg(not(feature = "etcd"))]
+fn open_etcd(_: &EtcdOptions) -> Result<OpenStore, DaemonError> {
+    Err(DaemonError::EtcdUnsupported)
+}
+
+fn in_use_message(data: &Path, reason: String) -> String {
+    match Instance::read(data) {
+        Some(Instance { pid, url, .. }) => format!(
+            "{} is in use by process {pid}, which listens on {url}: stop it, or choose another \
+             directory with --data",
+            data.display()
+        ),
+        None => reason,
+    }
+}
+
+/// Name of the instance file in a data directory.
+const INSTANCE_FILE: &str = "instance.json";
+
+/// Path of the store in a data directory.
+pub fn store_path(data: &Path) -> PathBuf {
+    data.join("store")
+}
+
+/// The process that runs on a data directory. Commands find it by the instance file, which remains if the process is
+/// killed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Instance {
+    /// Process id.
+    pub pid: u32,
+    /// URL of its server, such as `http://127.0.0.1:7117`.
+    pub url: String,
+    /// File with the token for its server, if it needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<PathBuf>,
+    /// TLS files of its server, if it has TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsFiles>,
+}
+
+impl Instance {
+    /// Reads the instance file, if there is a valid one.
+    pub fn read(data: &Path) -> Option<Self> {
+        let text = fs::read(data.join(INSTANCE_FILE)).ok()?;
+        serde_json::from_slice(&text).ok()
+    }
+
+    /// Writes the instance file atomically.
+    pub fn write(&self, data: &Path) -> io::Result<()> {
+        let temporary = data.join(format!("{INSTANCE_FILE}.new"));
+        let mut text = serde_json::to_vec(self)?;
+        text.push(b'\n');
+        fs::write(&temporary, text)?;
+        fs::rename(temporary, data.join(INSTANCE_FILE))
+    }
+
+    /// Deletes the instance file.
+    pub fn remove(data: &Path) {
+        let _ = fs::remove_file(data.join(INSTANCE_FILE));
+    }
+}

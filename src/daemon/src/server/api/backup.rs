@@ -1,0 +1,99 @@
+//! `GET /v1/backup`: a backup of all keys at one revision. The cluster continues to run.
+
+use std::io::{
+    Write, {self},
+};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use leasehold_stores::backup::{WriteError, export};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::server::app::{App, ShutdownSignal};
+use crate::server::connections::ConnectionSlot;
+use crate::server::extract::{ApiError, NoParameters, Query};
+
+/// Blocks that wait to be sent.
+const MAX_QUEUED_BLOCKS: usize = 4;
+
+/// Maximum time for which a backup prevents the compaction of the history. A slower backup continues until its revision
+/// is compacted.
+const MAX_PIN_DURATION: Duration = Duration::from_secs(15 * 60);
+
+/// `GET /v1/backup`. An interrupted backup lacks its end marker, by which readers detect it.
+pub(crate) async fn backup(
+    State(app): State<App>,
+    Extension(slot): Extension<ConnectionSlot>,
+    Query(NoParameters {}): Query<NoParameters>,
+) -> Result<Response, ApiError> {
+    let Some(pin) = app.view.history_pins().pin() else {
+        let detail = "too many backups are in progress: try again when one has ended";
+        return Err(ApiError::unavailable(detail));
+    };
+    let (sender, mut blocks) = mpsc::channel(MAX_QUEUED_BLOCKS);
+    let writer = ChannelWriter {
+        sender: sender.clone(),
+        runtime: Handle::current(),
+        shutdown: app.shutdown,
+    };
+    let task = tokio::task::spawn_blocking(move || {
+        if let Err(error) = export(&**app.view.store(), writer, |_, _| ()) {
+            tracing::warn!("backup interrupted: {error}");
+            let _ = sender.try_send(Err(error));
+        }
+    });
+    tokio::spawn(async move {
+        let _ = timeout(MAX_PIN_DURATION, task).await;
+        drop(pin);
+    });
+    // Waits for the first block, so that a store error results in a problem response.
+    let first = match blocks.recv().await {
+        Some(Err(WriteError::Store(error))) => return Err(error.into()),
+        Some(first) => first,
+        None => return Err(ApiError::internal("internal error: see the server's log")),
+    };
+    let blocks = tokio_stream::once(first).chain(ReceiverStream::new(blocks));
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (
+            CONTENT_DISPOSITION,
+            "attachment; filename=\"leasehold.backup\"",
+        ),
+    ];
+    Ok((headers, slot.release(), Body::from_stream(blocks)).into_response())
+}
+
+/// Sends written blocks to a connection. Fails when the client disconnects or the server shuts down.
+struct ChannelWriter {
+    sender: mpsc::Sender<Result<Bytes, WriteError>>,
+    runtime: Handle,
+    shutdown: ShutdownSignal,
+}
+
+impl Write for ChannelWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.sender.send(Ok(Bytes::copy_from_slice(bytes)));
+        let sent = self.runtime.block_on(async {
+            tokio::select! {
+                sent = sent => sent.map_err(|_| "the client disconnected or stopped reading"),
+                () = self.shutdown.wait() => Err("the server is shutting down"),
+            }
+        });
+        match sent {
+            Ok(()) => Ok(bytes.len()),
+            Err(reason) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,246 @@
+//! Batch routes: sizes of the stored batches, one batch in a chosen format, and its size in all formats.
+
+use std::num::NonZeroUsize;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
+use leasehold_driver::records::{
+    BATCH_KEY, DELTA_PREFIX, sizes, {self},
+};
+use leasehold_format::codec::{
+    Format, UnknownFormat, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::{Batches, FormatSamples, Formats, optional_text};
+use crate::server::app::App;
+use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
+use crate::server::memory;
+use crate::view::View;
+
+const DEFAULT_ROWS: usize = 100;
+/// Maximum number of rows in a response.
+pub const MAX_ROWS: usize = 10_000;
+
+/// Revision that stored the batch.
+const REVISION_HEADER: HeaderName = HeaderName::from_static("leasehold-revision");
+
+/// Memory for a decoded batch, bytes per lease.
+pub(crate) const BYTES_PER_ROW: usize = 64;
+
+/// Memory for a batch in its largest format, bytes per lease.
+const BYTES_PER_LEASE: usize = 256;
+
+/// Leases per chunk of a streamed response.
+const LINES_PER_CHUNK: usize = 16;
+
+/// The query of `GET /v1/batches`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BatchesQuery {
+    /// Number of newest rows, at most 10,000. Default: 100 without `since`.
+    pub last: Option<NonZeroUsize>,
+    /// Only rows written at this time or later. Without `last`, the oldest 10,000 of them.
+    pub since: Option<u64>,
+    /// Only rows written before this time.
+    pub until: Option<u64>,
+}
+
+impl StoreQuery for BatchesQuery {
+    type Answer = Batches;
+
+    fn path(&self) -> String {
+        "/v1/batches".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
+        let Self { last, since, until } = *self;
+        check_time_range(since, until)?;
+        if let (Some(since), None) = (since, last) {
+            let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
+            return Ok(Batches {
+                next,
+                ..Batches::from(rows)
+            });
+        }
+        let last = last.map_or(DEFAULT_ROWS, NonZeroUsize::get).min(MAX_ROWS);
+        Ok(sizes::read(store, since.unwrap_or(0), until, Some(last))?.into())
+    }
+}
+
+/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest rows.
+pub(crate) async fn list(
+    State(app): State<App>,
+    Query(query): Query<BatchesQuery>,
+) -> Result<Response, ApiError> {
+    app.respond_json(move |view| query.answer(&**view.store()))
+        .await
+}
+
+/// `GET /v1/formats`
+pub(crate) async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>, ApiError> {
+    let format_sizes = Arc::clone(&app.format_sizes);
+    let measure = move |view: &View| Ok(Json(format_sizes.measure_newest(view)));
+    app.run_blocking(Box::new(measure)).await
+}
+
+/// `GET /v1/formats/samples`
+pub(crate) async fn format_samples(
+    State(app): State<App>,
+    Query(NoParameters {}): Query<NoParameters>,
+) -> Result<Response, ApiError> {
+    app.respond_json(|view| {
+        let samples = view.format_samples();
+        Ok(FormatSamples { samples })
+    })
+    .await
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BatchParameters {
+    /// `json`: one JSON object per lease and line. `stored`: the stored record, a snapshot or a delta. Others: all
+    /// leases in that format.
+    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    #[schemars(with = "String", extend("enum" = BatchEncoding::names(), "default" = "json"))]
+    format: Option<BatchEncoding>,
+    /// Returns the delta with this number instead of the last record, or for 0 the snapshot. Implies `format=stored`.
+    index: Option<u16>,
+}
+
+/// Encoding of a batch in a response.
+#[derive(Clone, Copy)]
+enum BatchEncoding {
+    /// One JSON object per lease and line.
+    JsonLines,
+    /// The stored record: a snapshot or a delta.
+    Stored,
+    /// All leases in one of the formats.
+    Format(Format),
+}
+
+impl BatchEncoding {
+    fn names() -> Vec<&'static str> {
+        let formats = Format::NAMED.map(Format::name);
+        ["json", "stored"].into_iter().chain(formats).collect()
+    }
+}
+
+impl FromStr for BatchEncoding {
+    type Err = UnknownFormat;
+
+    fn from_str(text: &str) -> Result<Self, UnknownFormat> {
+        match text {
+            "json" => Ok(Self::JsonLines),
+            "stored" => Ok(Self::Stored),
+            format => format.parse().map(Self::Format),
+        }
+    }
+}
+
+/// `GET /v1/batches/{revision}`: the batch that was current at a revision, or the latest one.
+pub(crate) async fn get_batch(
+    State(app): State<App>,
+    Path(NumberOrLatest(revision)): Path<NumberOrLatest>,
+    Query(parameters): Query<BatchParameters>,
+) -> Result<Response, ApiError> {
+    let encoding = parameters.format.unwrap_or(match parameters.index {
+        Some(_) => BatchEncoding::Stored,
+        None => BatchEncoding::JsonLines,
+    });
+    let index = parameters.index;
+    if index.is_some() && !matches!(encoding, BatchEncoding::Stored) {
+        return Err(ApiError::bad_request("`index` requires format=stored"));
+    }
+    let newest = app.view.leases();
+    let leases = newest.as_ref().map_or(0, |newest| newest.batch.len());
+    let bytes = match (encoding, newest) {
+        // The newest batch is in memory. All responses share it.
+        (BatchEncoding::JsonLines, Some(newest)) if revision.is_none() => {
+            return Ok(lines_response(newest.revision, newest.batch.clone()));
+        }
+        (BatchEncoding::JsonLines, _) => BYTES_PER_ROW * leases,
+        (BatchEncoding::Stored | BatchEncoding::Format(_), _) => BYTES_PER_LEASE * leases,
+    };
+    let read = move |view: &View| read_batch(view, revision, encoding, index);
+    app.respond_large(bytes, Box::new(read)).await
+}
+
+fn read_batch(
+    view: &View,
+    at: Option<Revision>,
+    encoding: BatchEncoding,
+    index: Option<u16>,
+) -> Result<Response, ApiError> {
+    let store = &**view.store();
+    let not_found = || match (at, index) {
+        (None, None) => ApiError::not_found("the cluster has stored no batch yet"),
+        _ => ApiError::not_found("no batch was stored at this revision"),
+    };
+    if let BatchEncoding::Stored = encoding {
+        let record = match index {
+            None => read_newest_record(store, at)?,
+            Some(0) => store.get(BATCH_KEY, at)?,
+            Some(index) => store.get(&records::delta_key(index.into()), at)?,
+        };
+        let record = record.ok_or_else(not_found)?;
+        return Ok(binary_response(record.mod_revision, record.value.to_vec()));
+    }
+    let state = records::read(store, at)?.ok_or_else(not_found)?;
+    let batch = state.delta_log.batch();
+    let BatchEncoding::Format(format) = encoding else {
+        return Ok(lines_response(state.revision, batch.clone()));
+    };
+    match codec::encode(format, batch) {
+        Ok(bytes) => Ok(binary_response(state.revision, bytes)),
+        Err(error) => Err(ApiError::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            error.to_string(),
+        )),
+    }
+}
+
+/// Reads the newest record, a snapshot or a delta, without decoding it.
+fn read_newest_record(
+    store: &dyn Metastorage,
+    at: Option<Revision>,
+) -> Result<Option<Entry>, StoreError> {
+    let mut range = Range::prefix(DELTA_PREFIX);
+    (range.at, range.limit, range.reverse) = (at, Some(1), true);
+    let delta = store.range(&range)?.pop();
+    let snapshot = store.get(BATCH_KEY, at)?;
+    let records = delta.into_iter().chain(snapshot);
+    Ok(records.max_by_key(|record| record.mod_revision))
+}
+
+fn lines_response(revision: Revision, batch: LeaseBatch) -> Response {
+    let chunks = (0..batch.len()).step_by(LINES_PER_CHUNK).map(move |first| {
+        let mut lines = Vec::new();
+        for lease in batch.leases_from(first).take(LINES_PER_CHUNK) {
+            serde_json::to_writer(&mut lines, &lease)?;
+            lines.push(b'\n');
+        }
+        serde_json::Result::Ok(lines)
+    });
+    batch_response(revision, "application/x-ndjson", memory::stream(chunks))
+}
+
+fn binary_response(revision: Revision, bytes: Vec<u8>) -> Response {
+    batch_response(revision, "application/octet-stream", bytes)
+}
+
+fn batch_response(revision: Revision, content_type: &str, body: impl IntoResponse) -> Response {
+    let headers = [
+        (CONTENT_TYPE, content_type.to_owned()),
+        (REVISION_HEADER, revision.to_string()),
+    ];
+    (headers, body).into_response()
+}

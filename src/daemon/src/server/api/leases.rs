@@ -1,0 +1,321 @@
+//! Lease routes: all leases, the lease of a group, and the primary of a group.
+
+use std::future::pending;
+use std::num::{NonZero, NonZeroUsize};
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use leasehold_driver::catalog::node_names::check_node;
+use leasehold_driver::records::{
+    ReadError, {self},
+};
+use leasehold_embed::embedded::Route;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::{Lease, LeaseState};
+use leasehold_format::model::tracker::{Primary, primary, route};
+use leasehold_metastorage::store::{Metastorage, Revision};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::server::api::batches::BYTES_PER_ROW;
+use crate::server::api::query::StoreQuery;
+use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
+use crate::server::app::App;
+use crate::server::extract::{ApiError, IdPath, Json, Query};
+use crate::view::View;
+
+const DEFAULT_PAGE_SIZE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 10_000;
+
+/// Describes the text of a group.
+const GROUP_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}/[0-9]{1,9}$";
+
+/// Longest wait for a primary. Shorter than the time-out of requests.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// The query of `GET /v1/leases`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LeasesQuery {
+    /// Returns the leases after this partition.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "String", extend("pattern" = GROUP_PATTERN, "examples" = ["table/7/3"]))]
+    pub after: Option<GroupId>,
+    /// Number of leases per page, at most 10,000.
+    #[schemars(extend("default" = DEFAULT_PAGE_SIZE))]
+    pub limit: Option<NonZeroUsize>,
+    /// Only leases of this node. 404 if there is no such node.
+    pub holder: Option<String>,
+    /// Returns the leases that were stored at this revision. Default: the current ones.
+    pub revision: Option<NonZero<Revision>>,
+}
+
+impl StoreQuery for LeasesQuery {
+    type Answer = Leases;
+
+    fn path(&self) -> String {
+        "/v1/leases".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<Leases, ApiError> {
+        let at = self.revision.map(NonZero::get);
+        let (state, time) = (records::read(store, at)?, store_time(store, at)?);
+        match (state, at) {
+            (Some(state), _) => Ok(page(state.batch(), state.revision, time, self)),
+            (None, None) => Ok(page(&LeaseBatch::default(), 0, time, self)),
+            (None, Some(at)) => Err(ApiError::not_found(format!(
+                "no batch is stored at or before revision {at}"
+            ))),
+        }
+    }
+}
+
+/// `GET /v1/leases`
+pub(crate) async fn list(
+    State(app): State<App>,
+    Query(mut query): Query<LeasesQuery>,
+) -> Result<Response, ApiError> {
+    query.limit = query.limit.min(NonZeroUsize::new(MAX_PAGE_SIZE));
+    if query.revision.is_none() {
+        let read = move |view: &View| check_holder(view, &query, current_page(view, &query));
+        return app.respond_json(read).await;
+    }
+    // Decodes all leases.
+    let bytes = BYTES_PER_ROW * app.view.leases().map_or(0, |update| update.batch.len());
+    let respond = move |view: &View| {
+        let page = query.answer(&**view.store())?;
+        Ok(Json(check_holder(view, &query, page)?).into_response())
+    };
+    app.respond_large(bytes, Box::new(respond)).await
+}
+
+/// Refuses a holder that is no node, unless it has leases: it may have been removed from the cluster.
+fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases, ApiError> {
+    if let (Some(holder), []) = (&query.holder, &page.leases[..]) {
+        let nodes = view.status().nodes.into_iter().map(|node| node.name);
+        check_node(holder, &nodes.collect::<Vec<_>>())
+            .map_err(|error| ApiError::not_found(error.to_string()))?;
+    }
+    Ok(page)
+}
+
+fn current_page(view: &View, query: &LeasesQuery) -> Leases {
+    let time = view.status().time;
+    let Some(update) = view.leases() else {
+        return page(&LeaseBatch::default(), 0, time, query);
+    };
+    let mut page = page(&update.batch, update.revision, time, query);
+    let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
+    for (entry, changed) in page.leases.iter_mut().zip(changed) {
+        entry.changed = Some(changed);
+    }
+    page
+}
+
+fn page(batch: &LeaseBatch, revision: Revision, time: u64, query: &LeasesQuery) -> Leases {
+    let limit = (query.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
+    let mut page = Leases {
+        revision,
+        time,
+        leases: Vec::new(),
+        next: None,
+    };
+    let rows = (query.after).map_or(batch.rows().iter(), |it| batch.rows().iter_from_group(it));
+    let mut rows = rows
+        .skip_while(|row| Some(row.group()) == query.after)
+        .filter(|row| {
+            let (_, holder) = batch.dictionary().node(row.holder());
+            let requested = query.holder.as_deref();
+            requested.is_none_or(|name| **holder == *name)
+        });
+    for row in rows.by_ref().take(limit) {
+        let lease = batch.lease(row);
+        page.leases.push(LeaseEntry {
+            state: LeaseState::at(&lease, time),
+            changed: None,
+            lease,
+        });
+    }
+    if rows.next().is_some() {
+        page.next = page.leases.last().map(|entry| entry.lease.group);
+    }
+    page
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LeaseParameters {
+    /// Returns the lease that was stored at this revision. Default: the current one.
+    revision: Option<NonZero<Revision>>,
+}
+
+/// `GET /v1/leases/{kind}/{object}/{partition}`
+pub(crate) async fn get_lease(
+    State(app): State<App>,
+    IdPath(group): IdPath<GroupId>,
+    Query(parameters): Query<LeaseParameters>,
+) -> Result<Response, ApiError> {
+    let update = app.view.leases();
+    if let revision @ Some(_) = parameters.revision.map(NonZero::get) {
+        // Decodes all leases.
+        let bytes = BYTES_PER_ROW * update.map_or(0, |update| update.batch.len());
+        let read = move |view: &View| LeaseQuery { group, revision }.answer(&**view.store());
+        let respond = move |view: &View| Ok(Json(read(view)?).into_response());
+        return app.respond_large(bytes, Box::new(respond)).await;
+    }
+    let lease = update.as_ref().and_then(|update| {
+        let row = update.batch.get(group)?;
+        Some((update.revision, update.batch.lease(row)))
+    });
+    let (revision, lease) =
+        lease.ok_or_else(|| ApiError::not_found(format!("{group} has no lease")))?;
+    let mut details = LeaseDetails::new(revision, app.view.status().time, lease);
+    details.changed = app.view.change_revisions([group].into_iter()).pop();
+    Ok(Json(details).into_response())
+}
+
+/// Time of the last write or heartbeat until a revision, by the clock of the active driver. Milliseconds.
+pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<u64, ReadError> {
+    let time = records::read_time(store, at)?;
+    Ok(time.map_or(0, |time| time.physical()))
+}
+
+/// A query for the lease of one group.
+#[derive(Serialize)]
+pub struct LeaseQuery {
+    /// The group.
+    #[serde(skip)]
+    pub group: GroupId,
+    /// The revision to read. `None` for the latest.
+    pub revision: Option<Revision>,
+}
+
+impl StoreQuery for LeaseQuery {
+    type Answer = LeaseDetails;
+
+    fn path(&self) -> String {
+        format!("/v1/leases/{}", self.group)
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<LeaseDetails, ApiError> {
+        let (group, at) = (self.group, self.revision);
+        let lease = records::read(store, at)?.and_then(|state| state.lease(group));
+        let (revision, lease) = lease.ok_or(ApiError::not_found(match at {
+            None => format!("{group} has no lease"),
+            Some(at) => format!("{group} had no lease at revision {at}"),
+        }))?;
+        Ok(LeaseDetails::new(revision, store_time(store, at)?, lease))
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PrimaryParameters {
+    /// Cluster time, milliseconds since the Unix epoch. Default: now.
+    at: Option<u64>,
+    /// Waits up to this long, at most 30 s, for a primary whose node is up.
+    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    #[schemars(with = "String", extend("pattern" = "^[0-9]{1,9}(ms|s|m|h)$", "examples" = ["5s", "500ms"]))]
+    wait: Option<humantime::Duration>,
+}
+
+/// `GET /v1/primary/{kind}/{object}/{partition}`. With `wait`, waits for a primary whose node is up.
+pub(crate) async fn get_primary(
+    State(app): State<App>,
+    IdPath(group): IdPath<GroupId>,
+    Query(parameters): Query<PrimaryParameters>,
+) -> Result<Json<PrimaryLease>, ApiError> {
+    let wait = parameters.wait.map_or(Duration::ZERO, Into::into);
+    let now = app.view.status().time;
+    let at = parameters.at.map_or(now, |at| at.min(MAX_PHYSICAL));
+    let time = HybridTimestamp::new(at, 0).unwrap_or(HybridTimestamp::MIN);
+    let primary = if wait.is_zero() {
+        find_primary(&app.view, group, time)
+    } else {
+        let wait_for_primary = wait_for_primary(&app.view, group, time);
+        match timeout(wait.min(MAX_WAIT), wait_for_primary).await {
+            Ok(lease) => Primary::Held(lease),
+            Err(_) => find_primary(&app.view, group, time),
+        }
+    };
+    let detail = match primary {
+        // Only the store's history contains the previous leases.
+        Primary::Held(lease) if at < now && lease.start.physical() > at => format!(
+            "the current lease of {group} began at {}, after {at}: read the lease at an earlier \
+             revision with /v1/leases/{group}?revision=R",
+            lease.start.physical()
+        ),
+        Primary::Held(lease) if wait.is_zero() || is_up(&app.view, &lease) => {
+            return Ok(Json(PrimaryLease { at, lease }));
+        }
+        Primary::Held(lease) => {
+            format!(
+                "{}, the primary of {group} at {at}, is down",
+                lease.holder_name
+            )
+        }
+        _ if !app.view.has_group(group) => format!("{group} does not exist"),
+        Primary::NotHeld => format!("{group} has no primary at {at}"),
+        Primary::Unknown => format!("the primary of {group} at {at} is not known yet"),
+    };
+    Err(ApiError::not_found(detail))
+}
+
+/// `GET /v1/route/{kind}/{object}/{partition}`
+pub(crate) async fn get_route(
+    State(app): State<App>,
+    IdPath(group): IdPath<GroupId>,
+) -> Result<Json<Route>, ApiError> {
+    let time = HybridTimestamp::MIN.plus_millis(app.view.status().time);
+    let node = (app.view.leases()).and_then(|update| route(&update.batch, group, time).cloned());
+    match node {
+        _ if !app.view.has_group(group) => {
+            Err(ApiError::not_found(format!("{group} does not exist")))
+        }
+        Some(node) => {
+            let exchange = app.view.exchange();
+            let address = exchange
+                .peers
+                .iter()
+                .find(|it| it.name == node)
+                .and_then(|it| it.service_address.clone());
+            Ok(Json(Route::new(node, address)))
+        }
+        None => Err(ApiError::not_found(format!("{group} has no lease"))),
+    }
+}
+
+fn find_primary(view: &View, group: GroupId, at: HybridTimestamp) -> Primary {
+    let max_skew = view.settings().cluster.timings.max_skew_ms;
+    let safe_time = *view.safe_time().borrow();
+    match view.leases() {
+        Some(update) => primary(&update.batch, max_skew, safe_time, group, at),
+        None => Primary::Unknown,
+    }
+}
+
+/// Waits until a group has a primary whose node is up. Checks after each new batch or heartbeat.
+async fn wait_for_primary(view: &View, group: GroupId, at: HybridTimestamp) -> Lease {
+    let mut safe_time = view.safe_time();
+    loop {
+        safe_time.borrow_and_update();
+        if let Primary::Held(lease) = find_primary(view, group, at)
+            && is_up(view, &lease)
+        {
+            return lease;
+        }
+        if safe_time.changed().await.is_err() {
+            // The cluster has stopped.
+            pending::<()>().await;
+        }
+    }
+}
+
+fn is_up(view: &View, lease: &Lease) -> bool {
+    let nodes = view.status().nodes;
+    nodes.iter().any(|node| node.id == Some(lease.holder_id))
+}

@@ -1,0 +1,125 @@
+//! Outage routes: the list, and one outage with its timeline.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use leasehold_driver::outages::OutageRecord;
+use leasehold_driver::records::ReadError;
+use leasehold_driver::records::outages::{
+    OutageFilter, OutageList, {self},
+};
+use leasehold_format::model::ids::GroupSelection;
+use leasehold_metastorage::store::Metastorage;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::{OutageDetails, optional_text};
+use crate::server::app::App;
+use crate::server::extract::{ApiError, NoParameters, Path, Query};
+
+/// The query of `GET /v1/outages`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OutagesQuery {
+    /// Only outages that lasted at this time or later.
+    pub since: Option<u64>,
+    /// Only outages that began before this time.
+    pub until: Option<u64>,
+    /// Only outages of leases of this node.
+    pub node: Option<String>,
+    /// Only outages of this table, zone or partition.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "String", extend("pattern" = "^(table|zone)/-?[0-9]{1,9}(/[0-9]{1,9})?$"))]
+    pub group: Option<GroupSelection>,
+}
+
+impl OutagesQuery {
+    fn filter(&self) -> Result<OutageFilter, ApiError> {
+        check_time_range(self.since, self.until)?;
+        Ok(OutageFilter {
+            since: self.since.unwrap_or(0),
+            until: self.until,
+            node: self.node.as_deref().map(Into::into),
+            group: self.group,
+        })
+    }
+}
+
+impl StoreQuery for OutagesQuery {
+    type Answer = OutageList;
+
+    fn path(&self) -> String {
+        "/v1/outages".to_owned()
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<OutageList, ApiError> {
+        Ok(outages::list(store, &self.filter()?, &[])?)
+    }
+}
+
+/// `GET /v1/outages`
+pub(crate) async fn list(
+    State(app): State<App>,
+    Query(query): Query<OutagesQuery>,
+) -> Result<Response, ApiError> {
+    app.respond_json(move |view| {
+        let (filter, open) = (query.filter()?, view.open_outages());
+        match outages::list(&**view.store(), &filter, &open) {
+            // The store may be the cause of the present outage.
+            Err(ReadError::Store(error)) if !open.is_empty() => {
+                let selected = open.iter().filter(|record| filter.matches(record));
+                Ok(OutageList {
+                    outages: selected.map(|record| record.outage.clone()).collect(),
+                    deleted: 0,
+                    error: Some(error.to_string()),
+                    note: None,
+                })
+            }
+            list => Ok(list?),
+        }
+    })
+    .await
+}
+
+/// A query for one outage.
+#[derive(Serialize)]
+pub struct OutageQuery {
+    /// The number of the outage.
+    #[serde(skip)]
+    pub number: u64,
+}
+
+impl StoreQuery for OutageQuery {
+    type Answer = OutageDetails;
+
+    fn path(&self) -> String {
+        format!("/v1/outages/{}", self.number)
+    }
+
+    fn answer(&self, store: &dyn Metastorage) -> Result<OutageDetails, ApiError> {
+        details(store, self.number, &[])
+    }
+}
+
+fn details(
+    store: &dyn Metastorage,
+    number: u64,
+    open: &[Arc<OutageRecord>],
+) -> Result<OutageDetails, ApiError> {
+    let missing =
+        format!("outage {number} is not stored: `leasehold outages` lists those that are");
+    let record = outages::get(store, number, open)?;
+    Ok(record.ok_or(ApiError::not_found(missing))?.into())
+}
+
+/// `GET /v1/outages/{number}`
+pub(crate) async fn get(
+    State(app): State<App>,
+    Path(number): Path<u64>,
+    Query(NoParameters {}): Query<NoParameters>,
+) -> Result<Response, ApiError> {
+    app.respond_json(move |view| details(&**view.store(), number, &view.open_outages()))
+        .await
+}

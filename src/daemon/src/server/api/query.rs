@@ -1,0 +1,27 @@
+//! [`StoreQuery`]: the requests that routes and commands answer with the same code.
+
+use leasehold_metastorage::store::Metastorage;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::server::extract::ApiError;
+
+/// A request that a store alone can answer. Its route answers it, and so does a command that opens the store itself.
+/// Its serialized fields are the query of the URL.
+pub trait StoreQuery: Serialize {
+    /// The body of the response.
+    type Answer: DeserializeOwned;
+
+    /// Path of the route.
+    fn path(&self) -> String;
+
+    /// Reads the answer. May block.
+    fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
+}
+
+pub(super) fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {
+    match until.is_some() && since > until {
+        true => Err(ApiError::bad_request("`since` must not be after `until`")),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,83 @@
+//! `GET /v1/tables`: the leaseholder of each partition, as one number, for maps.
+
+use std::num::NonZeroUsize;
+
+use axum::extract::State;
+use axum::response::Response;
+use leasehold_format::model::ids::{GroupId, ObjectId};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::server::api::{TableEntry, Tables};
+use crate::server::app::App;
+use crate::server::extract::{ApiError, Query};
+use crate::view::View;
+
+/// A page ends with the table that reaches this number of partitions.
+const MAX_PAGE_PARTITIONS: usize = 250_000;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ListParameters {
+    /// Returns the tables after this one.
+    after: Option<ObjectId>,
+    /// Maximum number of tables. A page also ends after about 250,000 partitions.
+    limit: Option<NonZeroUsize>,
+}
+
+/// `GET /v1/tables`
+pub(crate) async fn list(
+    State(app): State<App>,
+    Query(parameters): Query<ListParameters>,
+) -> Result<Response, ApiError> {
+    app.respond_json(move |view| Ok(page(view, &parameters)))
+        .await
+}
+
+fn page(view: &View, parameters: &ListParameters) -> Tables {
+    let (update, objects, status) = (view.leases(), view.tables(), view.status());
+    let limit = parameters.limit.map_or(usize::MAX, NonZeroUsize::get);
+    let after = parameters.after.map(|object| (object.kind, object.id));
+    let mut page = Tables {
+        revision: update.as_ref().map_or(0, |update| update.revision),
+        nodes: (status.nodes.iter())
+            .map(|node| node.name.clone())
+            .collect(),
+        tables: Vec::new(),
+        next: None,
+    };
+    let batch = update.map(|update| update.batch.clone());
+    let batch = batch.unwrap_or_default();
+    // Index in `page.nodes` of each node in the batch's dictionary.
+    let dictionary = batch.dictionary();
+    let nodes: Vec<_> = (0..dictionary.nodes().len() as u32)
+        .map(|index| {
+            // A node that has restarted does not hold its earlier leases.
+            let (id, _) = dictionary.node(index);
+            status.nodes.iter().position(|node| node.id == Some(id))
+        })
+        .collect();
+    let mut partitions = 0;
+    let mut remaining = objects.iter().filter(|(object, _)| Some(*object) > after);
+    for ((kind, id), count) in remaining.by_ref() {
+        let mut holders = vec![None; count as usize];
+        let first = GroupId::first_of(kind, id);
+        let rows = batch.rows().iter_from_group(first);
+        for row in rows.take_while(|row| row.group().same_object(first)) {
+            let state = row.state_at(batch.common_expiration(), status.time);
+            let node = nodes.get(row.holder() as usize).copied().flatten();
+            if let Some(holder) = holders.get_mut(row.group().partition() as usize) {
+                *holder = node.filter(|_| state.is_valid()).map(|node| node as u32);
+            }
+        }
+        partitions += holders.len();
+        page.tables.push(TableEntry { kind, id, holders });
+        if partitions >= MAX_PAGE_PARTITIONS || page.tables.len() >= limit {
+            break;
+        }
+    }
+    if remaining.next().is_some() {
+        page.next = (page.tables.last()).map(|table| format!("{}/{}", table.kind, table.id));
+    }
+    page
+}

@@ -1,0 +1,332 @@
+//! TCP connections of the HTTP server: their number, buffers, time-outs and TLS handshakes.
+//!
+//! When all slots are taken, a new connection replaces an existing one. Idle connections, half-sent requests and
+//! clients that never read therefore cannot keep others out.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::future::{Future, pending};
+use std::io;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::HeaderName;
+use axum::http::header::CONNECTION;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use leasehold_embed::tls::Tls;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_io_timeout::TimeoutWriter;
+use tracing::{debug, warn};
+
+use crate::server::app::ShutdownSignal;
+use crate::server::extract::PeerAddress;
+
+/// Connections at the same time, without those that have [released](ConnectionSlot::release) their slot.
+const MAX_CONNECTIONS: usize = 512;
+
+/// Time for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for the head of a request. Also closes idle connections.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Closes a connection whose client reads nothing for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Buffer of a connection in each direction, bytes. Limits the head of a request.
+const MAX_BUFFER: usize = 64 * 1024;
+
+/// Unsent bytes in the kernel's send buffer of a connection. The default is megabytes, which the server would
+/// fill for clients that never read.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT: u32 = 128 * 1024;
+
+/// Connections that wait in the kernel to be accepted.
+#[cfg(target_os = "linux")]
+const LISTEN_BACKLOG: i32 = 1_024;
+
+/// Time for requests in progress when the server shuts down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Pause after an error of `accept`, such as too many open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress. Does not wait
+/// for upgraded connections.
+pub(crate) async fn serve_connections(
+    listener: TcpListener,
+    tls: Tls,
+    router: Router,
+    shutdown: impl Future<Output = ()>,
+) {
+    // Tokio has set a backlog of 128.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG) {
+        debug!(%error, "listen backlog not increased");
+    }
+    let slots = ConnectionSlots::new(MAX_CONNECTIONS);
+    let (stop, signal) = ShutdownSignal::new();
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(MAX_BUFFER);
+    let mut shutdown = pin!(shutdown);
+    loop {
+        let (stream, peer) = tokio::select! {
+            accepted = accept(&listener, &slots) => accepted,
+            () = &mut shutdown => break,
+        };
+        let (slot, replaced) = slots.take(peer);
+        let router = TowerToHyperService::new(router.clone());
+        let (http, tls) = (http.clone(), tls.clone());
+        let mut signal = signal.clone();
+        tokio::spawn(async move {
+            let mut stream = TimeoutWriter::new(stream);
+            stream.set_timeout(Some(WRITE_TIMEOUT));
+            let mut replaced = pin!(replaced);
+            let handshake = tokio::select! {
+                biased;
+                result = timeout(HANDSHAKE_TIMEOUT, tls.accept(Box::pin(stream))) => result,
+                () = &mut replaced => return,
+                () = signal.wait() => return,
+            };
+            let (stream, names) = match handshake.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    debug!(%peer, %error, "TLS handshake failed");
+                    return slot.free();
+                }
+            };
+            let service = service_fn(|mut request: Request<Incoming>| {
+                slot.on_request();
+                request.extensions_mut().insert(slot.clone());
+                request.extensions_mut().insert(PeerAddress(peer));
+                if let Some(names) = &names {
+                    request.extensions_mut().insert(names.clone());
+                }
+                router.call(request)
+            });
+            let connection = http.serve_connection(TokioIo::new(stream), service);
+            let mut connection = pin!(connection.with_upgrades());
+            let result = tokio::select! {
+                result = connection.as_mut() => result,
+                () = replaced => {
+                    debug!("connection closed: another one needs its slot");
+                    Ok(())
+                }
+                () = signal.wait() => {
+                    connection.as_mut().graceful_shutdown();
+                    connection.await
+                }
+            };
+            if let Err(error) = result {
+                debug!(%error, "connection failed");
+            }
+            slot.free();
+        });
+    }
+    drop((listener, signal));
+    let _ = stop.send(true);
+    // Each open connection holds a clone of the signal.
+    let _ = timeout(SHUTDOWN_TIMEOUT, stop.closed()).await;
+}
+
+#[allow(clippy::disallowed_methods, reason = "pauses after a failed accept")]
+async fn accept(listener: &TcpListener, slots: &ConnectionSlots) -> (TcpStream, IpAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => {
+                // Responses are short. Without this they would wait for an acknowledgement.
+                let _ = stream.set_nodelay(true);
+                #[cfg(target_os = "linux")]
+                let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT);
+                return (stream, peer.ip().to_canonical());
+            }
+            // The client has closed the connection already.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::ConnectionRefused
+                        | io::ErrorKind::ConnectionAborted
+                        | io::ErrorKind::ConnectionReset
+                ) => {}
+            // Most likely there are too many open files.
+            Err(error) if slots.close_one() => {
+                debug!(%error, "accept failed: closed another connection");
+                sleep(Duration::from_millis(1)).await;
+            }
+            Err(error) => {
+                warn!(%error, "accept failed");
+                sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+/// The connections that a new one can replace.
+#[derive(Debug)]
+struct ConnectionSlots {
+    limit: usize,
+    connections: Mutex<Connections>,
+}
+
+#[derive(Debug, Default)]
+struct Connections {
+    /// Numbers connections and requests in the order of their start.
+    sequence: u64,
+    open: HashMap<u64, Connection>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    peer: IpAddr,
+    last_request: u64,
+    close: oneshot::Sender<()>,
+}
+
+impl ConnectionSlots {
+    fn new(limit: usize) -> Arc<Self> {
+        let connections = Mutex::default();
+        Arc::new(Self { limit, connections })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Connections> {
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a slot for a new connection. The connection must close when the returned future completes.
+    fn take(self: &Arc<Self>, peer: IpAddr) -> (ConnectionSlot, impl Future<Output = ()> + use<>) {
+        let (close, closed) = oneshot::channel();
+        let mut connections = self.lock();
+        if connections.open.len() >= self.limit {
+            connections.close_one();
+        }
+        let id = connections.next_sequence();
+        let connection = Connection {
+            peer,
+            last_request: id,
+            close,
+        };
+        connections.open.insert(id, connection);
+        drop(connections);
+        let slots = Arc::clone(self);
+        let replaced = async {
+            if closed.await.is_err() {
+                // The connection has released its slot, and stays open.
+                pending().await
+            }
+        };
+        (ConnectionSlot { slots, id }, replaced)
+    }
+
+    /// Closes the connection that a new one would replace. False if there is none.
+    fn close_one(&self) -> bool {
+        self.lock().close_one()
+    }
+}
+
+impl Connections {
+    fn next_sequence(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
+    }
+
+    /// Closes a connection of the address that has the most. Among these, the one whose last request is the
+    /// oldest. A client that opens many connections thus replaces its own.
+    fn close_one(&mut self) -> bool {
+        let mut count_by_peer = HashMap::<_, usize>::new();
+        for connection in self.open.values() {
+            *count_by_peer.entry(connection.peer).or_default() += 1;
+        }
+        let replaced = self.open.iter().min_by_key(|(_, connection)| {
+            let count = count_by_peer.get(&connection.peer).copied();
+            (Reverse(count), connection.last_request)
+        });
+        let replaced = replaced.map(|(id, _)| *id);
+        let closed = replaced.and_then(|id| self.open.remove(&id));
+        closed.is_some_and(|connection| connection.close.send(()).is_ok())
+    }
+}
+
+/// The slot of one connection. Each request carries it as an extension.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionSlot {
+    slots: Arc<ConnectionSlots>,
+    id: u64,
+}
+
+impl ConnectionSlot {
+    fn on_request(&self) {
+        let mut connections = self.slots.lock();
+        let sequence = connections.next_sequence();
+        if let Some(connection) = connections.open.get_mut(&self.id) {
+            connection.last_request = sequence;
+        }
+    }
+
+    fn free(&self) {
+        self.slots.lock().open.remove(&self.id);
+    }
+
+    /// Frees the slot for a long response, so that no new connection replaces this one. The caller limits the
+    /// number of such connections. The response needs the returned header: the connection closes after it.
+    #[must_use]
+    pub(crate) fn release(&self) -> [(HeaderName, &'static str); 1] {
+        self.free();
+        [(CONNECTION, "close")]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn is_ready(future: impl Future) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        pin!(future).poll(&mut context).is_ready()
+    }
+
+    #[test]
+    fn oldest_request_is_replaced_first() {
+        let peer = IpAddr::from([127, 0, 0, 1]);
+        let slots = ConnectionSlots::new(3);
+        let [(a, a_closed), (b, b_closed), (_c, c_closed)] = [peer; 3].map(|peer| slots.take(peer));
+        a.on_request();
+        b.free();
+        let (_d, d_closed) = slots.take(peer);
+        let (_e, e_closed) = slots.take(peer);
+        assert!(is_ready(c_closed));
+        for open in [is_ready(a_closed), is_ready(d_closed), is_ready(e_closed)] {
+            assert!(!open);
+        }
+        assert!(
+            !is_ready(b_closed),
+            "a connection without a slot was closed"
+        );
+    }
+
+    #[test]
+    fn address_with_most_connections_is_replaced_first() {
+        let [one, many] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
+        let slots = ConnectionSlots::new(3);
+        let (_, oldest) = slots.take(one);
+        let [first, second] = [many; 2].map(|peer| slots.take(peer).1);
+        let [third, fourth] = [many; 2].map(|peer| slots.take(peer).1);
+        assert!(is_ready(first) && is_ready(second));
+        assert!(!is_ready(oldest) && !is_ready(third) && !is_ready(fourth));
+    }
+}

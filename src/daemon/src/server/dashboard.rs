@@ -1,0 +1,93 @@
+//! The dashboard: `/` and the files of its page.
+
+use axum::Extension;
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::response::IntoResponse;
+
+use crate::server::extract::{ApiError, Path};
+use crate::server::memory::Accounted;
+
+/// Permits only files of this server, no inline scripts or styles, and no embedding in other pages.
+const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+                      connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
+
+/// Names and contents of files in folders below `page`.
+macro_rules! include_files {
+    ($($folder:literal [$($name:literal)*])*) => {
+        &[$($(($name, include_str!(concat!("page/", $folder, $name))),)*)*]
+    };
+}
+
+const FILES: &[(&str, &str)] = include_files![
+    "" [
+        "api.js"
+        "batch-charts.js"
+        "bucket-charts.js"
+        "chart-pointer.js"
+        "chart.js"
+        "cluster.js"
+        "colours.js"
+        "commands.js"
+        "dom.js"
+        "events.js"
+        "exchange.js"
+        "format.js"
+        "formats.js"
+        "headline.js"
+        "history.js"
+        "holder-chart.js"
+        "icon.svg"
+        "index.html"
+        "load.js"
+        "main.js"
+        "map-layout.js"
+        "map.js"
+        "nodes.js"
+        "outages.js"
+        "panels.css"
+        "partitions.js"
+        "range.js"
+        "redraw.js"
+        "selection.js"
+        "settings.js"
+        "stream.js"
+        "style.css"
+        "terms.js"
+        "theme.js"
+        "time-left.js"
+        "time-series.js"
+        "timeline.js"
+        "token.js"
+    ]
+    "vendor/" ["uPlot.iife.min.js" "uPlot.min.css" "uPlot.LICENSE"]
+];
+
+/// `GET /`
+pub(crate) async fn index() -> Result<impl IntoResponse, ApiError> {
+    file("index.html")
+}
+
+/// `GET /page/{file}`
+pub(crate) async fn asset(Path(name): Path<String>) -> Result<impl IntoResponse, ApiError> {
+    file(&name)
+}
+
+fn file(name: &str) -> Result<impl IntoResponse + use<>, ApiError> {
+    let file = FILES.iter().find(|(known, _)| *known == name);
+    let (_, content) = file.ok_or_else(|| ApiError::not_found("the page has no such file"))?;
+    let content_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    };
+    let headers = [
+        (CONTENT_TYPE, content_type),
+        (CONTENT_SECURITY_POLICY, SECURITY_POLICY),
+        // Another release has other files under the same names.
+        (CACHE_CONTROL, "no-cache"),
+    ];
+    Ok((Extension(Accounted), headers, *content))
+}

@@ -1,0 +1,437 @@
+//! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::OnceLock;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use leasehold_embed::handle::NodeSummary;
+use leasehold_exchange::stats::{Direction, Peer, PeerState};
+use leasehold_format::model::lease::LeaseState;
+use leasehold_stores::sled::{disk_size, free_space};
+use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::{EncodeGaugeValue, EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::{Registry, Unit};
+use tracing_appender::non_blocking::ErrorCounter;
+
+use crate::recovery::store_path;
+use crate::server::api::load::node_costs;
+use crate::server::api::{CountEntry, Formats, TrafficTotals};
+use crate::server::app::App;
+use crate::server::auth::Access;
+use crate::server::extract::ApiError;
+use crate::server::memory::Accounted;
+use crate::view::{Exchange, FormatMeasurement, View};
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+const STATES: [LeaseState; 4] = [
+    LeaseState::Accepted,
+    LeaseState::Waiting,
+    LeaseState::Denied,
+    LeaseState::Expired,
+];
+
+/// Number of lines that the queue of standard error has dropped.
+pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
+
+/// `GET /metrics`
+pub(crate) async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
+    let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
+    let access = app.access.clone();
+    let encode = move |view: &View| {
+        respond(&access, |leasehold| {
+            view.metrics().register(leasehold);
+            requests.register(leasehold);
+            register_leases(view, &format_sizes.measure_newest(view), leasehold);
+            register_format_times(view, leasehold);
+            register_exchange(&view.exchange(), leasehold);
+            register_load(view, leasehold);
+            register_disk(view, leasehold);
+        })
+    };
+    app.run_blocking_with(&app.metrics_permit, Box::new(encode))
+        .await
+}
+
+/// Totals of the client requests to a node. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct ClientRequestMetrics {
+    /// Rows that the node has served.
+    pub served: Counter,
+    /// Rows that the node has refused.
+    pub refused: Counter,
+    /// Chunks that the node has received.
+    pub chunks: Counter,
+    /// Size of these chunks before compression, bytes.
+    pub raw_bytes: Counter,
+    /// Size of these chunks as received, bytes.
+    pub wire_bytes: Counter,
+}
+
+/// `GET /metrics` of a node process.
+pub(crate) fn node_metrics(
+    node: &NodeSummary,
+    requests: &ClientRequestMetrics,
+    access: &Access,
+) -> Result<Response, ApiError> {
+    respond(access, |registry| {
+        registry.register(
+            "node_groups_served",
+            "Partitions that this node serves",
+            ConstGauge::new(node.serving),
+        );
+        registry.register(
+            "node_service_down",
+            "1 if the checks of --service-health fail, else 0",
+            ConstGauge::new(u64::from(node.is_service_down)),
+        );
+        let connected = node
+            .drivers
+            .iter()
+            .map(|(url, version)| (url, u32::from(version.is_some())));
+        registry.register(
+            "node_connected",
+            "1 if this node is connected to the driver, else 0",
+            gauges("driver", connected),
+        );
+        let help = "1 if this node can't get leases from any driver, else 0";
+        registry.register(
+            "degraded",
+            help,
+            ConstGauge::new(u64::from(node.error.is_some())),
+        );
+        for (name, help, value) in [
+            (
+                "node_leases_accepted",
+                "Leases that this node has accepted",
+                node.totals.accepted,
+            ),
+            (
+                "node_connections",
+                "Connections that a driver has accepted",
+                node.totals.connections,
+            ),
+            ("node_sent_bytes", "Bytes sent to drivers", node.totals.sent),
+            (
+                "node_received_bytes",
+                "Bytes received from drivers",
+                node.totals.received,
+            ),
+            (
+                "node_requests_served",
+                "Client requests that this node has counted",
+                requests.served.get(),
+            ),
+            (
+                "node_requests_refused",
+                "Client requests for partitions that this node did not serve",
+                requests.refused.get(),
+            ),
+            (
+                "node_chunks",
+                "Valid chunks of client requests",
+                requests.chunks.get(),
+            ),
+            (
+                "node_chunk_raw_bytes",
+                "Bytes of these chunks without compression",
+                requests.raw_bytes.get(),
+            ),
+            (
+                "node_chunk_wire_bytes",
+                "Bytes of these chunks as received",
+                requests.wire_bytes.get(),
+            ),
+        ] {
+            registry.register(name, help, ConstCounter::new(value));
+        }
+    })
+}
+
+/// Responds with the metrics that every process has, and those that `register` adds under the prefix `leasehold`.
+fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
+    let mut registry = Registry::default();
+    register_process(&mut registry);
+    let leasehold = registry.sub_registry_with_prefix("leasehold");
+    let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+    leasehold.register("build", "Version of leasehold", version);
+    let lines = DROPPED_LOG_LINES
+        .get()
+        .map_or(0, |it| it.dropped_lines() as u64);
+    let help = "Log lines that were dropped because standard error was not read";
+    leasehold.register("log_lines_dropped", help, ConstCounter::new(lines));
+    let validities = [&access.tls, &access.store_tls]
+        .into_iter()
+        .flat_map(|tls| tls.validities());
+    let expiries: BTreeMap<_, _> = validities
+        .map(|it| (it.file.display().to_string(), it.until))
+        .collect();
+    let help = "When a certificate in use expires, since the Unix epoch";
+    leasehold.register_with_unit(
+        "certificate_expiry_timestamp",
+        help,
+        Unit::Seconds,
+        gauges("file", expiries),
+    );
+    register(leasehold);
+    let mut text = String::new();
+    encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;
+    // Metrics must be readable when the memory for responses is exhausted.
+    Ok((Extension(Accounted), [(CONTENT_TYPE, OPEN_METRICS)], text).into_response())
+}
+
+/// Gauges with one label. Without values the metric is omitted.
+#[derive(Debug)]
+struct Gauges<N>(Vec<([(&'static str, String); 1], N)>);
+
+impl<N: EncodeGaugeValue> EncodeMetric for Gauges<N> {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        for (labels, value) in &self.0 {
+            encoder.encode_family(labels)?.encode_gauge(value)?;
+        }
+        Ok(())
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Gauge
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+fn gauges<N>(
+    label: &'static str,
+    values: impl IntoIterator<Item = (impl ToString, N)>,
+) -> Gauges<N> {
+    let values = values.into_iter();
+    Gauges(
+        values
+            .map(|(name, value)| ([(label, name.to_string())], value))
+            .collect(),
+    )
+}
+
+fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
+    let status = view.status();
+    let mut states = STATES.map(|state| (state, 0_u64));
+    if let Some(update) = view.leases() {
+        for row in update.batch.rows() {
+            let state = row.state_at(update.batch.common_expiration(), status.time);
+            for (_, count) in states.iter_mut().filter(|(known, _)| *known == state) {
+                *count += 1;
+            }
+        }
+    }
+    registry.register("leases", "Stored leases by state", gauges("state", states));
+    let nodes = status.nodes.iter();
+    let held = gauges("node", nodes.clone().map(|it| (&it.name, it.leases)));
+    registry.register("leases_held", "Accepted leases by holder", held);
+    let ahead = gauges("node", nodes.map(|it| (&it.name, it.clock_ahead_ms / 1e3)));
+    let help = "Difference of the clock of a node's machine from cluster time";
+    registry.register_with_unit("node_clock_ahead", help, Unit::Seconds, ahead);
+
+    let without_candidate = status.without_candidate;
+    let degraded = u64::from(status.error.is_some());
+    for (name, help, value) in [
+        ("groups", "Partitions that need a lease", status.groups),
+        (
+            "groups_served",
+            "Partitions that a node serves",
+            status.served,
+        ),
+        (
+            "groups_unknown",
+            "Partitions with a valid lease whose holder does not report",
+            status.unknown,
+        ),
+        (
+            "groups_without_candidate",
+            "Partitions without a replica that is up",
+            without_candidate,
+        ),
+        (
+            "batch_revision",
+            "Revision of the newest batch",
+            status.revision,
+        ),
+        (
+            "degraded",
+            "1 if /healthz reports an error, such as a failing store, else 0",
+            degraded,
+        ),
+    ] {
+        registry.register(name, help, ConstGauge::new(value));
+    }
+
+    let sizes = formats.bytes.iter();
+    let sizes = gauges(
+        "format",
+        sizes.filter_map(|(format, bytes)| Some((format, (*bytes)?))),
+    );
+    let help = "Size of a full snapshot of the newest batch by format";
+    registry.register_with_unit("batch", help, Unit::Bytes, sizes);
+    let entropy = ConstGauge::new(formats.entropy);
+    let help = "Estimated entropy of the newest batch: about the smallest possible size";
+    registry.register_with_unit("batch_entropy", help, Unit::Bytes, entropy);
+}
+
+/// The times of the latest format sample. Before the first one there are no series.
+fn register_format_times(view: &View, registry: &mut Registry) {
+    let sample = view.status().format_sample;
+    let formats = sample.map(|sample| sample.formats).unwrap_or_default();
+    let seconds = |micros: fn(&FormatMeasurement) -> Option<f64>| {
+        let times = formats
+            .iter()
+            .filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
+        gauges("format", times)
+    };
+    let help = "Time to serialize a recent batch whole, by format";
+    let times = seconds(|format| format.write_us);
+    registry.register_with_unit("batch_serialize", help, Unit::Seconds, times);
+    let help = "Time to deserialize a recent batch whole, by format";
+    let times = seconds(|format| format.read_us);
+    registry.register_with_unit("batch_deserialize", help, Unit::Seconds, times);
+}
+
+/// Traffic with node processes. Without node processes there are no series.
+fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
+    let traffic: Vec<_> = exchange.counts.iter().map(CountEntry::from).collect();
+    let counters = |value: fn(&TrafficTotals) -> u64, sent_only: bool| {
+        let family = Family::<[(&'static str, String); 5], Counter>::default();
+        for count in &traffic {
+            if sent_only && count.direction != Direction::Sent.name() {
+                continue;
+            }
+            let labels = [
+                ("peer", count.peer.to_string()),
+                ("locality", count.locality.clone()),
+                ("direction", count.direction.clone()),
+                ("kind", count.kind.clone()),
+                ("method", count.method.clone()),
+            ];
+            family.get_or_create(&labels).inc_by(value(&count.traffic));
+        }
+        family
+    };
+    let packets = counters(|it| it.packets, false);
+    registry.register("exchange_packets", "Packets to and from nodes", packets);
+    let raw = counters(|it| it.raw_bytes, false);
+    let input = counters(|it| it.compressor_bytes, true);
+    let output = counters(|it| it.compressed_bytes, true);
+    let wire = counters(|it| it.wire_bytes, false);
+    for (name, help, family) in [
+        ("exchange_raw", "Packet bodies before compression", raw),
+        ("exchange_compressor", "Input of the compressor", input),
+        (
+            "exchange_compressed",
+            "Output of the compressor, or the input where compression did not help",
+            output,
+        ),
+        (
+            "exchange_wire",
+            "Packets on the wire, headers included",
+            wire,
+        ),
+    ] {
+        registry.register_with_unit(name, help, Unit::Bytes, family);
+    }
+
+    let peers = exchange.peers.iter();
+    let is_connected = |peer: &Peer| matches!(peer.state, PeerState::Connected(_));
+    let connected = peers
+        .clone()
+        .map(|it| (&it.name, u32::from(is_connected(it))));
+    let help = "1 if the node is connected, 0 if it was connected before";
+    registry.register("exchange_connected", help, gauges("peer", connected));
+    let versions = peers.clone().filter(|it| is_connected(it));
+    let versions = versions.filter_map(|it| Some((&it.name, u32::from(it.version?))));
+    let help = "Protocol version of the connection to a node";
+    registry.register("exchange_version", help, gauges("peer", versions));
+    let queued = gauges("peer", peers.map(|it| (&it.name, it.queued_bytes)));
+    let help = "Send queue of a node";
+    registry.register_with_unit("exchange_queued", help, Unit::Bytes, queued);
+}
+
+/// Load of the nodes. Before the first request there are no series.
+fn register_load(view: &View, registry: &mut Registry) {
+    let nodes = node_costs(&view.loads(), view.status());
+    let costs = nodes
+        .iter()
+        .filter_map(|it| Some((&it.name, it.cost? as f64)));
+    let help = "Cost of the requests to a node in its last window of 10 s";
+    registry.register("node_load", help, gauges("node", costs));
+    let ratios = nodes
+        .iter()
+        .filter_map(|it| Some((&it.name, it.times_average?)));
+    let help = "Load of a node divided by the average of all nodes";
+    registry.register("node_load_to_average", help, gauges("node", ratios));
+    let ages = nodes
+        .iter()
+        .filter_map(|it| Some((&it.name, it.age_ms? as f64 / 1e3)));
+    let help = "Cluster time since the last load report of a node";
+    registry.register_with_unit("node_load_age", help, Unit::Seconds, gauges("node", ages));
+}
+
+/// Disk space of the store, if it has a directory that can be read.
+fn register_disk(view: &View, registry: &mut Registry) {
+    let Some(data) = view.status().data else {
+        return;
+    };
+    let store = store_path(data.as_ref());
+    for (name, help, bytes) in [
+        (
+            "store_disk",
+            "Disk space that the store uses",
+            disk_size(&store),
+        ),
+        (
+            "store_free",
+            "Free space on the store's disk",
+            free_space(&store),
+        ),
+    ] {
+        if let Ok(bytes) = bytes {
+            registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes as f64));
+        }
+    }
+}
+
+/// Memory, processor time and open files, under the names that all Prometheus exporters use.
+#[cfg(target_os = "linux")]
+fn register_process(registry: &mut Registry) {
+    if let Some(bytes) = resident_bytes() {
+        let help = "Resident memory";
+        let memory = ConstGauge::new(bytes);
+        registry.register_with_unit("process_resident_memory", help, Unit::Bytes, memory);
+    }
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    let cpu = ConstCounter::new(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9);
+    registry.register_with_unit("process_cpu", "Processor time", Unit::Seconds, cpu);
+    if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
+        // One of them is the directory itself.
+        let files = ConstGauge::new(files.count().saturating_sub(1) as u64);
+        registry.register("process_open_fds", "Open files and sockets", files);
+    }
+}
+
+/// Resident memory of this process. The second number of `statm` counts its pages.
+#[cfg(target_os = "linux")]
+fn resident_bytes() -> Option<u64> {
+    let sizes = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn register_process(_: &mut Registry) {}

@@ -1,0 +1,49 @@
+//! HTTP server of `leasehold run` and `leasehold driver`, and of a node process ([`node`]).
+//!
+//! Handlers read the cluster from the [`View`](crate::view::View) and change it through the
+//! [`CommandQueue`](crate::commands::CommandQueue). docs/HTTP.md describes the routes for people,
+//! `openapi.json` for programs.
+
+pub mod api;
+mod app;
+pub mod auth;
+mod connections;
+mod dashboard;
+pub mod extract;
+mod memory;
+pub mod metrics;
+pub mod node;
+mod openapi;
+mod probes;
+pub(crate) mod roles;
+mod routes;
+mod sidecar;
+pub mod waiting;
+
+use std::future::Future;
+use std::sync::Arc;
+
+use leasehold_embed::sockets::CLOSE_TIMEOUT;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+pub use crate::server::app::Service;
+use crate::server::app::{App, MAX_NODE_CONNECTIONS, ShutdownSignal};
+use crate::server::connections::serve_connections;
+
+/// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds for other
+/// requests. The event loop should have ended, because it closes the connections to nodes.
+pub async fn serve(listener: TcpListener, service: Service, shutdown: impl Future<Output = ()>) {
+    let (stop, signal) = ShutdownSignal::new();
+    let tls = service.access.tls.clone();
+    let app = App::new(service, signal);
+    let node_permits = Arc::clone(&app.node_permits);
+    let shutdown = async {
+        shutdown.await;
+        let _ = stop.send(true);
+    };
+    serve_connections(listener, tls, routes::router(app), shutdown).await;
+    // Node connections still send their last packets.
+    let all_closed = node_permits.acquire_many(MAX_NODE_CONNECTIONS as u32);
+    let _ = timeout(CLOSE_TIMEOUT * 2, all_closed).await;
+}

@@ -1,0 +1,360 @@
+//! Route table of `leasehold run`, and the layers around all routes.
+
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode, Uri};
+use axum::middleware::{Next, from_fn_with_state, map_response_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, patch, post, put};
+use axum::{Extension, Router};
+use leasehold_driver::catalog::command::NodeCommand;
+use leasehold_driver::records::outages::OutageList;
+use leasehold_driver::records::sizes::SizeReport;
+use leasehold_embed::embedded::Route;
+use leasehold_embed::sockets::CONNECT_PATH;
+use serde_json::json;
+use tokio::time::timeout;
+use tower_http::timeout::RequestBodyTimeoutLayer;
+
+use crate::init::{InitRequest, Initialized};
+use crate::server::api::{
+    Accepted, Batches, CreatedTables, ExchangeStatus, FormatSamples, Formats, Health,
+    HotTableDetails, HotTables, LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails,
+    PrimaryLease, RenewalList, Tables, TimelineResponse, backup, batches, connect, leases, load,
+    operations, outages, sizes, status, tables,
+};
+use crate::server::app::{App, RequestMetrics};
+use crate::server::auth::{
+    Access, {self},
+};
+use crate::server::extract::ApiError;
+use crate::server::memory::{
+    Accounted, MemoryBudget, {self},
+};
+use crate::server::openapi::{
+    RouteMethod, reference, {self},
+};
+use crate::server::probes::Probe;
+use crate::server::{dashboard, metrics};
+use crate::view::{Status, View};
+
+/// Largest request body, bytes. Some routes have their own limit.
+const MAX_BODY_BYTES: usize = 64 * 1024;
+
+/// Longest pause between two parts of a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time from the head of a request to the head of its response. Includes the request body.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Describes the response to a change that takes some time.
+const IN_PROGRESS: &str = "The change is in progress";
+
+static OPEN_API: LazyLock<String> =
+    LazyLock::new(|| openapi::document(route_methods()).to_string());
+
+/// Router of `leasehold run`.
+pub(crate) fn router(app: App) -> Router {
+    let routes = route_methods().into_iter();
+    let routes = routes.fold(Router::new(), |router, route| {
+        router.route(route.path, route.handler)
+    });
+    let routes = routes
+        .fallback(not_found)
+        .method_not_allowed_fallback(method_not_allowed)
+        .with_state(app.clone());
+    let routes = match app.view.store().defers_sync() {
+        true => routes.layer(map_response_with_state(app.view, sync_store)),
+        false => routes,
+    };
+    with_layers(routes, app.access, app.memory, app.request_metrics)
+}
+
+/// Holds a response back until all that it shows as stored is durable.
+async fn sync_store(
+    State(view): State<Arc<View>>,
+    response: Response,
+) -> Result<Response, ApiError> {
+    let synced = tokio::task::spawn_blocking(move || view.sync_store()).await;
+    synced.map_err(|_| ApiError::internal("internal error: see the server's log"))??;
+    Ok(response)
+}
+
+/// All routes, with their descriptions for `/openapi.json`.
+fn route_methods() -> Vec<RouteMethod> {
+    let groups = [
+        ("Page", page()),
+        ("Reading", reading()),
+        ("Changing", changing()),
+        ("Between processes", between_processes()),
+    ];
+    let groups = groups.into_iter().flat_map(|(tag, methods)| {
+        let methods = methods.into_iter();
+        methods.map(move |method| method.tag(tag))
+    });
+    groups.collect()
+}
+
+fn page() -> Vec<RouteMethod> {
+    vec![
+        RouteMethod::get("/", dashboard::index)
+            .summary("dashboard", "The dashboard")
+            .media("HTML page", &["text/html"]),
+        RouteMethod::get("/page/{file}", dashboard::asset)
+            .summary("dashboardFile", "File of the dashboard")
+            .media("The file", &["*/*"]),
+    ]
+}
+
+fn reading() -> Vec<RouteMethod> {
+    vec![
+        RouteMethod::get("/healthz", status::health)
+            .summary("health", "Health check")
+            .json::<Health>(200, "Healthy")
+            .json::<Health>(503, "Degraded"),
+        RouteMethod::get("/livez", status::live)
+            .summary("live", "Whether the process works, or needs a restart")
+            .query::<Probe>()
+            .json::<Health>(200, "Alive")
+            .json::<Health>(503, "The check `event_loop` fails"),
+        RouteMethod::get("/readyz", status::ready)
+            .summary("ready", "Whether the process can take nodes and commands")
+            .query::<Probe>()
+            .json::<Health>(200, "Ready, also as a standby and without nodes")
+            .json::<Health>(503, "The check `event_loop` or `store` fails"),
+        RouteMethod::get("/metrics", metrics::metrics)
+            .summary("metrics", "Metrics for Prometheus")
+            .media("OpenMetrics text format", &["application/openmetrics-text"]),
+        RouteMethod::get("/openapi.json", open_api)
+            .summary("openapi", "This document")
+            .media("Success", &["application/json"]),
+        RouteMethod::get("/v1/status", status::status)
+            .summary("status", "Status of the server and the cluster")
+            .returns::<Status>(),
+        RouteMethod::get("/v1/scenario", status::scenario)
+            .summary("scenario", "Scenario with the current settings")
+            .details("The format is that of scenario files, see docs/SIMULATION.md.")
+            .media("Success", &["application/json"]),
+        RouteMethod::get("/v1/nodes", status::nodes)
+            .summary("nodes", "Nodes and placement drivers")
+            .returns::<Nodes>(),
+        RouteMethod::get("/v1/nodes/{node}/key-statistics", load::list_windows)
+            .summary("keyStatistics", "Cost of a node's requests by table")
+            .details("Also the size of the node's key statistics.")
+            .returns::<NodeWindows>(),
+        RouteMethod::get("/v1/nodes/{node}/key-statistics/{window}", load::get_window)
+            .summary("keyStatisticsOfWindow", "Key statistics of a node")
+            .details("They are for a window of 10 seconds, in a format of docs/FORMATS.md.")
+            .query::<load::WindowParameters>()
+            .media("Success", &["application/json", "application/octet-stream"]),
+        RouteMethod::get("/v1/renewals", status::renewals)
+            .summary("renewals", "Delay and remaining lease time of the last renewals")
+            .query::<status::RenewalParameters>()
+            .returns::<RenewalList>(),
+        RouteMethod::get("/v1/outages", outages::list)
+            .summary("outages", "When partitions were not served, and why")
+            .details("Also those of earlier runs, of other drivers and of an imported history.")
+            .query::<outages::OutagesQuery>()
+            .returns::<OutageList>(),
+        RouteMethod::get("/v1/outages/{number}", outages::get)
+            .summary("outage", "Timeline and tables of an outage")
+            .returns::<OutageDetails>(),
+        RouteMethod::get("/v1/peers", status::peers)
+            .summary("exchange", "Connected node processes, and the traffic with them")
+            .returns::<ExchangeStatus>(),
+        RouteMethod::get("/v1/formats", batches::formats)
+            .summary("formats", "Size of the current leases in each format")
+            .returns::<Formats>(),
+        RouteMethod::get("/v1/formats/samples", batches::format_samples)
+            .summary("formatSamples", "Sizes and times of three formats over time")
+            .details("The server writes and reads the present leases at most every 2.5 s, whatever format it stores.")
+            .returns::<FormatSamples>(),
+        RouteMethod::get("/v1/events", status::events)
+            .summary("events", "Event stream")
+            .details(
+                "Server-sent events: `granted`, `elected`, `denied`, `expired`, `stored`, `write-unconfirmed`, \
+                 `driver-active`, `node-up`, `node-down`, `operation`, `outage`, and `lagged` if the client has missed events. \
+                 docs/HTTP.md describes the data of each event. The stream ends when the server shuts down.",
+            )
+            .media("Success", &["text/event-stream"]),
+        RouteMethod::get("/v1/timeline", status::timeline)
+            .summary("timeline", "Events and leases by holder of the last hour")
+            .details(
+                "An hour of cluster time, since the server started at most. Events about single leases and about \
+                 stored batches are left out.",
+            )
+            .returns::<TimelineResponse>(),
+        RouteMethod::get("/v1/backup", backup::backup)
+            .summary("backup", "Backup of all keys at one revision")
+            .details("The format is that of docs/FORMATS.md. An interrupted backup lacks its end marker.")
+            .media("Success", &["application/octet-stream"]),
+        RouteMethod::get("/v1/sizes", sizes::report)
+            .summary("sizes", "Sizes of the stored batches over time, in buckets")
+            .query::<sizes::SizesQuery>()
+            .returns::<SizeReport>(),
+        RouteMethod::get("/v1/batches", batches::list)
+            .summary("batches", "Sizes of the stored batches")
+            .details("Rows that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
+            .query::<batches::BatchesQuery>()
+            .returns::<Batches>(),
+        RouteMethod::get("/v1/batches/{revision}", batches::get_batch)
+            .summary("batch", "One stored batch")
+            .query::<batches::BatchParameters>()
+            .response(200, reference("responses", "Batch")),
+        RouteMethod::get("/v1/tables", tables::list)
+            .summary("tables", "Leaseholder of each partition, as a number")
+            .query::<tables::ListParameters>()
+            .returns::<Tables>(),
+        RouteMethod::get("/v1/hot", load::list_hot_tables)
+            .summary("hot", "Load of the nodes, and the tables and keys with the highest load")
+            .query::<load::HotTablesParameters>()
+            .returns::<HotTables>(),
+        RouteMethod::get("/v1/hot/{kind}/{object}", load::get_hot_table)
+            .summary("hotTable", "Load of a table or zone, and where to split it")
+            .query::<load::HotTableParameters>()
+            .returns::<HotTableDetails>(),
+        RouteMethod::get("/v1/leases", leases::list)
+            .summary("leases", "All leases, in pages")
+            .query::<leases::LeasesQuery>()
+            .returns::<Leases>(),
+        RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", leases::get_lease)
+            .summary("lease", "Lease of a partition")
+            .query::<leases::LeaseParameters>()
+            .returns::<LeaseDetails>(),
+        RouteMethod::get("/v1/primary/{kind}/{object}/{partition}", leases::get_primary)
+            .summary("primary", "Primary of a partition")
+            .details(
+                "The lease that is valid at a time on every clock of the cluster. 404 if there is none, or if it is \
+                 not known yet.",
+            )
+            .query::<leases::PrimaryParameters>()
+            .returns::<PrimaryLease>(),
+        RouteMethod::get("/v1/route/{kind}/{object}/{partition}", leases::get_route)
+            .summary("route", "Node to send the requests of a partition to")
+            .details(
+                "Unlike `/v1/primary` it also answers during a handover, but promises nothing: the node decides whether \
+                 it serves. 404 if the partition has no lease.",
+            )
+            .returns::<Route>(),
+    ]
+}
+
+fn changing() -> Vec<RouteMethod> {
+    let release_path = "/v1/leases/{kind}/{object}/{partition}/stop";
+    let node = |command| move |app, node| operations::change_node(command, app, node);
+    vec![
+        RouteMethod::new("post", "/v1/operations", post(operations::run_operation))
+            .summary("operate", "Run an operation, such as a fault or a restart")
+            .request(reference("requestBodies", "Operation"))
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/init", post(operations::refuse_init))
+            .summary("init", "Create the cluster")
+            .details("For a driver that waits on a store without a cluster. Afterwards the response is 409.")
+            .body::<InitRequest>()
+            .json::<Initialized>(201, "Cluster created")
+            .response(409, reference("responses", "Problem")),
+        RouteMethod::new("post", "/v1/tables", post(operations::create_tables))
+            .summary("createTables", "Create tables")
+            .details("The tables get the next free ids. A cluster has at most 16,777,216 partitions.")
+            .body::<operations::NewTables>()
+            .json::<CreatedTables>(201, "Tables created"),
+        RouteMethod::new("delete", "/v1/tables/{id}", delete(operations::drop_table))
+            .summary("dropTable", "Drop a table")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", release_path, post(operations::release_lease))
+            .summary("giveUp", "Release a lease")
+            .details(
+                "The holder requests that its lease is not prolonged. It serves until the expiration. Then the \
+                 candidate, if given, gets the next lease.",
+            )
+            .body::<operations::ReleaseLease>()
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/nodes/{node}/drain", post(node(NodeCommand::Drain)))
+            .summary("drainNode", "Move the leases of a node to other nodes")
+            .details("The node keeps its replicas, and the leases that no other node can take. `/v1/nodes` shows the progress.")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/nodes/{node}/resume", post(node(NodeCommand::Resume)))
+            .summary("resumeNode", "End the drain of a node")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("put", "/v1/nodes/{node}", put(node(NodeCommand::Add)))
+            .summary("addNode", "Add a node")
+            .details("A simulated node starts at once. A node process gets replicas when it connects.")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
+            .summary("removeNode", "Remove a node")
+            .details("Its replicas and leases move to other nodes first. 409 if it is up, and a partition would have no replica that is up.")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
+            .summary("snapshot", "Store a full snapshot at the next tick")
+            .json::<Accepted>(202, IN_PROGRESS),
+        RouteMethod::new("patch", "/v1/store", patch(operations::update_store_settings))
+            .summary("storeAs", "Change the store settings from the next tick on")
+            .body::<operations::StoreSettingsPatch>()
+            .json::<Accepted>(202, IN_PROGRESS),
+    ]
+}
+
+fn between_processes() -> Vec<RouteMethod> {
+    vec![
+        RouteMethod::get(CONNECT_PATH, connect::connect)
+            .summary("connectProcess", "Connect a node to a driver")
+.details(
+                "For `leasehold node`, which connects to `leasehold driver`. Send `Connection: Upgrade` and \
+                 `Upgrade: leasehold-exchange`. The connection becomes a stream of exchange packets in both \
+                 directions.").response(101, json!({"description": "Connected"})),
+    ]
+}
+
+/// Adds authorization, limits for bodies, memory and time, and metrics to all routes.
+pub(crate) fn with_layers(
+    routes: Router,
+    access: Arc<Access>,
+    memory: MemoryBudget,
+    metrics: RequestMetrics,
+) -> Router {
+    routes
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(RequestBodyTimeoutLayer::new(BODY_TIMEOUT))
+        .layer(from_fn_with_state(memory, memory::account_response))
+        .layer(from_fn_with_state(access, auth::check))
+        .layer(from_fn_with_state(metrics, measure_request))
+}
+
+async fn open_api() -> impl IntoResponse {
+    let content_type = [(CONTENT_TYPE, "application/json")];
+    (Extension(Accounted), content_type, OPEN_API.as_str())
+}
+
+async fn not_found(uri: Uri) -> ApiError {
+    let path: String = uri.path().chars().take(200).collect();
+    ApiError::not_found(format!("no route {path}: see /openapi.json"))
+}
+
+pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
+    let detail = format!("no method {method} for {}: see /openapi.json", uri.path());
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
+}
+
+/// Limits the time until the response begins, and records it.
+#[allow(clippy::disallowed_methods, reason = "measures real time")]
+async fn measure_request(
+    State(metrics): State<RequestMetrics>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let start = Instant::now();
+    let response = match timeout(REQUEST_TIMEOUT, next.run(request)).await {
+        Ok(response) => response,
+        Err(_) => {
+            let detail = format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs());
+            ApiError::unavailable(detail).into_response()
+        }
+    };
+    let route = route.as_ref().map_or("none", MatchedPath::as_str);
+    metrics.record(route, response.status(), start.elapsed());
+    response
+}

@@ -1,0 +1,114 @@
+//! The server of a driver whose store has no cluster yet: the probes, `POST /v1/init`, and the reason for all other requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use leasehold_metastorage::store::Metastorage;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use crate::init::{InitError, InitRequest, Initialized, Initializer, find_cluster};
+use crate::server::api::Health;
+use crate::server::app::RequestMetrics;
+use crate::server::auth::Access;
+use crate::server::connections::serve_connections;
+use crate::server::extract::{ApiError, Json};
+use crate::server::memory::MemoryBudget;
+use crate::server::probes::Probe;
+use crate::server::routes::with_layers;
+use crate::store_client::OpenStore;
+
+/// Time between two reads of the record.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+struct Waiting {
+    store: OpenStore,
+    initializer: Initializer,
+    /// Why the driver waits.
+    reason: watch::Sender<String>,
+}
+
+impl Waiting {
+    fn reason(&self) -> String {
+        format!("the driver waits, because {}", *self.reason.borrow())
+    }
+}
+
+/// Serves requests until the store has a cluster.
+#[allow(clippy::disallowed_methods, reason = "it polls a real store")]
+pub async fn serve_until_initialized(
+    listener: TcpListener,
+    access: Access,
+    store: OpenStore,
+    initializer: Initializer,
+    reason: String,
+) {
+    let state = Waiting {
+        store,
+        initializer,
+        reason: watch::Sender::new(reason),
+    };
+    let unavailable = |State(it): State<Waiting>| async move { ApiError::unavailable(it.reason()) };
+    let routes = Router::new()
+        .route(
+            "/livez",
+            get(|probe: Probe| async move { probe.respond(&[]) }),
+        )
+        .route(
+            "/readyz",
+            get(|State(it): State<Waiting>, probe: Probe| async move {
+                probe.respond(&[("cluster", Some(it.reason()))])
+            }),
+        )
+        .route(
+            "/healthz",
+            get(|State(it): State<Waiting>| async move { Health::new(Some(it.reason())) }),
+        )
+        .route("/v1/init", post(initialize))
+        .route("/", get(unavailable))
+        .fallback(unavailable)
+        .with_state(state.clone());
+    let tls = access.tls.clone();
+    let router = with_layers(
+        routes,
+        Arc::new(access),
+        MemoryBudget::default(),
+        RequestMetrics::default(),
+    );
+    let initialized = async {
+        let find = |store: Arc<dyn Metastorage>| spawn_blocking(move || find_cluster(&*store));
+        let mut changes = state.reason.subscribe();
+        while let Ok(Err(error)) = find(state.store.store.clone()).await {
+            state.reason.send_if_modified(|reason| {
+                *reason = error.to_string();
+                false
+            });
+            let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+        }
+    };
+    serve_connections(listener, tls, router, initialized).await;
+}
+
+/// `POST /v1/init`
+async fn initialize(
+    State(state): State<Waiting>,
+    Json(request): Json<InitRequest>,
+) -> Result<(StatusCode, Json<Initialized>), ApiError> {
+    let result = spawn_blocking(move || (state.initializer)(&request, &state.store)).await;
+    match result.map_err(|_| ApiError::internal("internal error: see the server's log"))? {
+        Ok(cluster) => {
+            // This ends the pause before the next read.
+            state.reason.send_replace("it is starting".to_owned());
+            Ok((StatusCode::CREATED, Json(cluster)))
+        }
+        Err(InitError::Invalid(reason)) => Err(ApiError::bad_request(reason)),
+        Err(InitError::Unavailable(reason)) => Err(ApiError::unavailable(reason)),
+        Err(InitError::Refused(reason)) => Err(ApiError::conflict(reason)),
+    }
+}

@@ -1,0 +1,45 @@
+//! [`ProcessSettings`]: the settings that the server uses and shows.
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::settings::ClusterSettings;
+use serde_json::{Value, json};
+
+/// The settings of a running process.
+#[derive(Clone, Debug, Default)]
+pub struct ProcessSettings {
+    /// The settings that all drivers of the cluster follow.
+    pub cluster: ClusterSettings,
+    /// The seed of the cluster. Injected faults of the store use it too.
+    pub seed: u64,
+    /// Number of partitions of a new table, if the request gives none.
+    pub default_partitions: u32,
+    /// Simulated nodes sample the key of one in this many requests.
+    pub sample_every: u64,
+    /// All settings of the process, also those that the daemon does not use, as `GET /v1/scenario` returns them.
+    pub document: Value,
+}
+
+impl ProcessSettings {
+    /// These settings with those of a cluster record, and with its nodes and replicas in the document.
+    pub(crate) fn with_catalog(&self, catalog: &Catalog) -> Self {
+        let mut settings = self.clone();
+        settings.cluster = *catalog.settings();
+        let Value::Object(document) = &mut settings.document else {
+            return settings;
+        };
+        if let Value::Object(sections) = json!(settings.cluster) {
+            document.extend(sections);
+        }
+        let names = catalog.members().names();
+        if names.is_empty() {
+            document.remove("node_names");
+        } else {
+            document.insert("node_names".to_owned(), json!(names));
+        }
+        if let Some(Value::Object(size)) = document.get_mut("cluster") {
+            size.insert("nodes".to_owned(), catalog.members().count().into());
+            size.insert("replicas".to_owned(), catalog.record().replicas.into());
+        }
+        settings
+    }
+}

@@ -1,0 +1,132 @@
+//! [`StateMachine`]: what the event loop runs, a simulated cluster or the process of one driver.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::command::CommandId;
+use leasehold_driver::catalog::settings::ClusterSettings;
+use leasehold_driver::election::Role;
+use leasehold_driver::records::StoredState;
+use leasehold_driver::records::request::StoreReply;
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::store_call::CallId;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::ids::NodeId;
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::Micros;
+use leasehold_metastorage::store::Revision;
+
+use crate::commands::{AdminRequest, DriverCommand};
+use crate::event::DaemonOutput;
+use crate::settings::ProcessSettings;
+use crate::view::{Status, View};
+
+/// Number of leases by the id of their holder.
+pub type LeasesByHolder = BTreeMap<NodeId, u64>;
+
+/// What the event loop runs. Times are those of the event loop's clock, which is never set.
+pub trait StateMachine: Send {
+    /// Whether the nodes are simulated. Cluster time then belongs to this process.
+    fn is_simulated(&self) -> bool;
+
+    /// When all groups were served for the first time. Only a simulation knows the exact time.
+    fn first_all_served_at(&self) -> Option<Micros> {
+        None
+    }
+
+    /// The settings that all drivers follow.
+    fn cluster_settings(&self) -> ClusterSettings;
+
+    /// The settings for the server. Returns the same `Arc` until one of them changes.
+    fn process_settings(&mut self) -> Arc<ProcessSettings>;
+
+    /// The [margin](leasehold_driver::catalog::timings::Timings::margin_us) of a renewal that is stored this long before
+    /// the expiration, microseconds.
+    fn margin_us(&self, until_expiration_us: i64) -> i64 {
+        self.cluster_settings()
+            .timings
+            .margin_us(until_expiration_us, 0)
+    }
+
+    /// The tables and zones.
+    fn catalog(&self) -> &Arc<Catalog>;
+
+    /// Time of the start.
+    fn started_at(&self) -> Micros;
+
+    /// Time of the last event.
+    fn now(&self) -> Micros;
+
+    /// Cluster time at a time of the event loop, milliseconds since the Unix epoch.
+    fn time_ms(&self, at: Micros) -> u64;
+
+    /// Time of the next event.
+    fn next_at(&self) -> Option<Micros>;
+
+    /// Moves the time forward without processing events.
+    fn advance_to(&mut self, time: Micros);
+
+    /// Processes the next event, and maybe others that are due by a time.
+    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput>;
+
+    /// Takes the reply to a store call that has completed `duration` after the last event. Returns when watchers may see
+    /// its change.
+    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros;
+
+    /// Takes a revision of the store's watch that is visible from a time on.
+    fn on_watched(&mut self, at: Micros, event: &LeaseEvent);
+
+    /// Takes an input from outside the process.
+    fn on_command(&mut self, at: Micros, command: DriverCommand);
+
+    /// Starts a request. Returns the outputs that result at once. Its answer is among these or the later ones.
+    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput>;
+
+    /// The time that an injected fault adds to each store call.
+    fn injected_store_delay(&self) -> Micros {
+        0
+    }
+
+    /// Draws the cluster time that a store call takes at [`Speed::Max`](crate::clock::Speed::Max).
+    fn draw_store_latency(&mut self) -> Micros {
+        0
+    }
+
+    /// Whether an accepted lease ends as planned.
+    fn is_planned_end(&self, lease: &Lease) -> bool;
+
+    /// Writes the nodes, the drivers, and what is served into the status. `held` has the stored leases that are valid.
+    /// Returns since when a group has been without a server, if one is.
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros>;
+
+    /// Shows the connections between drivers and nodes, if there are any.
+    fn write_exchange(&self, view: &View);
+}
+
+/// The state of a driver in the status.
+pub fn driver_state(role: Option<Role>) -> String {
+    let state = match role {
+        None => "down",
+        Some(Role::Active) => "active",
+        Some(Role::Standby) => "standby",
+        Some(Role::Halted) => "halted",
+        Some(_) => "starting",
+    };
+    state.to_owned()
+}
+
+/// A cluster or a driver that is ready to run, new or from stored data.
+pub struct Recovered<M> {
+    /// The cluster or the driver.
+    pub machine: M,
+    /// The revision of the store before its data was read. The watch starts after it, so that no write of another
+    /// process is missed.
+    pub revision: Revision,
+    /// The stored leases.
+    pub state: Option<StoredState>,
+    /// The stored leases as an update from an empty batch.
+    pub update: Option<Arc<LeaseUpdate>>,
+    /// Whether the cluster was stored before.
+    pub resumed: bool,
+}

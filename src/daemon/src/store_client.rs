@@ -1,0 +1,632 @@
+//! `StoreClient`: the store calls of the event loop, the watch, and the batches that were written and watched.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use leasehold_driver::outages::{OutageProgress, OutageRecord};
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::records::watch::{LeaseEvent, WatchDecoder};
+use leasehold_driver::records::{
+    LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key, {self},
+};
+use leasehold_driver::store_call::{CallId, StoreCall};
+use leasehold_embed::clock::monotonic as now;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch};
+use leasehold_stores::retry::Backoff;
+use leasehold_stores::sled::SledStore;
+use tokio::runtime::{Builder, Runtime};
+use tracing::warn;
+
+use crate::DaemonError;
+use crate::view::HistoryPins;
+
+/// An open store.
+#[derive(Clone)]
+pub struct OpenStore {
+    /// The store.
+    pub store: Arc<dyn Metastorage>,
+    /// The same store, if it is sled.
+    pub sled: Option<Arc<SledStore>>,
+    /// Whether other processes write to it, too.
+    pub is_shared: bool,
+}
+
+impl OpenStore {
+    /// Injects faults into the calls of this store.
+    #[must_use]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "injected latency blocks the caller"
+    )]
+    pub fn with_faults(self, faults: StoreFaults, seed: u64) -> Self {
+        let store = FaultyStore::new(
+            self.store,
+            faults,
+            seed,
+            records::is_batch_key,
+            std::thread::sleep,
+        );
+        Self {
+            store: Arc::new(store),
+            ..self
+        }
+    }
+}
+
+/// Maximum number of pending calls with which another heartbeat is sent. A driver sends a heartbeat every 500 ms,
+/// even if the store hangs.
+const MAX_PENDING_CALLS: usize = 32;
+
+/// Maximum number of pending deletions. A driver sends new ones every minute, even if the store is slower.
+const MAX_PENDING_DELETIONS: usize = 3;
+
+/// How long the watch waits before it checks whether the process ends.
+const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time without a revision after which the watch checks whether the store was restored.
+const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
+
+/// Delays between attempts to read the leases again after the watch has missed revisions.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// How long the end of the process waits for pending calls.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Carries out all store calls of the event loop, and watches the leases.
+///
+/// In real time every call runs on a thread, and so does the watch: a slow store delays no tick, renewal or
+/// message, and a heartbeat does not wait for a batch. Results arrive at the event loop as [`StoreEvent`]s.
+/// Otherwise cluster time waits for the store: calls run in place, and the methods return their results.
+pub(crate) struct StoreClient {
+    store: OpenStore,
+    /// The watch, if it is read in place.
+    watcher: Option<LeaseWatcher>,
+    threads: Option<Threads>,
+    history_pins: HistoryPins,
+    /// Drivers' requests that are running on threads.
+    pending_calls: Vec<PendingCall>,
+    /// The latest batch from the watch.
+    latest_batch: Option<Arc<LeaseUpdate>>,
+    /// Batches that this process has stored and that the watch has not delivered yet.
+    unmatched_writes: BTreeMap<Revision, WriteStats>,
+    /// Batches from the watch whose [`WriteStats`] are not known yet.
+    unmatched_batches: BTreeMap<Revision, ReceivedBatch>,
+}
+
+/// The result of a store call, or an event of the watch.
+#[derive(Debug)]
+pub enum StoreEvent {
+    /// A driver's request is completed.
+    CallCompleted(Box<CompletedCall>),
+    /// The size row of the batch of a revision; `None` if it can't be read.
+    SizeRow(Revision, Option<Box<SizeRow>>),
+    /// A revision from the watch, and how long it took to decode.
+    Watched(Box<LeaseEvent>, Duration),
+    /// The watch has ended, because stored data can't be read.
+    WatchFailed(DaemonError),
+    /// A call panicked.
+    Panicked(Box<dyn Any + Send>),
+}
+
+/// The result of a driver's request.
+#[derive(Debug)]
+pub struct CompletedCall {
+    /// The request.
+    pub call: CallId,
+    /// The reply.
+    pub reply: StoreReply,
+    /// The batch, if the request was to write one.
+    pub write: Option<WriteStats>,
+    /// Whether the request only reads the record or removes old history. Its result says nothing about whether the store accepts writes.
+    pub is_deletion: bool,
+    /// How long the store took.
+    pub store_time: Duration,
+}
+
+impl CompletedCall {
+    fn unavailable(call: &StoreCall, reason: &str) -> Box<Self> {
+        Box::new(Self {
+            call: call.call_id(),
+            reply: StoreReply::Unavailable(reason.to_owned()),
+            write: None,
+            is_deletion: is_deletion(&call.request),
+            store_time: Duration::ZERO,
+        })
+    }
+
+    /// Whether the store refused the request for a reason that may pass.
+    pub(crate) fn is_refused(&self) -> bool {
+        !self.is_deletion && matches!(self.reply, StoreReply::Unavailable(_))
+    }
+}
+
+/// Size and timing of a batch write.
+#[derive(Debug)]
+pub struct WriteStats {
+    /// The size row. Its revision is 0 if the batch was not stored.
+    pub row: SizeRow,
+    /// Whether the batch is a renewal.
+    pub is_renewal: bool,
+    /// How long encoding took; zero if another process wrote the batch.
+    pub encode_time: Duration,
+    /// How long the store took; zero if another process wrote the batch.
+    pub store_time: Duration,
+    /// When the reply arrived: real time, and cluster time in milliseconds. `None` if another process wrote the
+    /// batch, or the reply was lost.
+    pub stored_at: Option<(Instant, u64)>,
+}
+
+impl WriteStats {
+    /// Whether the batch was stored.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.row.revision > 0
+    }
+}
+
+/// A batch from the watch.
+#[derive(Debug)]
+pub(crate) struct ReceivedBatch {
+    /// The batch.
+    pub update: Arc<LeaseUpdate>,
+    /// The previous batch.
+    pub previous: Option<Arc<LeaseUpdate>>,
+    /// When the watch delivered it: cluster time in milliseconds.
+    pub time: u64,
+}
+
+/// A batch from the watch, with the size and timing of its write.
+pub(crate) type StoredBatch = (WriteStats, ReceivedBatch);
+
+struct PendingCall {
+    id: CallId,
+    is_batch_write: bool,
+    is_deletion: bool,
+}
+
+impl StoreClient {
+    /// A client that runs all calls in place, and watches the store after `revision`, at which it had these `leases`.
+    /// Compaction is refused while there are `history_pins`.
+    pub(crate) fn new(
+        store: OpenStore,
+        revision: Revision,
+        leases: Option<(&StoredState, &Arc<LeaseUpdate>)>,
+        history_pins: HistoryPins,
+    ) -> Result<Self, StoreError> {
+        let decoder = leases.map(|(state, _)| WatchDecoder::from_state(state));
+        let watch = store.store.watch(LEASE_PREFIX, revision + 1)?;
+        let watcher = LeaseWatcher {
+            watch,
+            decoder: decoder.unwrap_or_default(),
+            is_behind: false,
+            revision,
+        };
+        Ok(Self {
+            store,
+            watcher: Some(watcher),
+            threads: None,
+            history_pins,
+            pending_calls: Vec::new(),
+            latest_batch: leases.map(|(_, update)| update.clone()),
+            unmatched_writes: BTreeMap::new(),
+            unmatched_batches: BTreeMap::new(),
+        })
+    }
+
+    /// Moves all calls and the watch to threads, which pass their results to `post`.
+    pub(crate) fn start_threads(
+        &mut self,
+        post: impl Fn(StoreEvent) + Send + Sync + 'static,
+    ) -> Result<(), DaemonError> {
+        let threads = Threads::new(Arc::new(post))?;
+        if let Some(watcher) = self.watcher.take() {
+            let (post, is_stopping) = (threads.post.clone(), threads.is_stopping.clone());
+            threads.spawn(&self.store, move |store| {
+                let result = watcher.run(store, &*post, &is_stopping);
+                result.err().map(StoreEvent::WatchFailed)
+            });
+        }
+        self.threads = Some(threads);
+        Ok(())
+    }
+
+    /// Ends the threads when all pending calls are completed, or after 5 s.
+    pub(crate) fn end_threads(&mut self) {
+        self.threads = None;
+    }
+
+    /// Fits the time-outs of the store to another lease interval, milliseconds.
+    pub(crate) fn set_lease_interval(&self, interval_ms: u64) {
+        self.store.store.set_lease_interval(interval_ms);
+    }
+
+    /// Whether calls run on threads, while cluster time advances.
+    pub(crate) fn has_threads(&self) -> bool {
+        self.threads.is_some()
+    }
+
+    /// Whether a batch write has no reply yet.
+    pub(crate) fn has_pending_write(&self) -> bool {
+        self.pending_calls.iter().any(|call| call.is_batch_write)
+    }
+
+    /// Carries out a driver's request. A repeated request is ignored while the first one is pending.
+    pub(crate) fn request(&mut self, call: StoreCall) -> Option<Box<CompletedCall>> {
+        let (id, is_deletion) = (call.call_id(), is_deletion(&call.request));
+        if self.pending_calls.iter().any(|pending| pending.id == id) {
+            return None;
+        }
+        if let Some(reason) = self.refusal(&call.request) {
+            return Some(CompletedCall::unavailable(&call, reason));
+        }
+        if self.has_threads() {
+            self.pending_calls.push(PendingCall {
+                id,
+                is_batch_write: matches!(call.request, StoreRequest::Write(_)),
+                is_deletion,
+            });
+        }
+        self.run(StoreEvent::CallCompleted, |store| execute_call(store, call))
+    }
+
+    /// Why a request is not sent to the store. The driver repeats it later.
+    fn refusal(&self, request: &StoreRequest) -> Option<&'static str> {
+        let pending = self.pending_calls.iter();
+        let deletions = pending.filter(|call| call.is_deletion).count();
+        match request {
+            StoreRequest::Compact(_) if self.history_pins.is_pinned() => {
+                Some("history is being read")
+            }
+            StoreRequest::Compact(_)
+            | StoreRequest::FindExpired(_)
+            | StoreRequest::MergeSizes { .. }
+                if deletions >= MAX_PENDING_DELETIONS =>
+            {
+                Some("earlier deletions are pending")
+            }
+            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+                if self.pending_calls.len() >= MAX_PENDING_CALLS =>
+            {
+                Some("earlier requests are pending")
+            }
+            _ => None,
+        }
+    }
+
+    /// Removes a completed call from the pending ones.
+    ///
+    /// # Errors
+    /// If nothing can be written until the store is opened again.
+    pub(crate) fn finish_call(&mut self, id: CallId) -> Result<(), DaemonError> {
+        self.pending_calls.retain(|pending| pending.id != id);
+        let failure = self.store.sled.as_ref().and_then(|sled| sled.failure());
+        failure.map_or(Ok(()), |error| Err(DaemonError::StoreFailed(error)))
+    }
+
+    /// Whether the watch is read in place, and the leases could not be read again after it has missed revisions.
+    pub(crate) fn is_watch_behind(&self) -> bool {
+        self.watcher
+            .as_ref()
+            .is_some_and(|watcher| watcher.is_behind)
+    }
+
+    /// The next revision from the watch and how long it took to decode, if the watch is read in place.
+    pub(crate) fn next_watched(&mut self) -> Result<Option<(LeaseEvent, Duration)>, DaemonError> {
+        match &mut self.watcher {
+            Some(watcher) => watcher.next(&*self.store.store, Duration::ZERO),
+            None => Ok(None),
+        }
+    }
+
+    /// Handles the reply to a batch write at cluster time `time`, in milliseconds.
+    ///
+    /// A batch is returned once, when both its reply and its event of the watch have arrived, in either order.
+    pub(crate) fn on_written_batch(
+        &mut self,
+        mut write: WriteStats,
+        time: u64,
+    ) -> Vec<StoredBatch> {
+        let revision = write.row.revision;
+        let mut stored = Vec::new();
+        if write.is_stored() {
+            write.stored_at = Some((now(), time));
+            match self.unmatched_batches.remove(&revision) {
+                Some(batch) => stored.push((write, batch)),
+                None => {
+                    self.unmatched_writes.insert(revision, write);
+                }
+            }
+        }
+        // The other batches were written by other processes, or the reply to their write was lost.
+        let others = self.unmatched_batches.values();
+        let others: Vec<_> = others.map(|batch| batch.update.clone()).collect();
+        stored.extend(
+            others
+                .iter()
+                .filter_map(|update| self.read_size_row(update)),
+        );
+        stored
+    }
+
+    /// Handles a batch from the watch at cluster time `time`, in milliseconds. Returns the batch if its reply has
+    /// arrived already.
+    pub(crate) fn on_watched_batch(
+        &mut self,
+        update: &Arc<LeaseUpdate>,
+        time: u64,
+    ) -> Option<StoredBatch> {
+        let batch = ReceivedBatch {
+            update: update.clone(),
+            previous: self.latest_batch.replace(update.clone()),
+            time,
+        };
+        // The watch delivers revisions in order: it has skipped earlier writes that are still here.
+        (self.unmatched_writes).retain(|revision, _| *revision >= update.revision);
+        if let Some(write) = self.unmatched_writes.remove(&update.revision) {
+            return Some((write, batch));
+        }
+        self.unmatched_batches.insert(update.revision, batch);
+        // The batch may be that of the pending write.
+        match self.has_pending_write() {
+            true => None,
+            false => self.read_size_row(update),
+        }
+    }
+
+    /// Reads the size row that another process has stored with a batch.
+    fn read_size_row(&mut self, update: &LeaseUpdate) -> Option<StoredBatch> {
+        let (key, revision) = (size_key(update.time), update.revision);
+        let to_event = move |row| StoreEvent::SizeRow(revision, row);
+        let row = self.run(to_event, move |store| {
+            let entry = store.get(&key, None).ok().flatten()?;
+            let row = SizeRow::from_entry(&entry).ok()?;
+            (row.revision == revision).then(|| Box::new(row))
+        })?;
+        self.on_size_row(revision, row)
+    }
+
+    /// Handles the size row of a batch that another process has written.
+    pub(crate) fn on_size_row(
+        &mut self,
+        revision: Revision,
+        row: Option<Box<SizeRow>>,
+    ) -> Option<StoredBatch> {
+        let batch = self.unmatched_batches.remove(&revision)?;
+        let row = *row?;
+        let write = WriteStats {
+            is_renewal: row.is_renewal(),
+            row,
+            encode_time: Duration::ZERO,
+            store_time: Duration::ZERO,
+            stored_at: None,
+        };
+        Some((write, batch))
+    }
+
+    /// Stores open outages. If that fails, they are left to a driver.
+    pub(crate) fn write_outages(&self, outages: Vec<(Arc<OutageRecord>, OutageProgress)>) {
+        for (record, progress) in outages {
+            let write = move |store: &dyn Metastorage| {
+                let _ = outages::write(store, Vec::new(), record, progress);
+                None
+            };
+            match &self.threads {
+                Some(threads) => threads.spawn(&self.store, write),
+                None => drop(write(&*self.store.store)),
+            }
+        }
+    }
+
+    /// Runs a call in place and returns its result, or runs it on a thread, which posts the result as an event.
+    fn run<T>(
+        &self,
+        to_event: impl FnOnce(T) -> StoreEvent + Send + 'static,
+        call: impl FnOnce(&dyn Metastorage) -> T + Send + 'static,
+    ) -> Option<T> {
+        let Some(threads) = &self.threads else {
+            return Some(call(&*self.store.store));
+        };
+        threads.spawn(&self.store, move |store| Some(to_event(call(store))));
+        None
+    }
+}
+
+fn is_deletion(request: &StoreRequest) -> bool {
+    matches!(
+        request,
+        StoreRequest::Compact(_)
+            | StoreRequest::PruneOutages
+            | StoreRequest::FindExpired(_)
+            | StoreRequest::MergeSizes { .. }
+            | StoreRequest::Probe
+            | StoreRequest::ReadRecord
+    )
+}
+
+fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> {
+    let (id, is_deletion) = (call.call_id(), is_deletion(&call.request));
+    let (mut write, mut encoded) = (None, None);
+    if let StoreRequest::Write(batch) = &call.request {
+        let began = now();
+        encoded = records::encode(batch).ok();
+        let encode_time = began.elapsed();
+        let (format, stored_bytes) = (encoded.as_ref()).map_or((batch.format, 0), |encoded| {
+            (encoded.format(), encoded.bytes())
+        });
+        write = Some(WriteStats {
+            row: SizeRow::of(batch, format, stored_bytes),
+            is_renewal: batch.cause.renewal,
+            encode_time,
+            store_time: Duration::ZERO,
+            stored_at: None,
+        });
+    }
+    let began = now();
+    let reply = records::execute_request(store, call.request, encoded);
+    let store_time = began.elapsed();
+    if let (Some(write), StoreReply::Written { revision, .. }) = (&mut write, &reply) {
+        write.row.revision = *revision;
+        write.store_time = store_time;
+    }
+    Box::new(CompletedCall {
+        call: id,
+        reply,
+        write,
+        is_deletion,
+        store_time,
+    })
+}
+
+type EventHandler = dyn Fn(StoreEvent) + Send + Sync;
+
+/// Threads for store calls and the watch. They have a runtime of their own, so that no other work delays a call.
+struct Threads {
+    runtime: Option<Runtime>,
+    post: Arc<EventHandler>,
+    /// Ends the watch.
+    is_stopping: Arc<AtomicBool>,
+}
+
+impl Threads {
+    fn new(post: Arc<EventHandler>) -> Result<Self, DaemonError> {
+        let runtime = Builder::new_current_thread().thread_name("store").build();
+        Ok(Self {
+            runtime: Some(runtime.map_err(|error| DaemonError::Thread(error.to_string()))?),
+            post,
+            is_stopping: Arc::default(),
+        })
+    }
+
+    /// Runs a call on a thread and posts its result.
+    fn spawn(
+        &self,
+        store: &OpenStore,
+        call: impl FnOnce(&dyn Metastorage) -> Option<StoreEvent> + Send + 'static,
+    ) {
+        let (store, post) = (store.store.clone(), self.post.clone());
+        // Boxed, because tokio's task code is compiled again for each type of closure.
+        let task: Box<dyn FnOnce() + Send> = Box::new(move || {
+            let result = catch_unwind(AssertUnwindSafe(|| call(&*store)));
+            let event = result.unwrap_or_else(|panic| Some(StoreEvent::Panicked(panic)));
+            if let Some(event) = event {
+                post(event);
+            }
+        });
+        if let Some(runtime) = &self.runtime {
+            runtime.spawn_blocking(task);
+        }
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        let began = now();
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+        }
+        if began.elapsed() >= SHUTDOWN_TIMEOUT {
+            warn!(
+                "the store did not answer within {SHUTDOWN_TIMEOUT:?}: the process ends, and pending writes may be lost"
+            );
+        }
+    }
+}
+
+/// Watches and decodes the leases. Reads them again after the watch has missed revisions.
+struct LeaseWatcher {
+    watch: Box<dyn Watch>,
+    decoder: WatchDecoder,
+    /// Whether revisions were missed and the leases have not been read again yet.
+    is_behind: bool,
+    /// The last revision that was delivered.
+    revision: Revision,
+}
+
+impl LeaseWatcher {
+    /// Posts all revisions until the process ends.
+    #[allow(clippy::disallowed_methods, reason = "runs on a thread of its own")]
+    fn run(
+        mut self,
+        store: &dyn Metastorage,
+        post: &EventHandler,
+        is_stopping: &AtomicBool,
+    ) -> Result<(), DaemonError> {
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut check_at = now() + MAX_WATCH_SILENCE;
+        while !is_stopping.load(Ordering::Relaxed) {
+            match self.next(store, WATCH_POLL_INTERVAL)? {
+                Some((event, decode_time)) => {
+                    backoff.reset();
+                    (self.revision, check_at) = (event.revision, now() + MAX_WATCH_SILENCE);
+                    post(StoreEvent::Watched(Box::new(event), decode_time));
+                }
+                None if self.is_behind => thread::sleep(backoff.next_delay()),
+                // After a restore, the watch waits for a revision that is far ahead.
+                None if now() >= check_at => {
+                    self.is_behind = store
+                        .revision()
+                        .is_ok_and(|revision| revision < self.revision);
+                    check_at = now() + MAX_WATCH_SILENCE / 3;
+                    if self.is_behind {
+                        warn!(
+                            "the store has lost writes: it is back before revision {}",
+                            self.revision
+                        );
+                    }
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The next revision within `timeout`, and how long it took to decode.
+    ///
+    /// Another process may compact history before this one has seen it. Then the leases are read again, now or, if
+    /// the store is unavailable, in a later call.
+    fn next(
+        &mut self,
+        store: &dyn Metastorage,
+        timeout: Duration,
+    ) -> Result<Option<(LeaseEvent, Duration)>, DaemonError> {
+        if !self.is_behind {
+            let event = self.watch.next(timeout);
+            let began = now();
+            let decoded = match event {
+                Ok(None) => return Ok(None),
+                Ok(Some(event)) => self.decoder.decode(store, &event),
+                Err(error) => Err(error.into()),
+            };
+            match decoded {
+                Ok(event) => return Ok(Some((event, began.elapsed()))),
+                Err(ReadError::Store(
+                    error @ (StoreError::Compacted { .. } | StoreError::Unavailable(_)),
+                )) => warn!("the watch has missed revisions, the leases are read again: {error}"),
+                Err(error) => return Err(error.into()),
+            }
+            self.is_behind = true;
+        }
+        let began = now();
+        match self.catch_up(store) {
+            Ok(event) => Ok(Some((event, began.elapsed()))),
+            Err(ReadError::Store(StoreError::Unavailable(_))) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn catch_up(&mut self, store: &dyn Metastorage) -> Result<LeaseEvent, ReadError> {
+        // The watch starts before the read: a revision between the two is delivered twice instead of never.
+        self.watch = store.watch(LEASE_PREFIX, store.revision()? + 1)?;
+        let event = self.decoder.catch_up(store)?;
+        self.is_behind = false;
+        Ok(event)
+    }
+}

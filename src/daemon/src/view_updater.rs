@@ -1,0 +1,930 @@
+//! `ViewUpdater`: keeps the read view, the metrics and the log up to date.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use leasehold_driver::catalog::change::CatalogChange;
+use leasehold_driver::catalog::rules::MISREAD_EXPLANATION;
+use leasehold_driver::catalog::setting::to_text;
+use leasehold_driver::clock::ClockState;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::{SizeRow, StoredState};
+use leasehold_embed::clock::monotonic as now;
+use leasehold_format::codec::naive_size;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::{
+    LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
+};
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::ids::{GroupKind, NodeId, NodeName};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_sketch::statistics::KeySnapshot;
+use tracing::{Level, debug, enabled, info, warn};
+
+use crate::DaemonError;
+use crate::clock::{ClockStepDetector, Speed};
+use crate::event::{DaemonEvent, LocalClusterEvent};
+use crate::metrics::{Metrics, observe};
+use crate::outage_log::OutageLog;
+use crate::settings::ProcessSettings;
+use crate::state_machine::{LeasesByHolder, StateMachine};
+use crate::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
+use crate::view::{
+    BatchStats, FirstAllServed, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, Renewal, Status, View,
+};
+
+/// Cluster time between two log lines about the status, microseconds. There is at most one in a second of real
+/// time.
+const STATUS_LOG_INTERVAL: Micros = 10_000_000;
+
+/// Real time between two log lines about progress while leases are missing.
+const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Real time between two syncs of a store that defers them.
+const SYNC_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Cluster time by which events must be late to count as lag, microseconds.
+const LAG_THRESHOLD: Micros = 2_000_000;
+
+/// Minimum time between two log lines about lag.
+const LAG_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Lease intervals after which a cluster that has not served any group yet counts as degraded.
+const MAX_START_INTERVALS: u64 = 3;
+
+/// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what is stored.
+pub(crate) struct ViewUpdater {
+    view: Arc<View>,
+    speed: Speed,
+    started_at: Instant,
+    /// Why the store has refused a write, until any process has written again.
+    store_error: Option<String>,
+    /// When the first request after the last answer of the store was sent.
+    unanswered_since: Option<Instant>,
+    /// Accepted leases in the latest batch, including expired ones.
+    accepted: LeasesByHolder,
+    /// Whether all groups have been served at some time.
+    has_served_all: bool,
+    /// The outages.
+    pub outages: OutageLog,
+    /// Groups whose offered holder has named another node.
+    redirected: GroupSet,
+    /// Latest id and number of starts of each node.
+    starts: BTreeMap<NodeName, (NodeId, u64)>,
+    clock_steps: ClockStepDetector,
+    lag_logged_at: Option<Instant>,
+    synced_at: Instant,
+    /// Cluster time and real time of the latest log line about the status.
+    status_logged_at: (Micros, Option<Instant>),
+    /// Time and number of accepted leases at the latest check of progress; `None` if no lease is missing.
+    grant_progress: Option<(Instant, u64)>,
+}
+
+impl ViewUpdater {
+    /// Shows the recovered state in the view. Recovered leases do not count as granted.
+    pub(crate) fn new(
+        view: Arc<View>,
+        cluster: &mut dyn StateMachine,
+        stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
+        speed: Speed,
+    ) -> Self {
+        view.set_tables(cluster.catalog().tables());
+        view.metrics().speed.set(match speed {
+            Speed::Times(factor) => factor,
+            Speed::Max => 0.0,
+        });
+        let mut updater = Self {
+            view: view.clone(),
+            speed,
+            started_at: now(),
+            store_error: None,
+            unanswered_since: None,
+            accepted: LeasesByHolder::new(),
+            has_served_all: false,
+            outages: OutageLog::new(view.clone(), cluster.is_simulated()),
+            redirected: GroupSet::default(),
+            starts: BTreeMap::new(),
+            clock_steps: ClockStepDetector::start(),
+            lag_logged_at: None,
+            synced_at: now(),
+            status_logged_at: (cluster.now(), None),
+            grant_progress: None,
+        };
+        updater.show_settings(cluster.process_settings());
+        if let Some((state, update)) = stored {
+            updater.count_changes(cluster, update);
+            view.set_leases(update.clone());
+            view.update_status(|status| {
+                status.stored_bytes = state.record_bytes;
+                status.bookkeeping_bytes = SizeRow::bookkeeping_of_renewal(&update.batch);
+                status.naive_bytes = naive_size(&update.batch) as u64;
+            });
+        }
+        updater
+    }
+
+    /// Whether any leases are stored.
+    pub(crate) fn has_leases(&self) -> bool {
+        self.view.leases().is_some()
+    }
+
+    fn show_settings(&self, settings: Arc<ProcessSettings>) {
+        let store = settings.cluster.store;
+        self.view.set_settings(settings);
+        self.view
+            .update_status(|status| status.set_store_settings(&store));
+    }
+
+    /// Shows the load of a simulated node.
+    pub(crate) fn on_load(&self, cluster: &dyn StateMachine, snapshot: Arc<KeySnapshot>) {
+        self.view.set_load(NodeLoad {
+            snapshot,
+            received_at: cluster.time_ms(cluster.now()),
+            error: None,
+        });
+    }
+
+    /// The event loop waits for at most this time.
+    pub(crate) fn on_wait(&self, timeout: Duration) {
+        self.view.expect_turn_within(timeout);
+    }
+
+    /// Records how late the event loop handles an event.
+    pub(crate) fn on_lag(&self, lag: Duration) {
+        observe(&self.view.metrics().lag, lag);
+    }
+
+    /// Records a request to the store. Only those count that a driver repeats until it has an answer.
+    pub(crate) fn on_call(&mut self, request: &StoreRequest) {
+        if matches!(
+            request,
+            StoreRequest::ReadRecord | StoreRequest::SwapRecord(..) | StoreRequest::Write(_)
+        ) {
+            self.unanswered_since.get_or_insert_with(now);
+        }
+    }
+
+    /// The error of a driver that gets no answers. A store that hangs refuses nothing, and a standby may not write.
+    fn silence_error(&self, cluster: &dyn StateMachine) -> Option<String> {
+        let silence = self
+            .unanswered_since
+            .filter(|_| !cluster.is_simulated())?
+            .elapsed();
+        let limit = Duration::from_millis(cluster.cluster_settings().timings.due_within_ms())
+            .max(MAX_STALL);
+        (silence > limit).then(|| format!("the store has not answered for {} s", silence.as_secs()))
+    }
+
+    /// Shows whether the store accepts writes, and records how long a batch write took.
+    pub(crate) fn on_call_completed(&mut self, completed: &CompletedCall) {
+        if !matches!(
+            completed.reply,
+            StoreReply::Unknown(_) | StoreReply::Unavailable(_)
+        ) {
+            self.unanswered_since = None;
+        }
+        match &completed.reply {
+            StoreReply::Unknown(_) => {}
+            // Reads and deletions succeed on a full disk.
+            StoreReply::Read(_)
+            | StoreReply::Record(_)
+            | StoreReply::Conflict(_)
+            | StoreReply::Unencodable(_) => {}
+            _ if completed.is_deletion => {}
+            StoreReply::Unavailable(reason) => self.set_store_error(Some(reason)),
+            _ => self.set_store_error(None),
+        }
+        if let Some(write) = completed.write.as_ref().filter(|write| write.is_stored()) {
+            let metrics = self.view.metrics();
+            observe(&metrics.encode_time, write.encode_time);
+            observe(&metrics.store_time, write.store_time);
+        }
+    }
+
+    fn set_store_error(&mut self, error: Option<&str>) {
+        if self.store_error.as_deref() == error {
+            return;
+        }
+        match (&self.store_error, error) {
+            (None, Some(error)) => warn!("the store refuses writes: {error}"),
+            (Some(_), None) => info!("the store accepts writes again"),
+            _ => {}
+        }
+        self.store_error = error.map(str::to_owned);
+        (self.view).update_status(|status| {
+            status.error.clone_from(&self.store_error);
+            status.store_error.clone_from(&self.store_error);
+        });
+    }
+
+    /// Shows and logs an event of the cluster.
+    pub(crate) fn on_event(&mut self, cluster: &mut dyn StateMachine, event: &DaemonEvent) {
+        // Its line has the revision of the epoch.
+        let shows_stored = matches!(
+            event,
+            DaemonEvent::Driver {
+                event: DriverEvent::Active { .. },
+                ..
+            }
+        );
+        if !shows_stored || self.sync_store() {
+            log_event(event);
+        }
+        let (view, time) = (&self.view, cluster.time_ms(cluster.now()));
+        match event {
+            DaemonEvent::Driver { driver, event } => self.on_driver_event(time, *driver, event),
+            DaemonEvent::NodeUp(node) => {
+                // A node that connects again under the same id has not started again.
+                let before = self.starts.get(&node.name);
+                if before.is_none_or(|(id, _)| *id != node.id) {
+                    let starts = before.map_or(0, |(_, starts)| *starts) + 1;
+                    self.starts.insert(node.name.clone(), (node.id, starts));
+                }
+                view.publish(LiveEvent::NodeUp {
+                    time,
+                    name: node.name.clone(),
+                    id: node.id,
+                });
+            }
+            DaemonEvent::NodeDown(name) => view.publish(LiveEvent::NodeDown {
+                time,
+                name: name.clone(),
+            }),
+            DaemonEvent::Catalog(
+                CatalogChange::TablesCreated(_) | CatalogChange::TablesDropped(_),
+            ) => {
+                view.set_tables(cluster.catalog().tables());
+            }
+            DaemonEvent::Local(event) => self.on_local_event(cluster, time, event),
+            _ => {}
+        }
+    }
+
+    fn on_local_event(
+        &mut self,
+        cluster: &mut dyn StateMachine,
+        time: u64,
+        event: &LocalClusterEvent,
+    ) {
+        match event {
+            LocalClusterEvent::OperationExecuted {
+                description,
+                is_fault,
+            } => self.view.publish(LiveEvent::Operation {
+                time,
+                operation: description.clone(),
+                fault: *is_fault,
+            }),
+            LocalClusterEvent::ServingStarted(interruptions) => {
+                for interruption in interruptions {
+                    observe(&self.view.metrics().outages, *interruption);
+                }
+                // In a fast simulation, the next refresh of the status can be minutes of cluster time away.
+                if !self.has_served_all && cluster.first_all_served_at().is_some() {
+                    self.update_status(cluster);
+                    self.view.update_timeline();
+                }
+            }
+            LocalClusterEvent::AllServed(period) => {
+                self.view
+                    .update_status(|status| status.outage = Some(*period));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_driver_event(&mut self, time: u64, driver: usize, event: &DriverEvent) {
+        self.outages.on_driver_event(driver, event);
+        let metrics = self.view.metrics();
+        let on_unconfirmed = |result, reason: &str| {
+            count_write(metrics, result);
+            self.view.publish(LiveEvent::WriteUnconfirmed {
+                time,
+                reason: reason.to_owned(),
+            });
+        };
+        match event {
+            DriverEvent::BatchStored { cause, .. } => {
+                metrics
+                    .granted
+                    .inc_by((cause.granted + cause.handed_over).into());
+                metrics.renewals.inc_by(cause.renewal.into());
+                count_write(metrics, "committed");
+            }
+            DriverEvent::WriteConflict => on_unconfirmed("conflict", "another process wrote first"),
+            DriverEvent::WriteUnknown(reason) => on_unconfirmed("unknown", reason),
+            DriverEvent::WriteFailed(reason) => on_unconfirmed("failed", reason),
+            DriverEvent::Rebalancing(leases) => {
+                metrics.moved.inc_by(*leases as u64);
+            }
+            DriverEvent::Redirected(group) => {
+                self.redirected.insert(*group);
+            }
+            DriverEvent::Active { .. } => {
+                let driver = driver + 1;
+                (self.view).publish(LiveEvent::DriverActive { time, driver });
+            }
+            _ => {}
+        }
+    }
+
+    /// Shows a revision from the watch.
+    pub(crate) fn on_watched(
+        &mut self,
+        cluster: &dyn StateMachine,
+        event: &LeaseEvent,
+        decode_time: Duration,
+    ) {
+        if let Some(damage) = &event.damage {
+            warn!("a stored value is damaged, and counts as lost: {damage}");
+        } else if let Some(reason) = &event.reread_reason {
+            warn!("{reason}: the leases were read again from the store");
+        }
+        if let Some(update) = &event.update {
+            observe(&self.view.metrics().decode_time, decode_time);
+            self.count_changes(cluster, update);
+            self.view.set_leases(update.clone());
+            self.publish_changes(update);
+            if cluster
+                .cluster_settings()
+                .model
+                .rules()
+                .misreads(&update.batch)
+            {
+                self.count_misread_batch();
+            }
+            self.view.update_status(|status| {
+                status.batches += 1;
+                status.decode_us = decode_time.as_micros() as u64;
+                if event.is_snapshot {
+                    status.snapshot_us += status.decode_us;
+                }
+            });
+        }
+        // After the leases: readers wait for the safe time.
+        if let Some(time) = event.heartbeat {
+            self.view.advance_safe_time(time);
+            // A standby whose takeover was refused has no further write of its own.
+            self.set_store_error(None);
+        }
+    }
+
+    /// Counts a batch from which Ignite would read wrong holders, and warns of the first one.
+    fn count_misread_batch(&self) {
+        let mut is_first = false;
+        self.view.update_status(|status| {
+            is_first = status.misread_batches == 0;
+            status.misread_batches += 1;
+        });
+        if is_first {
+            warn!("a batch is stored that Ignite would misread: {MISREAD_EXPLANATION}");
+        }
+    }
+
+    /// Counts how leases have ended, and who holds how many.
+    fn count_changes(&mut self, cluster: &dyn StateMachine, update: &LeaseUpdate) {
+        let metrics = self.view.metrics();
+        let mut negotiations = BTreeMap::<_, u64>::new();
+        for LeaseChange { old, new } in update.changes.iter() {
+            let is_same = |new: &&Lease| old.as_ref().is_some_and(|old| old.start == new.start);
+            let continued = new.as_ref().filter(is_same);
+            if let Some(lease) = old.as_ref().filter(|lease| lease.accepted) {
+                *self.accepted.entry(lease.holder_id).or_default() -= 1;
+                if continued.is_none() && !cluster.is_planned_end(lease) {
+                    metrics.expired.inc();
+                }
+            } else if let Some(lease) = old {
+                let result = match continued {
+                    Some(new) if new.accepted => Some("accepted"),
+                    Some(_) => None,
+                    None if self.redirected.contains(&lease.group) => Some("redirected"),
+                    None => Some("cancelled"),
+                };
+                if let Some(result) = result {
+                    self.redirected.remove(&lease.group);
+                    *negotiations.entry(result).or_default() += 1;
+                }
+            }
+            if let Some(lease) = new.as_ref().filter(|lease| lease.accepted) {
+                *self.accepted.entry(lease.holder_id).or_default() += 1;
+            }
+        }
+        for (result, count) in negotiations {
+            let counter = metrics.negotiations.get_or_create(&[("result", result)]);
+            counter.inc_by(count);
+        }
+    }
+
+    fn publish_changes(&self, update: &LeaseUpdate) {
+        if !self.view.has_subscribers() {
+            return;
+        }
+        let (revision, time) = (update.revision, update.time.physical());
+        let publish = |event: fn(LeaseInfo) -> LiveEvent, lease: &Lease| {
+            let lease = lease.clone();
+            self.view.publish(event(LeaseInfo {
+                revision,
+                time,
+                lease,
+            }));
+        };
+        for event in tracker_events(revision, &update.changes) {
+            match &event {
+                TrackerEvent::Elected { lease, .. } => publish(LiveEvent::Elected, lease),
+                TrackerEvent::Expired { lease, .. } => publish(LiveEvent::Expired, lease),
+            }
+        }
+        for LeaseChange { old, new } in update.changes.iter() {
+            let Some(new) = new else {
+                continue;
+            };
+            match old.as_ref().filter(|old| old.start == new.start) {
+                None if !new.accepted => publish(LiveEvent::Granted, new),
+                Some(old) if old.prolongable && !new.prolongable => publish(LiveEvent::Denied, new),
+                _ => {}
+            }
+        }
+    }
+
+    /// Shows the size and timing of stored batches.
+    pub(crate) fn on_stored(
+        &mut self,
+        cluster: &dyn StateMachine,
+        batches: impl IntoIterator<Item = StoredBatch>,
+    ) {
+        for (write, batch) in batches {
+            let metrics = self.view.metrics();
+            match write.stored_at {
+                Some((stored_at, _)) => observe(&metrics.watch_latency, stored_at.elapsed()),
+                None => count_write_of_other_driver(metrics, write.is_renewal, &batch.update),
+            }
+            let renewal = self.measure_renewal(cluster, &write, &batch);
+            if let Some(renewal) = renewal {
+                self.view.add_renewal(renewal);
+            }
+            let row = write.row;
+            let (encode_time, store_time) = (write.encode_time, write.store_time);
+            let form = if row.is_delta() { "delta" } else { "snapshot" };
+            (metrics.stored_bytes.get_or_create(&[("form", form)])).inc_by(row.stored_bytes);
+            metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
+            metrics.naive_bytes.inc_by(row.naive_bytes);
+            metrics.last_bytes.set(row.stored_bytes as i64);
+            if enabled!(Level::DEBUG) && !self.sync_store() {
+                return;
+            }
+            debug!(
+                revision = row.revision,
+                cause = row.cause,
+                format = row.format,
+                changed = row.changed,
+                stored_bytes = row.stored_bytes,
+                encode_us = encode_time.as_micros(),
+                store_us = store_time.as_micros(),
+                margin_ms = renewal.map(|renewal| renewal.margin_ms),
+                "batch stored"
+            );
+            self.view.update_status(|status| {
+                status.stored_bytes = row.stored_bytes;
+                status.bookkeeping_bytes = row.bookkeeping_bytes;
+                status.naive_bytes = row.naive_bytes;
+                status.encode_us = encode_time.as_micros() as u64;
+                status.store_us = store_time.as_micros() as u64;
+                if !row.is_delta() {
+                    status.snapshots += 1;
+                    status.snapshot_us += status.encode_us + status.store_us;
+                }
+                status.margin_ms = renewal.map_or(status.margin_ms, |it| Some(it.margin_ms));
+            });
+            (self.view).publish(LiveEvent::Stored(BatchStats { row, renewal }));
+        }
+    }
+
+    /// The timing of a batch, if it is a renewal that prolongs any lease.
+    fn measure_renewal(
+        &self,
+        cluster: &dyn StateMachine,
+        write: &WriteStats,
+        batch: &ReceivedBatch,
+    ) -> Option<Renewal> {
+        if !write.is_renewal {
+            return None;
+        }
+        let (old, new) = (&batch.previous.as_ref()?.batch, &batch.update.batch);
+        let expiration = earliest_prolonged_expiration(old, new)?.physical();
+        let time = write.stored_at.map_or(batch.time, |(_, time)| time);
+        let due = expiration.saturating_sub(cluster.cluster_settings().timings.due_within_ms());
+        let left_us = (expiration as i64 - time as i64) * 1_000;
+        let renewal = Renewal {
+            revision: write.row.revision,
+            time,
+            margin_ms: cluster.margin_us(left_us) / 1_000,
+            late_ms: time.saturating_sub(due),
+            encode_us: write.encode_time.as_micros() as u64,
+            store_us: write.store_time.as_micros() as u64,
+        };
+        let metrics = self.view.metrics();
+        metrics.margin.observe(renewal.margin_ms as f64 / 1e3);
+        metrics.lateness.observe(renewal.late_ms as f64 / 1e3);
+        if left_us <= 0 {
+            let expired = count_prolonged_after_expiry(old, new, time);
+            metrics.expired.inc_by(expired as u64);
+        }
+        Some(renewal)
+    }
+
+    /// Shows the present status, and logs it now and then. `late` is the cluster time by which the latest event was
+    /// late.
+    pub(crate) fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Micros) {
+        self.update_status(cluster);
+        self.view.update_timeline();
+        self.outages
+            .check_expired_leases(&cluster.cluster_settings());
+        self.log_status(cluster);
+        self.log_grant_progress();
+        if self.synced_at.elapsed() >= SYNC_INTERVAL {
+            self.sync_store();
+        }
+        let is_logged = |at: Instant| now().duration_since(at) < LAG_LOG_INTERVAL;
+        if late > LAG_THRESHOLD && !self.lag_logged_at.is_some_and(is_logged) {
+            self.lag_logged_at = Some(now());
+            let late_ms = late / MICROS_PER_MILLI;
+            warn!(
+                late_ms,
+                "cluster time can't keep up with speed {}", self.speed
+            );
+        }
+        let max_skew = cluster.cluster_settings().timings.max_skew_ms * MICROS_PER_MILLI;
+        if let Some(step) = self.clock_steps.detect_step(max_skew) {
+            self.view.metrics().clock_steps.inc();
+            let step_ms = step / MICROS_PER_MILLI as i64;
+            warn!(
+                step_ms,
+                "this machine's clock was set; cluster time does not follow it"
+            );
+        }
+    }
+
+    /// Returns whether all that the view shows is durable. If not, the next write ends the event loop.
+    pub(crate) fn sync_store(&mut self) -> bool {
+        let is_synced = self.view.sync_store().is_ok();
+        self.synced_at = now();
+        is_synced
+    }
+
+    /// Syncs the store and shows the final status when the event loop ends with `result`. Returns the first error.
+    pub(crate) fn on_end(
+        &mut self,
+        cluster: &mut dyn StateMachine,
+        result: Result<(), DaemonError>,
+    ) -> Result<(), DaemonError> {
+        self.view.expect_turn_within(Duration::MAX);
+        let result = result.and(self.view.sync_store().map_err(DaemonError::StoreFailed));
+        if let Err(error) = &result {
+            self.store_error = Some(error.to_string());
+        }
+        self.update_status(cluster);
+        result
+    }
+
+    fn update_status(&mut self, cluster: &mut dyn StateMachine) {
+        let view = Arc::clone(&self.view);
+        let leases = view.leases();
+        view.update_status(|status| self.write_status(status, cluster, leases.as_deref()));
+        cluster.write_exchange(&view);
+        // Another driver may have changed the settings.
+        let settings = cluster.process_settings();
+        if !Arc::ptr_eq(&settings, &view.settings()) {
+            self.show_settings(settings);
+        }
+    }
+
+    fn write_status(
+        &mut self,
+        status: &mut Status,
+        cluster: &mut dyn StateMachine,
+        leases: Option<&LeaseUpdate>,
+    ) {
+        status.time = cluster.time_ms(cluster.now());
+        status.elapsed_ms = (cluster.now() - cluster.started_at()) / MICROS_PER_MILLI;
+        status.real_us = self.started_at.elapsed().as_micros() as u64;
+        status.tables = cluster.catalog().tables().count(GroupKind::Table);
+        status.groups = cluster.catalog().tables().group_count();
+
+        let metrics = self.view.metrics();
+        let writes = |result| metrics.writes.get_or_create(&[("result", result)]).get();
+        let stored = |form| metrics.stored_bytes.get_or_create(&[("form", form)]).get();
+        status.granted = metrics.granted.get();
+        status.expired = metrics.expired.get();
+        status.renewals = metrics.renewals.get();
+        status.writes_unconfirmed = ["conflict", "unknown", "failed"].map(writes).iter().sum();
+        status.snapshot_bytes = stored("snapshot");
+        status.delta_bytes = stored("delta");
+
+        let mut held = None;
+        if let Some(update) = leases {
+            status.revision = update.revision;
+            status.leases = update.batch.len() as u64;
+            held = held_at(&update.batch, status.time);
+        }
+        let held = held.as_ref().unwrap_or(&self.accepted);
+        status.accepted = held.values().sum();
+        status.error = None;
+        let unserved_since = cluster.write_status(status, held);
+        if !self.has_served_all && status.groups > 0 && status.served == status.groups {
+            self.has_served_all = true;
+            let served_at = cluster.first_all_served_at().unwrap_or(cluster.now());
+            status.first_all_served = Some(FirstAllServed {
+                elapsed_ms: served_at.saturating_sub(cluster.started_at()) / MICROS_PER_MILLI,
+                real_us: status.real_us,
+                snapshot_us: status.snapshot_us,
+            });
+        }
+        for node in &mut status.nodes {
+            node.starts += self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
+        }
+        status.store_error = self
+            .store_error
+            .clone()
+            .or_else(|| self.silence_error(cluster));
+        let error = status.store_error.clone().or(status.error.take());
+        status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
+    }
+
+    /// Why no group is served. `None` if some are, or while the first leases are being granted.
+    fn serving_error(
+        &self,
+        status: &Status,
+        cluster: &dyn StateMachine,
+        unserved_since: Option<Micros>,
+    ) -> Option<String> {
+        if status.groups > 0 && status.without_candidate == status.groups {
+            let has_wrong_clock = status.nodes.iter().any(|node| node.state == "wrong-clock");
+            return Some(match has_wrong_clock {
+                true => "no replica is up with a correct clock".to_owned(),
+                false => "no replica is available".to_owned(),
+            });
+        }
+        let timings = &cluster.cluster_settings().timings;
+        let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
+        let is_overdue = unserved_since
+            .is_some_and(|since| cluster.now() > since + MAX_START_INTERVALS * interval);
+        let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
+        let has_accepted = self.accepted.values().any(|count| *count > 0);
+        let error = if has_accepted && status.accepted == 0 && status.served == 0 {
+            "all leases have expired"
+        } else if status.served + status.unknown == 0 && (is_interrupted || is_overdue) {
+            "no partition is served"
+        } else {
+            return None;
+        };
+        if status.store_us > timings.due_within_ms() * MICROS_PER_MILLI {
+            let seconds = status.store_us as f64 / 1e6;
+            return Some(format!("slow store: a write took {seconds:.1} s"));
+        }
+        Some(error.to_owned())
+    }
+
+    fn log_status(&mut self, cluster: &dyn StateMachine) {
+        let (logged_at, real_time) = self.status_logged_at;
+        let is_recent = real_time.is_some_and(|time| time.elapsed() < Duration::from_secs(1));
+        if cluster.now() < logged_at + STATUS_LOG_INTERVAL || is_recent || !self.sync_store() {
+            return;
+        }
+        self.status_logged_at = (cluster.now(), Some(now()));
+        let status = self.view.status();
+        info!(
+            elapsed_s = status.elapsed_ms / 1000,
+            revision = status.revision,
+            leases = status.leases,
+            served = status.served,
+            renewals = status.renewals,
+            granted = status.granted,
+            expired = status.expired,
+            stored_bytes = status.stored_bytes,
+            naive_bytes = status.naive_bytes,
+            encode_us = status.encode_us,
+            decode_us = status.decode_us,
+            store_us = status.store_us,
+            "running"
+        );
+    }
+
+    /// Logs the number of granted leases while leases are missing and the number grows.
+    fn log_grant_progress(&mut self) {
+        if (self.grant_progress).is_some_and(|(last, _)| last.elapsed() < GRANT_LOG_INTERVAL) {
+            return;
+        }
+        let Status {
+            groups,
+            accepted,
+            without_candidate,
+            ..
+        } = self.view.status();
+        let expected = groups.saturating_sub(without_candidate);
+        if accepted >= expected {
+            self.grant_progress = None;
+        } else if let Some((_, before)) = self.grant_progress.replace((now(), accepted))
+            && accepted > before
+            && self.sync_store()
+        {
+            info!("{accepted} of {expected} leases are granted");
+        }
+    }
+}
+
+fn log_event(event: &DaemonEvent) {
+    match event {
+        DaemonEvent::Driver { driver, event } => log_driver_event(*driver, event),
+        DaemonEvent::NodeUp(node) => info!(node = %node.name, id = %node.id, "node up"),
+        DaemonEvent::NodeDown(name) => info!(node = %name, "node down"),
+        DaemonEvent::DriverClock {
+            driver,
+            state: ClockState::Wrong(ahead_ms),
+        } => {
+            warn!(
+                driver,
+                ahead_ms,
+                "this driver's clock differs from the nodes' by more than max-skew: it does not become active. Set the machine's clock"
+            );
+        }
+        DaemonEvent::DriverClock { driver, .. } => {
+            info!(driver, "this driver's clock is right again")
+        }
+        DaemonEvent::DriverClockMoved { driver, added_ms } => {
+            warn!(
+                driver,
+                added_ms,
+                "cluster time differs from this machine's clock: the driver adds the difference"
+            );
+        }
+        DaemonEvent::Disconnected(node, reason) => info!(%node, %reason, "connection closed"),
+        DaemonEvent::Catalog(change) => log_catalog_change(change),
+        DaemonEvent::Local(event) => log_local_event(event),
+    }
+}
+
+fn log_catalog_change(change: &CatalogChange) {
+    match change {
+        CatalogChange::MemberState(node, state) => {
+            info!(%node, state = state.name(), "node changed")
+        }
+        CatalogChange::Settings(values) => {
+            for (name, value) in values {
+                info!("the cluster's {name} is now {}", to_text(value));
+            }
+        }
+        CatalogChange::TablesCreated(groups) => info!(groups, "tables created"),
+        CatalogChange::TablesDropped(groups) => info!(groups, "tables dropped"),
+        CatalogChange::ReplicasMoved => debug!(event = ?change, "cluster event"),
+    }
+}
+
+fn log_local_event(event: &LocalClusterEvent) {
+    match event {
+        LocalClusterEvent::OperationRefused(reason) => warn!("operation refused: {reason}"),
+        LocalClusterEvent::DriverUp(driver) => info!(driver, "driver up"),
+        LocalClusterEvent::DriverDown(driver) => info!(driver, "driver down"),
+        LocalClusterEvent::Healed => info!("all faults have ended"),
+        LocalClusterEvent::WatchResynced(process) => {
+            info!(%process, "watch is behind a compaction: leases read again");
+        }
+        event => debug!(?event, "cluster event"),
+    }
+}
+
+fn log_driver_event(driver: usize, event: &DriverEvent) {
+    match event {
+        DriverEvent::Active { epoch } => info!(driver, epoch, "driver is active"),
+        DriverEvent::SteppedDown => warn!(driver, "driver stepped down"),
+        DriverEvent::WriteConflict => {
+            warn!(driver, "batch not stored: another process wrote first");
+        }
+        DriverEvent::WriteUnknown(reason) => {
+            warn!(driver, reason, "outcome of a batch write is unknown");
+        }
+        DriverEvent::WrongClock { node, ahead_ms } => {
+            warn!(driver, %node, ahead_ms, "a node's clock is wrong: it gets no new lease");
+        }
+        DriverEvent::ClockCorrected(node) => info!(driver, %node, "a node's clock is right again"),
+        DriverEvent::Stalled(node) => {
+            warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
+        }
+        DriverEvent::ServiceDown(node, true) => {
+            warn!(driver, %node, "the service of a node is down: its leases go to other replicas, if these can")
+        }
+        DriverEvent::ServiceDown(node, false) => {
+            info!(driver, %node, "the service of a node is healthy")
+        }
+        DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
+        DriverEvent::CommandsLost => warn!(
+            driver,
+            "commands are lost: the store has lost them and has accepted others since. Check tables, nodes and settings"
+        ),
+        DriverEvent::RecordUnreadable(reason) => warn!(driver, "{reason}"),
+        DriverEvent::RecordRestored => warn!(
+            driver,
+            "the stored cluster record was incomplete or damaged: it is stored again"
+        ),
+        DriverEvent::Damaged(damage) => warn!(
+            driver,
+            "a stored value is damaged, and counts as lost: {damage}"
+        ),
+        DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
+        DriverEvent::WaitingForNodes {
+            nodes,
+            remaining_ms,
+        } => {
+            let nodes = if nodes.is_empty() {
+                "not connected yet".to_owned()
+            } else {
+                nodes.join(", ")
+            };
+            warn!(
+                driver,
+                nodes,
+                remaining_ms,
+                "new leases wait until these nodes report their leases, or until those have expired"
+            );
+        }
+        DriverEvent::StoreSlow(true) => {
+            warn!(
+                driver,
+                "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
+            );
+        }
+        DriverEvent::BalancingPaused => warn!(
+            driver,
+            "no lease moves for balance while store calls take longer than balance-max-latency"
+        ),
+        DriverEvent::StoreSlow(false) => info!(driver, "the store answers in time again"),
+        DriverEvent::ReachesMoreNodes { own, active } => {
+            warn!(
+                driver,
+                own, active, "taking over: this driver reaches more nodes than the active one"
+            );
+        }
+        // One for each lease or batch.
+        DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => {}
+        // `OutageLog` logs its begin and its end.
+        DriverEvent::Outage(_) => {}
+        event => debug!(driver, ?event, "driver event"),
+    }
+}
+
+fn count_write(metrics: &Metrics, result: &'static str) {
+    metrics.writes.get_or_create(&[("result", result)]).inc();
+}
+
+/// Counts a batch that another driver has written.
+fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &LeaseUpdate) {
+    metrics.renewals.inc_by(is_renewal.into());
+    let start = |lease: &Option<Lease>| lease.as_ref().map(|lease| lease.start);
+    let is_grant = |it: &&LeaseChange| it.new.is_some() && start(&it.new) != start(&it.old);
+    let granted = update.changes.iter().filter(is_grant).count();
+    metrics.granted.inc_by(granted as u64);
+}
+
+/// The accepted leases that have not expired at `time`, milliseconds since the Unix epoch; `None` if none has. Expired leases
+/// stay in the batch while nothing can be stored.
+fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
+    batch.expirations().find(|it| it.physical() <= time)?;
+    let mut held = LeasesByHolder::new();
+    if batch.common_expiration().physical() > time {
+        for (holder, counts) in batch.holders_on_common() {
+            *held.entry(holder).or_default() += counts.on_common as u64;
+        }
+    }
+    for (holder, expiration, count) in batch.own_expirations() {
+        if expiration.physical() > time {
+            *held.entry(holder).or_default() += count as u64;
+        }
+    }
+    Some(held)
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+
+    #[test]
+    fn expired_leases_are_not_held() {
+        let mut batch = Workload::Steady.with_tables(2);
+        let end = batch.common_expiration().physical();
+        assert_eq!(held_at(&batch, end - 1), None);
+        assert_eq!(held_at(&batch, end), Some(LeasesByHolder::new()));
+        batch.set_common_expiration(batch.common_expiration().plus_millis(2500));
+        assert_eq!(held_at(&batch, end), None);
+        let mut leases: Vec<_> = batch.leases().collect();
+        leases[0].expiration = leases[0].start.plus_millis(1);
+        let batch = LeaseBatch::from_leases(&leases).unwrap();
+        let held = held_at(&batch, end).unwrap();
+        assert_eq!(held.values().sum::<u64>(), 49);
+    }
+}

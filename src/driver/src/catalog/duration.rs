@@ -1,0 +1,93 @@
+//! Durations as they are written in settings.
+
+use std::time::Duration;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serializer};
+
+/// Parses a duration such as `2500ms` or `1m 30s`.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text).map_err(|_| {
+        format!("`{text}` is not a duration: write for example \"2500ms\", \"10m\" or \"30d\"")
+    })
+}
+
+/// Parses a duration into whole milliseconds.
+pub fn parse_millis(text: &str) -> Result<u64, String> {
+    match parse_micros(text)? {
+        micros if micros % 1_000 == 0 => Ok(micros / 1_000),
+        _ => Err(format!("`{text}` is not a whole number of milliseconds")),
+    }
+}
+
+/// Parses a duration into microseconds. It is limited, so that sums of such times don't overflow.
+pub(crate) fn parse_micros(text: &str) -> Result<u64, String> {
+    const MAX: Duration = Duration::from_secs(10_000 * 86_400);
+    match parse_duration(text)? {
+        time if time <= MAX => Ok(time.as_micros() as u64),
+        _ => Err(format!("`{text}` is longer than {}", duration_text(MAX))),
+    }
+}
+
+/// The exact duration as one word, in the largest unit that divides it.
+pub fn duration_text(time: Duration) -> String {
+    const SECOND: u128 = 1_000_000_000;
+    let units = [
+        ("d", 86_400 * SECOND),
+        ("h", 3_600 * SECOND),
+        ("m", 60 * SECOND),
+        ("s", SECOND),
+        ("ms", 1_000_000),
+        ("us", 1_000),
+    ];
+    let nanos = time.as_nanos();
+    match units.iter().find(|(_, size)| nanos.is_multiple_of(*size)) {
+        _ if nanos == 0 => "0s".to_owned(),
+        Some((unit, size)) => format!("{}{unit}", nanos / size),
+        None => format!("{nanos}ns"),
+    }
+}
+
+/// [`duration_text`] of milliseconds.
+pub fn millis_text(millis: u64) -> String {
+    duration_text(Duration::from_millis(millis))
+}
+
+/// [`duration_text`] of microseconds.
+pub fn micros_text(micros: u64) -> String {
+    duration_text(Duration::from_micros(micros))
+}
+
+/// Durations as text, for example `2500ms` or `10m`.
+pub mod text {
+    use super::*;
+
+    /// Parses a text such as `10m`.
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        let text = String::deserialize(from)?;
+        parse_duration(&text).map_err(D::Error::custom)
+    }
+
+    /// Writes a text such as `10m`.
+    pub fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&humantime::format_duration(*value))
+    }
+}
+
+/// Optional durations as text.
+pub mod optional_text {
+    use super::*;
+
+    /// Parses a text such as `10m`.
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+        text::deserialize(from).map(Some)
+    }
+
+    /// Writes a text such as `10m`.
+    pub fn serialize<S: Serializer>(value: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+        match value {
+            Some(value) => text::serialize(value, to),
+            None => to.serialize_none(),
+        }
+    }
+}

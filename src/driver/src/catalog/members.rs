@@ -1,0 +1,346 @@
+//! [`MemberStates`]: the nodes of a cluster, their states, and the commands that change these.
+//!
+//! ```text
+//!           add            connects         drain
+//! removed ───────► joining ───────► member ───────► draining
+//!    ▲                                │  ▲──resume─────┤
+//!    └──── no lease names it ──── removing ◄──remove───┘
+//! ```
+//!
+//! The active driver changes a member or a draining node without a command (`driver/member_changes.rs`):
+//!
+//! ```text
+//! member ──is down──► replaced ──no lease names it──► forgotten
+//!    ▲───────────────────┴──────────is up─────────────────┘
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_format::model::ids::{GroupId, NodeName};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::command::{AdminError, NodeCommand};
+
+/// Maximum number of nodes of a cluster.
+pub const MAX_NODES: usize = 1_000;
+
+/// Number of forgotten nodes at which their entries are deleted.
+const MAX_FORGOTTEN: usize = 256;
+/// Maximum number of groups that a message names.
+const MAX_LISTED_GROUPS: usize = 4;
+
+/// A node's part in the cluster, whether it is up or not.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum MemberState {
+    /// It has replicas, and gets leases.
+    #[default]
+    Member,
+    /// It was added. It gets replicas when its process connects.
+    Joining,
+    /// It has replicas, but keeps only the leases that no other node can take.
+    Draining,
+    /// Its replicas are on other nodes. It is removed when no lease names it.
+    Removing,
+    /// It is not part of the cluster. A process with its name is refused.
+    Removed,
+    /// It is down or stopping, or its service is down. Its replicas are on other nodes until it can serve again. It may still hold leases.
+    Replaced,
+    /// It was down for `replace-after`, and holds no lease. It joins again if it returns.
+    Forgotten,
+}
+
+impl MemberState {
+    /// Whether the node may hold leases.
+    pub(crate) const fn is_in_cluster(self) -> bool {
+        !matches!(self, Self::Joining | Self::Removed | Self::Forgotten)
+    }
+
+    /// The name, as in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Member => "member",
+            Self::Joining => "joining",
+            Self::Draining => "draining",
+            Self::Removing => "removing",
+            Self::Removed => "removed",
+            Self::Replaced => "replaced",
+            Self::Forgotten => "forgotten",
+        }
+    }
+}
+
+/// The nodes of a cluster, and those that are joining or were removed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct MemberStates {
+    nodes: BTreeMap<NodeName, Entry>,
+    /// Number of nodes that the drivers expect at least, although they may not have connected yet.
+    pub min_nodes: u32,
+    /// Whether any number of other nodes may hold leases of an earlier generation.
+    pub has_unknown_nodes: bool,
+    /// The joins of the nodes whose entries were deleted.
+    deleted_joins: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+struct Entry {
+    /// The state that commands have set.
+    state: MemberState,
+    /// How often the node has joined.
+    joins: u32,
+    presence: Presence,
+    /// How often `presence` has changed. It orders the entries of two records.
+    changes: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Presence {
+    #[default]
+    Present,
+    Replaced,
+    Forgotten,
+}
+
+impl Entry {
+    const fn effective_state(&self) -> MemberState {
+        match (self.state, self.presence) {
+            (MemberState::Member | MemberState::Draining, Presence::Replaced) => {
+                MemberState::Replaced
+            }
+            (MemberState::Member | MemberState::Draining, Presence::Forgotten) => {
+                MemberState::Forgotten
+            }
+            (state, _) => state,
+        }
+    }
+
+    fn is_forgotten(&self) -> bool {
+        self.effective_state() == MemberState::Forgotten
+    }
+
+    fn set_presence(&mut self, presence: Presence) {
+        let is_changed = std::mem::replace(&mut self.presence, presence) != presence;
+        self.changes = self.changes.saturating_add(is_changed.into());
+    }
+}
+
+impl MemberStates {
+    /// These nodes as plain members.
+    pub fn new(names: &[NodeName]) -> Self {
+        let mut members = Self {
+            min_nodes: names.len() as u32,
+            ..Self::default()
+        };
+        for name in names {
+            members.join(name);
+        }
+        members
+    }
+
+    /// The state of a node; `None` if the cluster has never had it.
+    pub fn get(&self, name: &str) -> Option<MemberState> {
+        Some(self.nodes.get(name)?.effective_state())
+    }
+
+    /// The same. An unknown node becomes a member as soon as it connects, and counts as one.
+    pub fn of(&self, name: &str) -> MemberState {
+        self.get(name).unwrap_or_default()
+    }
+
+    /// The state that a node has while it is up.
+    pub fn state_when_up(&self, name: &str) -> Option<MemberState> {
+        Some(self.nodes.get(name)?.state)
+    }
+
+    /// All nodes with their states.
+    pub fn iter(&self) -> impl Iterator<Item = (&NodeName, MemberState)> {
+        self.nodes
+            .iter()
+            .map(|(name, it)| (name, it.effective_state()))
+    }
+
+    /// The nodes with a state.
+    pub fn with_state(&self, state: MemberState) -> impl Iterator<Item = &NodeName> {
+        self.iter()
+            .filter_map(move |(name, it)| (it == state).then_some(name))
+    }
+
+    /// The nodes that may hold leases, with `node2` before `node10`.
+    pub fn names(&self) -> Vec<NodeName> {
+        let mut nodes: Vec<_> = self.iter().filter(|(_, it)| it.is_in_cluster()).collect();
+        nodes.sort_by_cached_key(|&(name, _)| natural_key(name));
+        nodes.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Their number, including those that are expected.
+    pub fn count(&self) -> usize {
+        self.names().len().max(self.min_nodes as usize)
+    }
+
+    /// The nodes whose leases move to others on command.
+    pub fn draining(&self) -> BTreeSet<NodeName> {
+        let states = [MemberState::Draining, MemberState::Removing].into_iter();
+        states.flat_map(|it| self.with_state(it)).cloned().collect()
+    }
+
+    /// The nodes that have replicas.
+    pub(crate) fn with_replicas(&self) -> Vec<NodeName> {
+        let nodes = self
+            .iter()
+            .filter(|(_, it)| matches!(it, MemberState::Member | MemberState::Draining));
+        nodes.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// How often a node has joined. Unlike the number of nodes, this never decreases.
+    pub fn joins(&self) -> usize {
+        let joins = self.nodes.values().map(|it| it.joins);
+        joins
+            .chain([self.deleted_joins])
+            .map(|it| it as usize)
+            .sum()
+    }
+
+    /// Gives replicas to a node that is new or has returned. A drain continues.
+    pub(crate) fn join(&mut self, name: &NodeName) {
+        let is_new = !self.get(name).is_some_and(MemberState::is_in_cluster);
+        let entry = self.nodes.entry(name.clone()).or_default();
+        entry.joins = entry.joins.saturating_add(is_new.into());
+        entry.set_presence(Presence::Present);
+        if entry.state == MemberState::Joining {
+            entry.state = MemberState::Member;
+        }
+    }
+
+    /// Moves the replicas of a node to the others, until it joins again.
+    pub(crate) fn replace(&mut self, name: &NodeName) {
+        if let Some(entry) = self.nodes.get_mut(name) {
+            entry.set_presence(Presence::Replaced);
+        }
+    }
+
+    /// Forgets a node that holds no lease. `min_nodes` stays, because the node may only be cut off.
+    pub(crate) fn forget(&mut self, name: &NodeName) {
+        if self.with_state(MemberState::Forgotten).count() >= MAX_FORGOTTEN {
+            let before = self.joins();
+            self.nodes.retain(|_, it| !it.is_forgotten());
+            self.deleted_joins = self
+                .deleted_joins
+                .saturating_add((before - self.joins()) as u32);
+        }
+        if let Some(entry) = self.nodes.get_mut(name) {
+            entry.set_presence(Presence::Forgotten);
+        }
+    }
+
+    /// Sets a state that commands lead to. After a removal the drivers expect one node less.
+    pub(crate) fn set(&mut self, name: &NodeName, state: MemberState) {
+        let entry = self.nodes.entry(name.clone()).or_default();
+        if std::mem::replace(&mut entry.state, state).is_in_cluster()
+            && state == MemberState::Removed
+            && self.min_nodes as usize > self.names().len().max(1)
+        {
+            self.min_nodes -= 1;
+        }
+    }
+
+    /// Adds the joins that only another version has, because those nodes may hold leases. If both versions have the same
+    /// commands, also adds its completed removals.
+    pub(super) fn merge(&mut self, other: &Self, has_same_commands: bool) {
+        use MemberState::{Joining, Member, Removed, Removing};
+        self.has_unknown_nodes &= other.has_unknown_nodes;
+        let has_deleted_more = self.deleted_joins > other.deleted_joins;
+        if self.deleted_joins < other.deleted_joins {
+            self.nodes
+                .retain(|name, it| !it.is_forgotten() || other.nodes.contains_key(name));
+            self.deleted_joins = other.deleted_joins;
+        }
+        for (name, other) in &other.nodes {
+            if has_deleted_more
+                && other.presence != Presence::Present
+                && !self.nodes.contains_key(name)
+            {
+                continue;
+            }
+            let own = self.nodes.entry(name.clone()).or_insert(*other);
+            if (own.joins, own.changes) < (other.joins, other.changes) {
+                (own.presence, own.changes) = (other.presence, other.changes);
+            }
+            if own.joins < other.joins {
+                own.joins = other.joins;
+                match own.state {
+                    Joining => own.state = Member,
+                    Removed => own.state = Removing,
+                    _ => {}
+                }
+            }
+            if has_same_commands
+                && (own.state, other.state, own.joins) == (Removing, Removed, other.joins)
+            {
+                self.set(name, Removed);
+            }
+        }
+    }
+
+    /// Applies a command. Fails if the node is unknown, or if the cluster would have too many.
+    pub(super) fn apply(
+        &mut self,
+        command: NodeCommand,
+        name: &NodeName,
+    ) -> Result<(), AdminError> {
+        use MemberState::{Draining, Forgotten, Joining, Member, Removed, Removing};
+        let conflict = |reason: String| Err(AdminError::Conflict(reason));
+        let state = self.get(name).filter(|it| *it == Forgotten);
+        let next = match (command, state.or(self.state_when_up(name))) {
+            _ if !is_name(name) => return Err(AdminError::Invalid(NAME_RULES.to_owned())),
+            (NodeCommand::Add, None | Some(Removed | Forgotten)) => {
+                if self.with_replicas().len() + self.with_state(Joining).count() >= MAX_NODES {
+                    return conflict(format!("a cluster has at most {MAX_NODES} nodes"));
+                }
+                Joining
+            }
+            (_, None) => {
+                return Err(AdminError::NotFound(format!(
+                    "there is no node `{name}`: `leasehold nodes` lists the nodes"
+                )));
+            }
+            (NodeCommand::Add, Some(state @ (Member | Joining))) => state,
+            (NodeCommand::Add | NodeCommand::Drain, Some(Removing)) => {
+                return conflict(format!("{name} is being removed: resume it first"));
+            }
+            (NodeCommand::Add, _) => {
+                return conflict(format!("{name} is draining: resume it instead"));
+            }
+            (NodeCommand::Remove, Some(Joining | Removed | Forgotten)) => Removed,
+            (_, Some(Joining)) => {
+                return conflict(format!("{name} has not connected yet: start it first"));
+            }
+            (_, Some(Removed)) => return conflict(format!("{name} was removed: add it first")),
+            (NodeCommand::Drain, _) => Draining,
+            (NodeCommand::Resume, _) => Member,
+            (NodeCommand::Remove, _) => Removing,
+        };
+        self.set(name, next);
+        Ok(())
+    }
+}
+
+/// The first of `count` groups, for a message.
+pub fn list_groups(groups: &[GroupId], count: usize) -> String {
+    let listed = groups
+        .iter()
+        .take(MAX_LISTED_GROUPS)
+        .map(GroupId::to_string);
+    let mut listed: Vec<_> = listed.collect();
+    listed.extend((count > listed.len()).then(|| "…".to_owned()));
+    listed.join(", ")
+}
+
+/// Sorts `node-2` before `node-10`: numbers compare by their length first.
+fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
+    let parts = (name.as_bytes()).chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    let digits = |part: &[u8]| part.iter().filter(|byte| byte.is_ascii_digit()).count();
+    parts.map(|part| (digits(part), part)).collect()
+}

@@ -1,0 +1,552 @@
+//! What all drivers of a cluster share: tables, members, replicas and settings.
+//!
+//! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and [`Catalog::apply`] gives the next.
+//! Only drivers store that, by compare-and-set (`driver/record_sync.rs`), in the simulator as in a process.
+
+pub mod change;
+pub mod command;
+pub mod duration;
+pub mod ignite;
+pub mod members;
+pub mod node_names;
+mod placement;
+pub mod record;
+pub mod rules;
+pub mod setting;
+pub mod settings;
+pub mod storage_policy;
+pub mod tables;
+pub mod timings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_format::model::ids::{GroupId, GroupKind, NodeName};
+use leasehold_format::model::topology::{Assignment, Assignments, Replica};
+
+use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
+use crate::catalog::members::{MemberState, MemberStates, list_groups};
+use crate::catalog::placement::Placement;
+use crate::catalog::record::ClusterRecord;
+use crate::catalog::settings::ClusterSettings;
+use crate::catalog::storage_policy::RetentionConfig;
+use crate::catalog::tables::Tables;
+
+/// A record with what follows from it: its encoding, its parsed settings, and the replicas of its groups.
+#[derive(PartialEq, Debug)]
+pub struct Catalog {
+    record: ClusterRecord,
+    encoded: Arc<[u8]>,
+    settings: ClusterSettings,
+    placement: Arc<Placement>,
+}
+
+impl Catalog {
+    /// The catalog of a record that was decoded, or made of a scenario.
+    pub fn new(record: ClusterRecord) -> Self {
+        Self {
+            encoded: record.encode().into(),
+            settings: record.settings.parse().unwrap_or_default(),
+            placement: Arc::new(record.placement()),
+            record,
+        }
+    }
+
+    /// Decodes a stored record.
+    ///
+    /// # Errors
+    /// If it is damaged, or of another build.
+    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, String> {
+        if !ClusterRecord::is_intact(&encoded) {
+            return Err("its checksum is missing or wrong".to_owned());
+        }
+        let record: ClusterRecord =
+            serde_json::from_slice(&encoded).map_err(|error| error.to_string())?;
+        record.validate()?;
+        let settings = record.settings.parse()?;
+        Ok(Self {
+            encoded,
+            settings,
+            placement: Arc::new(record.placement()),
+            record,
+        })
+    }
+
+    /// The catalog of another version. It shares the computed replicas, if these are the same.
+    #[must_use]
+    pub fn with_record(&self, record: ClusterRecord) -> Self {
+        let mut next = Self::new(record);
+        if next.placement == self.placement {
+            next.placement = self.placement.clone();
+        }
+        next
+    }
+
+    /// The record.
+    pub const fn record(&self) -> &ClusterRecord {
+        &self.record
+    }
+
+    /// Its value in the store.
+    pub const fn encoded(&self) -> &Arc<[u8]> {
+        &self.encoded
+    }
+
+    /// The settings.
+    pub const fn settings(&self) -> &ClusterSettings {
+        &self.settings
+    }
+
+    /// How long history is kept.
+    pub(crate) fn retention(&self) -> RetentionConfig {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let store = &self.settings.store;
+        let batches = if self.record.settings.keeps_history() {
+            Duration::MAX
+        } else {
+            store.retain
+        };
+        RetentionConfig {
+            batches_ms: millis(batches),
+            sizes_ms: millis(store.retain_sizes),
+        }
+    }
+
+    /// The tables and zones.
+    pub const fn tables(&self) -> &Tables {
+        &self.record.tables
+    }
+
+    /// The nodes.
+    pub const fn members(&self) -> &MemberStates {
+        &self.record.members
+    }
+
+    /// The nodes that have replicas.
+    pub fn nodes(&self) -> &[NodeName] {
+        &self.placement.nodes
+    }
+
+    /// Whether a group exists.
+    pub fn contains(&self, group: GroupId) -> bool {
+        self.tables().contains(group)
+    }
+
+    /// All groups, ascending.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.tables().groups_not_in(None)
+    }
+
+    /// The replicas of a group.
+    pub fn assignment(&self, group: GroupId) -> Assignment {
+        self.record
+            .pinned
+            .get(&group)
+            .cloned()
+            .unwrap_or_else(|| Assignment {
+                stable: self.placement.replicas(group).clone(),
+                pending: Arc::default(),
+            })
+    }
+
+    /// The replicas of all groups.
+    pub fn assignments(&self) -> Assignments {
+        self.groups()
+            .map(|group| (group, self.assignment(group)))
+            .collect()
+    }
+
+    /// Whether a node has a replica of a group, or is getting one.
+    pub fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
+        self.assignment(group).has_replica_on(name)
+    }
+
+    /// A table or zone as reports name it: `table 7`, or `zone Default` if its name is known.
+    pub fn object_name(&self, (kind, id): (GroupKind, i32)) -> String {
+        match (kind, self.record.ignite.zone_names.get(&id)) {
+            (GroupKind::Zone, Some(name)) => format!("{kind} {name}"),
+            _ => format!("{kind} {id}"),
+        }
+    }
+
+    /// The tables and zones by their number of voting replicas, which is that of their first partition.
+    pub fn objects_by_replicas(&self) -> BTreeMap<usize, Vec<(GroupKind, i32)>> {
+        let mut objects = BTreeMap::<_, Vec<_>>::new();
+        for ((kind, id), _) in self.tables().iter() {
+            let replicas = self.assignment(GroupId::first_of(kind, id)).stable;
+            let voters = replicas.iter().filter(|it| it.is_voter).count();
+            objects.entry(voters).or_default().push((kind, id));
+        }
+        objects
+    }
+
+    /// Whether the groups that both have also have the same replicas.
+    pub(crate) fn has_placement_of(&self, other: &Self) -> bool {
+        self.placement == other.placement && self.record.pinned == other.record.pinned
+    }
+
+    /// The groups that are new or have other replicas, and with `None` those that were dropped. Ascending.
+    pub(crate) fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
+        let groups = self
+            .tables()
+            .groups_not_in(self.has_placement_of(old).then(|| old.tables()));
+        let placed = groups.map(|group| (group, Some(self.assignment(group))));
+        let mut changes: Vec<_> = placed
+            .filter(|(group, new)| *new != old.contains(*group).then(|| old.assignment(*group)))
+            .collect();
+        changes.extend(
+            old.tables()
+                .groups_not_in(Some(self.tables()))
+                .map(|group| (group, None)),
+        );
+        changes.sort_by_key(|(group, _)| *group);
+        changes
+    }
+
+    /// The record with other members.
+    pub(crate) fn with_members(&self, members: MemberStates) -> ClusterRecord {
+        let mut record = ClusterRecord {
+            members,
+            ..self.record.clone()
+        };
+        let placement = record.placement();
+        Arc::make_mut(&mut record.pinned).retain(|group, it| {
+            placement.refit(*group, &mut it.stable, &self.placement);
+            placement.refit(*group, &mut it.pending, &self.placement);
+            true
+        });
+        record
+    }
+
+    /// The version after a command.
+    ///
+    /// # Errors
+    /// If the command is invalid, or not possible in this version with the nodes that are up.
+    pub fn apply(
+        &self,
+        id: CommandId,
+        change: &RecordChange,
+        is_up: &dyn Fn(&NodeName) -> bool,
+    ) -> Result<Self, AdminError> {
+        let (mut record, rules) = (self.record.clone(), self.settings.model.rules());
+        let zones = record.tables.count(GroupKind::Zone) as usize;
+        match change {
+            RecordChange::CreateTables { tables, partitions } => {
+                record.tables.create(*tables, *partitions)?
+            }
+            RecordChange::DropTables(ids) => {
+                record.tables.remove(ids)?;
+                Arc::make_mut(&mut record.pinned).retain(|group, _| record.tables.contains(*group));
+            }
+            RecordChange::Node(command, _) if !rules.hands_over_leases => {
+                return Err(AdminError::Conflict(format!(
+                    "`{command}` needs --model leasehold: it is not simulated for Ignite"
+                )));
+            }
+            RecordChange::Node(command, name) => {
+                record.members.apply(*command, name)?;
+                record = self.with_members(record.members);
+            }
+            RecordChange::Configure(values) => {
+                let result = record
+                    .settings
+                    .choose(values)
+                    .and_then(|()| record.settings.parse()?.validate(zones));
+                result.map_err(AdminError::Invalid)?;
+            }
+            RecordChange::StartMoves(groups) => {
+                let groups = groups.iter().filter(|it| self.contains(**it));
+                Arc::make_mut(&mut record.pinned).extend(groups.map(|it| (*it, self.moving(*it))));
+            }
+            RecordChange::FinishMoves => Arc::make_mut(&mut record.pinned).retain(|_, it| {
+                if !it.pending.is_empty() {
+                    it.stable = std::mem::take(&mut it.pending);
+                }
+                true
+            }),
+        }
+        record.add_version(id, &self.encoded);
+        let next = self.with_record(record);
+        if let RecordChange::Node(NodeCommand::Remove, name) = change
+            && is_up(name)
+        {
+            self.check_removal(name, &next, is_up)?;
+        }
+        Ok(next)
+    }
+
+    /// The replicas of a group while each moves to the next node.
+    fn moving(&self, group: GroupId) -> Assignment {
+        let (stable, nodes) = (self.assignment(group).stable, self.nodes());
+        let next = |it: &Replica| {
+            nodes
+                .iter()
+                .find(|node| **node > it.name)
+                .or(nodes.first())
+                .cloned()
+        };
+        Assignment {
+            pending: Assignment::stable(stable.iter().filter_map(next)).stable,
+            stable,
+        }
+    }
+
+    /// Checks that each group of a running node that is to be removed will have a replica that can take its lease.
+    fn check_removal(
+        &self,
+        name: &NodeName,
+        after: &Self,
+        is_up: &dyn Fn(&NodeName) -> bool,
+    ) -> Result<(), AdminError> {
+        if after.nodes().is_empty() && !self.nodes().is_empty() {
+            return Err(AdminError::Conflict(format!(
+                "{name} is the last node, so no partition would have a replica: add another node first"
+            )));
+        }
+        let can_take =
+            |node: &NodeName| is_up(node) && after.members().of(node) == MemberState::Member;
+        let groups = after
+            .changes_since(self)
+            .into_iter()
+            .map(|(group, _)| group);
+        let groups: Vec<_> = groups
+            .filter(|it| {
+                !after
+                    .assignment(*it)
+                    .stable
+                    .iter()
+                    .any(|it| can_take(&it.name))
+            })
+            .collect();
+        let partitions = match groups.len() {
+            0 => return Ok(()),
+            1 => "1 partition".to_owned(),
+            count => format!("{count} partitions"),
+        };
+        Err(AdminError::Conflict(format!(
+            "without {name}, {partitions} would have no replica on a node that is up and not draining ({}): first start or resume a node, or remove those that are down",
+            list_groups(&groups, groups.len())
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::ids::GroupKind;
+    use leasehold_format::model::time::DEFAULT_MAX_SKEW_MS;
+
+    use super::*;
+    use crate::catalog::record::{ClusterKind, RecordVersion};
+
+    /// A new cluster with 40 tables.
+    fn catalog_with(nodes: usize, replicas: u32, partitions: u32) -> Catalog {
+        let names: Vec<NodeName> = (1..=nodes)
+            .map(|number| format!("node{number}").into())
+            .collect();
+        let mut record = ClusterRecord {
+            seed: 1,
+            replicas,
+            members: MemberStates::new(&names),
+            history: [RecordVersion::default()].into(),
+            ..ClusterRecord::default()
+        };
+        let tables = (1..=40).map(|id| ((GroupKind::Table, id), partitions));
+        record.tables.set(&tables.collect());
+        record
+            .settings
+            .chosen
+            .insert("model".to_owned(), "leasehold".into());
+        record.settings.lowest_max_skew_ms = DEFAULT_MAX_SKEW_MS;
+        Catalog::new(record)
+    }
+
+    fn catalog() -> Catalog {
+        catalog_with(3, 3, 25)
+    }
+
+    fn node(
+        catalog: &Catalog,
+        command: NodeCommand,
+        name: &str,
+        down: &str,
+    ) -> Result<Catalog, AdminError> {
+        catalog.apply(1, &RecordChange::Node(command, name.into()), &|it| {
+            **it != *down
+        })
+    }
+
+    fn with_state(catalog: &Catalog, name: &str, state: MemberState) -> Catalog {
+        let mut members = catalog.members().clone();
+        match state {
+            MemberState::Member => members.join(&name.into()),
+            MemberState::Replaced => members.replace(&name.into()),
+            MemberState::Forgotten => members.forget(&name.into()),
+            _ => members.set(&name.into(), state),
+        }
+        catalog.with_record(catalog.with_members(members))
+    }
+
+    #[test]
+    fn only_the_replicas_of_an_added_or_removed_node_move() {
+        let hashed = catalog_with(6, 3, 25);
+        let moving = hashed
+            .apply(
+                1,
+                &RecordChange::StartMoves(hashed.groups().collect()),
+                &|_| true,
+            )
+            .unwrap();
+        let pinned = moving
+            .apply(2, &RecordChange::FinishMoves, &|_| true)
+            .unwrap();
+        assert_eq!(Catalog::decode(moving.encoded().clone()).unwrap(), moving);
+        for old in [hashed, pinned] {
+            for (name, state) in [
+                ("node2", MemberState::Removing),
+                ("new", MemberState::Member),
+            ] {
+                let (new, name) = (with_state(&old, name, state), name.into());
+                let changes = new.changes_since(&old);
+                assert!((350..600).contains(&changes.len()), "{}", changes.len());
+                for (group, assignment) in changes {
+                    assert_ne!(
+                        old.has_replica_on(group, &name),
+                        new.has_replica_on(group, &name)
+                    );
+                    let stable = assignment.unwrap().stable;
+                    assert_eq!(
+                        (
+                            stable.len(),
+                            stable
+                                .iter()
+                                .filter(|it| old.has_replica_on(group, &it.name))
+                                .count()
+                        ),
+                        (3, 2)
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_removal_of_a_running_node_needs_another_to_take_its_leases() {
+        let single = catalog_with(3, 1, 25);
+        for (down, is_accepted) in [("", true), ("node1", true), ("node2", false)] {
+            assert_eq!(
+                node(&single, NodeCommand::Remove, "node1", down).is_ok(),
+                is_accepted
+            );
+        }
+        assert!(
+            node(
+                &catalog_with(1, 1, 25),
+                NodeCommand::Remove,
+                "node1",
+                "node1"
+            )
+            .is_ok()
+        );
+    }
+
+    #[test]
+    fn node_commands_can_be_repeated() {
+        use NodeCommand::{Add, Drain, Remove, Resume};
+        for (command, name) in [
+            (Drain, "node1"),
+            (Resume, "node1"),
+            (Remove, "node1"),
+            (Add, "new"),
+        ] {
+            let once = node(&catalog(), command, name, "").unwrap();
+            assert_eq!(
+                node(&once, command, name, "").unwrap().members(),
+                once.members()
+            );
+            assert_eq!(once.members().joins(), 3);
+        }
+    }
+
+    #[test]
+    fn lost_command_is_replaced_by_a_new_generation_but_not_by_a_joining_node() {
+        let (first, mut recreated) = (catalog(), catalog_with(3, 3, 1).record().clone());
+        let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
+        let [joined, both] =
+            [&first, &drained].map(|it| with_state(it, "new", MemberState::Member));
+        assert_eq!(drained.record().merge(joined.record()), *both.record());
+        assert_eq!(joined.record().merge(drained.record()), *both.record());
+        recreated.begin_generation(0);
+        for known in [first.record(), drained.record()] {
+            assert_eq!(known.merge(&recreated), recreated);
+            assert_eq!(recreated.merge(known), recreated);
+        }
+    }
+
+    #[test]
+    fn record_that_no_driver_could_follow_is_refused() {
+        let changes: [fn(&mut ClusterRecord); 4] = [
+            |it| it.replicas = 0,
+            |it| it.history.clear(),
+            |it| it.members.min_nodes = u32::MAX,
+            |it| it.members.set(&"".into(), MemberState::Member),
+        ];
+        for change in changes {
+            let mut record = ClusterRecord {
+                kind: ClusterKind::Real,
+                ..catalog().record().clone()
+            };
+            assert_eq!(record.validate(), Ok(()));
+            change(&mut record);
+            assert!(Catalog::decode(Catalog::new(record).encoded).is_err());
+        }
+    }
+
+    #[test]
+    fn any_flipped_bit_of_a_record_is_found() {
+        let encoded = catalog().encoded().clone();
+        for bit in 0..8 * encoded.len() {
+            let mut damaged = encoded.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(Catalog::decode(damaged.into()).is_err(), "{bit}");
+        }
+    }
+
+    #[test]
+    fn any_record_with_the_right_checksum_is_refused_or_usable() {
+        let encoded = catalog().encoded().clone();
+        for (index, byte) in
+            (0..encoded.len()).flat_map(|index| [b'0', b'9', b'-'].map(|byte| (index, byte)))
+        {
+            let mut changed = encoded.to_vec();
+            changed[index] = byte;
+            if let Ok(record) = serde_json::from_slice::<ClusterRecord>(&changed)
+                && let Ok(catalog) = Catalog::decode(record.encode().into())
+            {
+                assert_eq!(
+                    catalog.assignments().len() as u64,
+                    catalog.tables().group_count()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn record_stays_small_while_names_change_and_each_version_wins_over_the_last() {
+        let mut last = catalog();
+        for number in 0..600 {
+            for state in [
+                MemberState::Member,
+                MemberState::Replaced,
+                MemberState::Forgotten,
+            ] {
+                let next = with_state(&last, &format!("pod-{number}"), state);
+                assert_eq!(last.record().merge(next.record()), *next.record());
+                assert_eq!(next.record().merge(last.record()), *next.record());
+                last = next;
+            }
+        }
+        assert_eq!((last.members().joins(), last.members().count()), (603, 3));
+        assert!(last.members().iter().count() < 300);
+    }
+}

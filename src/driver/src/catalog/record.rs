@@ -1,0 +1,229 @@
+//! [`ClusterRecord`]: the tables, members and settings of a cluster, as the store keeps them.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use leasehold_exchange::message::is_name;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::identity::ClusterIdentity;
+use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::topology::{Assignment, Assignments, Replica};
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::catalog::command::CommandId;
+use crate::catalog::ignite::IgniteCluster;
+use crate::catalog::members::{MAX_NODES, MemberStates};
+use crate::catalog::placement::Placement;
+use crate::catalog::rules::Model;
+use crate::catalog::settings::StoredSettings;
+use crate::catalog::tables::Tables;
+
+/// Number of versions that a record lists.
+const MAX_HISTORY: usize = 64;
+
+/// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterRecord {
+    /// Its id and generation.
+    pub identity: ClusterIdentity,
+    /// Where its nodes come from.
+    pub kind: ClusterKind,
+    /// Determines the placement of replicas.
+    pub seed: u64,
+    /// Replicas of each group, if there are enough nodes.
+    pub replicas: u32,
+    /// Whether the replicas are a guess, because a dump has none.
+    pub has_assumed_replicas: bool,
+    /// What else an import knows of the cluster.
+    #[serde(default, skip_serializing_if = "IgniteCluster::is_unknown")]
+    pub ignite: IgniteCluster,
+    /// The tables and zones.
+    pub tables: Tables,
+    /// The nodes.
+    pub members: MemberStates,
+    /// The settings.
+    pub settings: StoredSettings,
+    /// The groups whose replicas are not placed by hash, because they were imported or moved.
+    #[serde(serialize_with = "pack", deserialize_with = "unpack")]
+    pub pinned: Arc<Assignments>,
+    /// The latest versions, oldest first. Each command makes one; a node that joins or leaves does not.
+    pub history: VecDeque<RecordVersion>,
+}
+
+/// Where the nodes of a cluster come from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterKind {
+    /// From a scenario.
+    #[default]
+    Simulated,
+    /// They are processes that have connected.
+    Real,
+    /// From a cluster of Ignite, or its dump.
+    Imported,
+}
+
+/// A version of the record. A restored store uses revisions again, so these can't identify it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct RecordVersion {
+    /// Number of commands since the creation.
+    pub number: u64,
+    /// The command that made it.
+    pub command: CommandId,
+    /// CRC-32 of the record that it replaced.
+    pub parent: u32,
+    /// Id of the last table after the command.
+    pub last_table: i32,
+}
+
+/// The begin of a stored record: a first field with the CRC-32 of all bytes after it.
+fn checksum_field(rest: &[u8]) -> Vec<u8> {
+    format!(r#"{{"crc32":"{:08x}","#, crc32fast::hash(rest)).into_bytes()
+}
+
+impl ClusterRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let json = serde_json::to_vec(self).unwrap_or_default();
+        let rest = json.get(1..).unwrap_or_default();
+        [&checksum_field(rest), rest].concat()
+    }
+
+    /// Whether a stored record has the right checksum.
+    pub fn is_intact(encoded: &[u8]) -> bool {
+        let parts = encoded.split_at_checked(checksum_field(&[]).len());
+        parts.is_some_and(|(field, rest)| field == checksum_field(rest))
+    }
+
+    /// Makes this the record of a cluster that is brought back at a time, milliseconds since the Unix epoch.
+    pub fn begin_generation(&mut self, time_ms: u64) {
+        self.identity.generation = time_ms.max(self.identity.generation.saturating_add(1));
+        self.members.has_unknown_nodes = !bug_enabled(Bug::UnknownNodesIgnored);
+    }
+
+    /// The latest version.
+    pub fn version(&self) -> RecordVersion {
+        self.history.back().copied().unwrap_or_default()
+    }
+
+    /// Makes this the version after the record with the encoding `parent`, or the first one.
+    pub fn add_version(&mut self, command: CommandId, parent: &[u8]) {
+        self.history.push_back(RecordVersion {
+            number: self
+                .history
+                .back()
+                .map_or(0, |it| it.number.saturating_add(1)),
+            command,
+            parent: crc32fast::hash(parent),
+            last_table: self.tables.last_id,
+        });
+        if self.history.len() > MAX_HISTORY {
+            self.history.pop_front();
+        }
+    }
+
+    /// Checks a decoded record.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        self.tables.validate()?;
+        let numbers = self.history.iter().map(|it| it.number);
+        if self.history.is_empty() || !numbers.chain([u64::MAX]).is_sorted_by(|a, b| a < b) {
+            return Err("its history is empty or not in ascending order".to_owned());
+        }
+        // The batches of an imported cluster can be read although it can't be simulated.
+        if self.kind != ClusterKind::Real {
+            return Ok(());
+        }
+        let settings = self.settings.parse()?;
+        let field = match () {
+            () if settings.model != Model::Leasehold => "model",
+            () if !(1..=MAX_NODES).contains(&(self.replicas as usize)) => "replicas",
+            () if self.members.min_nodes as usize > MAX_NODES
+                || !self.members.iter().all(|(name, _)| is_name(name)) =>
+            {
+                "members"
+            }
+            () => return settings.validate(self.tables.count(GroupKind::Zone) as usize),
+        };
+        Err(format!("`{field}` is not valid"))
+    }
+
+    /// Whether this record has all commands of another, and more.
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+        let other = other.version();
+        self.version().number > other.number
+            && self
+                .history
+                .iter()
+                .all(|it| it.number != other.number || *it == other)
+    }
+
+    /// What the store must have if it has `stored`, and a driver has seen this record there.
+    ///
+    /// If the store has lost commands and accepted others since, the lost ones stay lost. Their table ids and their nodes
+    /// are kept in any case. A later generation takes nothing from an earlier one.
+    #[must_use]
+    pub(crate) fn merge(&self, stored: &Self) -> Self {
+        match self.identity.generation.cmp(&stored.identity.generation) {
+            Ordering::Less => return stored.clone(),
+            Ordering::Greater => return self.clone(),
+            Ordering::Equal => {}
+        }
+        let (mut merged, other) =
+            match self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored) {
+                true => (self.clone(), stored),
+                false => (stored.clone(), self),
+            };
+        merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
+        merged
+            .members
+            .merge(&other.members, self.version() == stored.version());
+        merged
+    }
+
+    pub(super) fn placement(&self) -> Placement {
+        Placement::new(self.seed, self.members.with_replicas(), self.replicas)
+    }
+
+    /// Gives each leaseholder a replica of its group, unless the group is pinned already.
+    pub fn pin_holders(&mut self, leases: &LeaseBatch) {
+        let (placement, pinned) = (self.placement(), Arc::make_mut(&mut self.pinned));
+        for row in leases.rows() {
+            let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
+            let hashed = placement.replicas(group).iter().map(|it| &it.name);
+            if hashed.clone().all(|it| it != holder)
+                && placement.nodes.binary_search(holder).is_ok()
+            {
+                pinned.get_or_insert_with(group, || {
+                    Assignment::stable([holder].into_iter().chain(hashed.skip(1)).cloned())
+                });
+            }
+        }
+    }
+}
+
+/// Each distinct pair of stable and pending replicas, with the packed ids of its groups.
+type Packed = Vec<([Arc<[Replica]>; 2], Vec<u64>)>;
+
+fn pack<S: Serializer>(pinned: &Assignments, to: S) -> Result<S::Ok, S::Error> {
+    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    for (group, it) in pinned.iter() {
+        sets.entry([&it.stable, &it.pending])
+            .or_default()
+            .push(group.packed());
+    }
+    to.collect_seq(sets)
+}
+
+fn unpack<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Assignments>, D::Error> {
+    let mut pinned = BTreeMap::new();
+    for ([stable, pending], groups) in Packed::deserialize(from)? {
+        let assignment = Assignment { stable, pending };
+        for group in groups {
+            let group = GroupId::from_packed(group)
+                .ok_or_else(|| serde::de::Error::custom("invalid group"))?;
+            pinned.insert(group, assignment.clone());
+        }
+    }
+    Ok(Arc::new(pinned.into_iter().collect()))
+}

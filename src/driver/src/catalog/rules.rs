@@ -1,0 +1,368 @@
+//! [`Model`]: whose placement driver is simulated. A model is a set of [`Rules`] and [`Defaults`].
+//!
+//! The protocol and the simulator read rules, not the model. The rules of Apache Ignite 3.1.0 are those of its classes
+//! `LeaseUpdater`, `LeaseNegotiator` and `LeaseTracker`. docs/PLANNING.md compares them with measurements.
+
+use std::time::Duration;
+
+use leasehold_format::codec::Format;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION_MS};
+use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use crate::catalog::timings::Timings;
+
+/// What it means if a model [misreads](Rules::misreads) a batch.
+pub const MISREAD_EXPLANATION: &str = "Ignite 3.1.0 reads wrong leaseholders from a batch with more than 8 node ids \
+    under at most 8 names (IGNITE-28013). That is not simulated.";
+
+/// Whose placement driver is simulated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub enum Model {
+    /// This project's driver.
+    #[default]
+    #[serde(rename = "leasehold")]
+    Leasehold,
+    /// The driver of Apache Ignite 3.1.0.
+    #[serde(rename = "ignite-3")]
+    Ignite3,
+}
+
+/// The behaviour in which the models differ.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rules {
+    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run the code of
+    /// `leasehold node`, and get their leases in packets from the drivers.
+    pub nodes_watch_store: bool,
+    /// A holder answers at once only while more than the maximum skew is left on its lease. Later requests wait for
+    /// the renewal, which counts as not served.
+    pub stops_serving_early: bool,
+    /// Grants and acceptances are written only at ticks. A denial is written at once, and renews no lease.
+    pub writes_only_at_ticks: bool,
+    /// A lease can be prolonged until its expiration plus the maximum skew.
+    pub prolongs_within_skew: bool,
+    /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or the same node for all
+    /// groups, and that node names the leader.
+    pub spreads_offers: bool,
+    /// Any replica can win the election of a group, also before the failure of its leader is detected. Otherwise the
+    /// first replica that is up wins.
+    pub elects_any_replica: bool,
+    /// Unanswered offers are repeated, and their number is limited. Otherwise an offer is sent once, and its node
+    /// keeps it during an election. If it is lost, the group waits for the acceptance limit.
+    pub repeats_offers: bool,
+    /// The driver avoids nodes that were absent, are unreachable or have a wrong clock. Otherwise only the topology
+    /// counts.
+    pub tracks_node_health: bool,
+    /// The driver waits for leases that the store may have lost. Otherwise a store that loses writes is not simulated.
+    pub waits_for_lost_leases: bool,
+    /// Successors are prepared, and holders report Done. A node that is stopped serves until its leases expire, a holder
+    /// that resigns may name its successor, and leases move for drains and even shares. Otherwise a node that is stopped
+    /// leaves the topology at once, and each new lease is negotiated, in messages of its own.
+    pub hands_over_leases: bool,
+    /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
+    /// store's latency, a single driver does not wait for it, and the new driver ticks at once.
+    pub store_elects_driver: bool,
+    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
+    /// pauses with its node. Until the store has a leader again, all requests wait.
+    pub store_runs_on_nodes: bool,
+    /// Detection and elections take random times. Simulations use their medians, and forecasts their
+    /// [ranges](IgniteTimers::detection_range_ms).
+    pub has_random_timers: bool,
+    /// A group without a majority of its voters is not served. Only forecasts apply this.
+    pub needs_group_majority: bool,
+    /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no time for
+    /// a takeover are refused.
+    pub restricts_timings: bool,
+    /// A write contains the previous batch as its condition, and each tick during a pending write sends another one.
+    pub sends_previous_batch: bool,
+    /// The store also gets size rows and heartbeats.
+    pub stores_size_rows: bool,
+    /// The tables of a zone share the leases of that zone.
+    pub shares_zone_leases: bool,
+    /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names (IGNITE-28013). Simulated
+    /// nodes do not, so reports [count these batches](Self::misreads).
+    pub misreads_many_ids: bool,
+}
+
+impl Rules {
+    const LEASEHOLD: Self = Self {
+        nodes_watch_store: false,
+        stops_serving_early: false,
+        writes_only_at_ticks: false,
+        prolongs_within_skew: false,
+        spreads_offers: true,
+        elects_any_replica: false,
+        repeats_offers: true,
+        tracks_node_health: true,
+        waits_for_lost_leases: true,
+        hands_over_leases: true,
+        store_elects_driver: false,
+        store_runs_on_nodes: false,
+        has_random_timers: false,
+        needs_group_majority: false,
+        restricts_timings: true,
+        sends_previous_batch: false,
+        stores_size_rows: true,
+        shares_zone_leases: false,
+        misreads_many_ids: false,
+    };
+
+    const IGNITE_3: Self = Self {
+        nodes_watch_store: true,
+        stops_serving_early: true,
+        writes_only_at_ticks: true,
+        prolongs_within_skew: true,
+        spreads_offers: false,
+        elects_any_replica: true,
+        repeats_offers: false,
+        tracks_node_health: false,
+        waits_for_lost_leases: false,
+        hands_over_leases: false,
+        store_elects_driver: true,
+        store_runs_on_nodes: true,
+        has_random_timers: true,
+        needs_group_majority: true,
+        restricts_timings: false,
+        sends_previous_batch: true,
+        stores_size_rows: false,
+        shares_zone_leases: true,
+        misreads_many_ids: true,
+    };
+
+    /// Time before its expiration from which a lease is not served, milliseconds.
+    pub const fn early_stop_ms(self, timings: &Timings) -> u64 {
+        if self.stops_serving_early {
+            timings.max_skew_ms
+        } else {
+            0
+        }
+    }
+
+    /// The time from which a lease can't be prolonged. The ledger applies it, and the checker verifies it.
+    pub const fn prolongable_until(
+        self,
+        expiration: HybridTimestamp,
+        max_skew_ms: u64,
+    ) -> HybridTimestamp {
+        if self.prolongs_within_skew {
+            expiration.plus_millis(max_skew_ms)
+        } else {
+            expiration
+        }
+    }
+
+    /// Whether the real nodes of this model would read wrong holders from a batch.
+    pub fn misreads(self, batch: &LeaseBatch) -> bool {
+        self.misreads_many_ids && Format::Compact.variant_for(batch) == Format::CompactV2
+    }
+
+    /// Number of batches in a request that writes one.
+    pub const fn batches_per_request(self) -> u32 {
+        if self.sends_previous_batch { 2 } else { 1 }
+    }
+
+    /// Whether the store can write while `down` of the cluster's nodes are down.
+    pub fn store_majority(self, nodes: u32, drivers: u32, down: usize) -> StoreMajority {
+        let voters = drivers.min(nodes) as usize;
+        let other_nodes = nodes as usize - voters;
+        if !self.store_runs_on_nodes || 2 * down < voters {
+            StoreMajority::Kept
+        } else if 2 * down.saturating_sub(other_nodes) < voters {
+            StoreMajority::Uncertain
+        } else {
+            StoreMajority::Lost
+        }
+    }
+}
+
+/// Whether a majority of the store's voters is up. Without one, no lease is granted or renewed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StoreMajority {
+    /// It is up.
+    Kept,
+    /// That depends on which nodes are the voters. Only Ignite's REST API names them.
+    Uncertain,
+    /// It is not.
+    Lost,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self::LEASEHOLD
+    }
+}
+
+/// The names under which the operator of a cluster changes the terms of an outage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct ConfigurationKeys {
+    /// Time until a node that is down leaves the topology.
+    pub detection: &'static [&'static str],
+    /// Time until its leases expire.
+    pub rest_of_lease: &'static [&'static str],
+    /// Time until they have expired on every clock.
+    pub skew: &'static [&'static str],
+    /// Time until the next lease is served.
+    pub negotiation: &'static [&'static str],
+    /// The further time if an offer is lost.
+    pub lost_offer: &'static [&'static str],
+    /// Time until a request to a failed node ends.
+    pub hung_request: Option<&'static str>,
+}
+
+/// The settings whose defaults depend on the model.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Defaults {
+    /// Time until a node that is down leaves the topology, milliseconds.
+    pub detection_ms: u64,
+    /// Time until a group that lost its leader has a new one, milliseconds.
+    pub election_ms: u64,
+    /// Number of placement drivers.
+    pub drivers: u32,
+    /// How batches are stored.
+    pub storage: StorageFormat,
+    /// How long replaced batches are kept.
+    pub retain: Duration,
+    /// Whether forecasts assume equal clocks. Otherwise the clocks differ by the maximum skew.
+    pub assumes_equal_clocks: bool,
+    /// Maximum size of a request to the store, bytes.
+    pub max_request_bytes: Option<u64>,
+    /// Maximum size of the store, bytes.
+    pub quota_bytes: Option<u64>,
+}
+
+impl Model {
+    /// All models.
+    pub const ALL: [Self; 2] = [Self::Leasehold, Self::Ignite3];
+
+    /// Name in settings and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Leasehold => "leasehold",
+            Self::Ignite3 => "ignite-3",
+        }
+    }
+
+    /// Its rules.
+    pub const fn rules(self) -> Rules {
+        match self {
+            Self::Leasehold => Rules::LEASEHOLD,
+            Self::Ignite3 => Rules::IGNITE_3,
+        }
+    }
+
+    /// Its settings for the terms of an outage.
+    pub const fn configuration_keys(self) -> ConfigurationKeys {
+        match self {
+            Self::Leasehold => ConfigurationKeys {
+                detection: &["detection"],
+                rest_of_lease: &["lease-interval"],
+                skew: &["max-skew"],
+                negotiation: &["tick"],
+                lost_offer: &[],
+                hung_request: None,
+            },
+            Self::Ignite3 => ConfigurationKeys {
+                detection: &[
+                    "network.membership.failurePingIntervalMillis",
+                    "network.membership.scaleCube.membershipSuspicionMultiplier",
+                ],
+                rest_of_lease: &["replication.leaseExpirationIntervalMillis"],
+                skew: &["schemaSync.maxClockSkewMillis"],
+                negotiation: &[],
+                lost_offer: &["replication.leaseAgreementAcceptanceTimeLimitMillis"],
+                hung_request: Some("replication.rpcTimeoutMillis"),
+            },
+        }
+    }
+
+    /// What a reader of its simulated times must know, in lines of at most 80 columns.
+    pub const fn caveat(self) -> Option<&'static str> {
+        match self {
+            Self::Leasehold => None,
+            Self::Ignite3 => Some(
+                "Detection, election and takeover are medians of Ignite's timers. The outages of\n\
+                 `plan` cover their ranges. Not simulated: 2 % of Ignite's renewals come one tick\n\
+                 later, so a margin below 0.5 s is sometimes used up.",
+            ),
+        }
+    }
+
+    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
+    /// `tests/data/ignite/cluster`.
+    pub const fn not_simulated(self) -> &'static [&'static str] {
+        match self {
+            Self::Leasehold => &[],
+            Self::Ignite3 => &[
+                "In 22 of 41 trials a request hung 47 to 61 s: clients need their own time-out.",
+                "2 of 2 nodes that were paused beyond the detection did not join again.",
+                "Leases are not balanced: after restarts, one node held all 12 of a zone.",
+            ],
+        }
+    }
+
+    /// Its defaults for a cluster with this number of nodes.
+    pub fn defaults(self, nodes: u32) -> Defaults {
+        match self {
+            Self::Leasehold => Defaults {
+                detection_ms: 1_000,
+                election_ms: 500,
+                drivers: 1,
+                storage: StorageFormat::default(),
+                retain: Duration::from_millis(RetentionConfig::default().batches_ms),
+                assumes_equal_clocks: false,
+                // The limits of etcd.
+                max_request_bytes: Some(1_536 << 10),
+                quota_bytes: Some(2 << 30),
+            },
+            Self::Ignite3 => Defaults {
+                detection_ms: IgniteTimers::default().detection_ms(nodes),
+                election_ms: MEDIAN_ELECTION_MS,
+                drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
+                storage: StorageFormat {
+                    format: Format::CompactV1,
+                    snapshot_every: 1,
+                },
+                retain: Duration::from_secs(3_600),
+                // Its holders already allow for the maximum skew.
+                assumes_equal_clocks: true,
+                max_request_bytes: None,
+                quota_bytes: None,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignite_detects_failures_later_in_larger_clusters() {
+        let seconds =
+            [3, 5, 12, 20].map(|nodes| Model::Ignite3.defaults(nodes).detection_ms / 1_000);
+        assert_eq!(seconds, [23, 33, 43, 53]);
+    }
+
+    #[test]
+    fn store_on_the_nodes_needs_more_than_half_of_its_voters() {
+        use StoreMajority::{Kept, Lost, Uncertain};
+        for (nodes, drivers, down, expected) in [
+            (3, 3, 1, Kept),
+            (3, 3, 2, Lost),
+            (2, 2, 1, Lost),
+            (3, 1, 1, Uncertain),
+            (12, 5, 2, Kept),
+            (12, 5, 3, Uncertain),
+            (12, 5, 9, Uncertain),
+            (12, 5, 10, Lost),
+        ] {
+            let majority = |rules: Rules| rules.store_majority(nodes, drivers, down);
+            assert_eq!(majority(Rules::IGNITE_3), expected, "{down} of {nodes}");
+            assert_eq!(majority(Rules::LEASEHOLD), Kept);
+        }
+    }
+}

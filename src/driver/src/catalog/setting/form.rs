@@ -1,0 +1,137 @@
+//! [`Form`]: converts between a value as people write it and the fields of a serialized scenario.
+
+use serde_json::Value;
+
+use crate::catalog::duration::{
+    duration_text, micros_text, millis_text, parse_duration, parse_micros, parse_millis,
+};
+
+const NEVER: &str = "never";
+
+/// How the value of a setting is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    /// As its field is serialized.
+    Plain,
+    /// A number, also in quotes.
+    Number,
+    /// `4MiB`, or a number of bytes.
+    Size,
+    /// `10m`, for a field that is a `Duration`.
+    Time,
+    /// `10s`, for a field in milliseconds.
+    Millis,
+    /// The same, or `never`, for an optional field.
+    MillisOrNever,
+    /// `2ms` or `200us..2ms`, for two fields in microseconds.
+    Range,
+    /// `20ms` or `p50=5ms,p99=200ms,max=1s`, for three fields in microseconds.
+    Percentiles,
+}
+
+impl Form {
+    /// The fields for a written value.
+    pub(crate) fn parse(self, value: &Value) -> Result<Vec<Value>, String> {
+        let text = &to_text(value);
+        let number = text.parse().map(Value::Number);
+        Ok(match self {
+            Self::Plain => vec![value.clone()],
+            Self::Number => vec![number.map_err(|_| format!("`{text}` is not a number"))?],
+            Self::Size => vec![number.or_else(|_| parse_bytes(text).map(Value::from))?],
+            Self::Time => vec![duration_text(parse_duration(text)?).into()],
+            Self::Millis => vec![parse_millis(text)?.into()],
+            Self::MillisOrNever if text == NEVER => vec![Value::Null],
+            Self::MillisOrNever => vec![
+                parse_millis(text)
+                    .map_err(|why| format!("{why}, or `{NEVER}`"))?
+                    .into(),
+            ],
+            Self::Range => {
+                let (min, max) = text.split_once("..").unwrap_or((text, text));
+                vec![parse_micros(min)?.into(), parse_micros(max)?.into()]
+            }
+            Self::Percentiles if text.contains('=') => {
+                parse_percentiles(text)?.map(Value::from).into()
+            }
+            Self::Percentiles => vec![parse_micros(text)?.into(), Value::Null, Value::Null],
+        })
+    }
+
+    /// The written value for fields. `None` if they are not set.
+    pub(crate) fn write(self, fields: &[&Value]) -> Option<Value> {
+        let Some(&first) = fields.first().filter(|it| !it.is_null()) else {
+            return (self == Self::MillisOrNever).then(|| NEVER.into());
+        };
+        let time = |index: usize| fields.get(index)?.as_u64().map(micros_text);
+        let text = match self {
+            Self::Plain | Self::Number | Self::Size => return Some(first.clone()),
+            Self::Time => duration_text(parse_duration(first.as_str()?).ok()?),
+            Self::Millis | Self::MillisOrNever => millis_text(first.as_u64()?),
+            Self::Range if time(0) == time(1) => time(0)?,
+            Self::Range => format!("{}..{}", time(0)?, time(1)?),
+            Self::Percentiles => match time(2).or(time(1)) {
+                Some(max) => format!("p50={},p99={},max={max}", time(0)?, time(1).or(time(0))?),
+                None => time(0)?,
+            },
+        };
+        Some(text.into())
+    }
+}
+
+/// A value as on the command line.
+pub fn to_text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn parse_percentiles(text: &str) -> Result<[u64; 3], String> {
+    let (mut p50, mut p99, mut max) = (None, None, None);
+    for part in text.split(',') {
+        match part.trim().split_once('=') {
+            Some(("p50", time)) if p50.is_none() => p50 = Some(parse_micros(time)?),
+            Some(("p99", time)) if p99.is_none() => p99 = Some(parse_micros(time)?),
+            Some(("max", time)) if max.is_none() => max = Some(parse_micros(time)?),
+            _ => {
+                return Err(format!(
+                    "`{part}`: expected each of p50, p99 and max at most once, such as p99=200ms"
+                ));
+            }
+        }
+    }
+    let p99 = p99.ok_or("p99 is missing: write for example p50=5ms,p99=200ms")?;
+    let values = [p50.unwrap_or(p99), p99, max.unwrap_or(p99)];
+    match values.is_sorted() {
+        true => Ok(values),
+        false => Err("p50, p99 and max must ascend".to_owned()),
+    }
+}
+
+/// Parses a size such as `50MB` or `1.5MiB`.
+///
+/// # Errors
+/// If the text is no size.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    parse_size::parse_size(text)
+        .map_err(|_| format!("`{text}` is not a size: write for example 50MB or 1.5MiB"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_percentiles_equal_p99() {
+        assert_eq!(parse_percentiles("p99=2ms,p50=5us"), Ok([5, 2_000, 2_000]));
+        for text in [
+            "",
+            "20",
+            "p50=1s",
+            "p90=1s",
+            "p99=1s,p99=2s",
+            "p50=2s,p99=1s",
+        ] {
+            assert!(Form::Percentiles.parse(&text.into()).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The declaration of settings.
+//!
+//! A setting is a field in a [`settings!`](crate::settings) block, with its type, default, help and [`Key`]. Its form in
+//! files, its range check and its storage follow from that. The crate `leasehold-cli` chooses which settings have a flag.
+
+mod form;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::catalog::duration::millis_text;
+pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
+
+/// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
+///
+/// ```
+/// leasehold_driver::settings! {
+///     /// Settings of the section `[queue]` of a file.
+///     #[derive(Clone, Debug)]
+///     pub struct QueueSettings in "queue" {
+///         /// Longest wait in the queue.
+///         max_wait_ms: u64 = 500 => key("max-wait", Millis, Cluster).range(1, 60_000);
+///     }
+/// }
+///
+/// let key = &QueueSettings::KEYS[0];
+/// assert_eq!(key.name, "max-wait");
+/// assert_eq!(key.help(), "Longest wait in the queue");
+/// assert_eq!(key.text(&QueueSettings::default()), "500ms");
+/// ```
+///
+/// | part of the line | meaning |
+/// |---|---|
+/// | the documentation | its first paragraph is the help of the setting |
+/// | `max_wait_ms: u64 = 500` | a public field, and its default |
+/// | `"max-wait"` | the name in a file, as in `max-wait = "2s"`, and in the stored cluster |
+/// | `Millis` | the [`Form`]: how `"2s"` becomes the value of the field |
+/// | `Cluster` | the [`Scope`]: the setting is stored, and all drivers follow it |
+/// | `.range(1, 60_000)` | optional: the lowest and the highest value of the field |
+///
+/// A field without `=> key(…)` is not a setting. It can be another section.
+#[macro_export]
+macro_rules! settings {
+    ($(#[$attribute:meta])* pub struct $name:ident in $section:literal {
+        $($(#[doc = $doc:literal])* $(#[serde $serde:tt])? $field:ident: $type:ty = $default:expr $(=> $key:expr)?;)*
+    }) => {
+        $(#[$attribute])*
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub struct $name {
+            $($(#[doc = $doc])* $(#[serde $serde])? pub $field: $type,)*
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self { $($field: $default,)* }
+            }
+        }
+
+        impl $name {
+            /// The settings of this section.
+            pub const KEYS: &[$crate::catalog::setting::Key] = {
+                use $crate::catalog::setting::{Form::*, Scope::*, *};
+                // A repetition of a macro can't use the lines of another, so the help gets a name first.
+                $(#[allow(unused, non_upper_case_globals)] const $field: &[&str] = &[$($doc),*];)*
+                &[$($($key.declared($section, &[stringify!($field)], $field),)?)*]
+            };
+        }
+    };
+}
+
+/// What a setting describes. This decides whether it is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// All drivers of a cluster. It is stored.
+    Cluster,
+    /// The size of a cluster. It is stored, and a start changes it only if that is requested explicitly.
+    Shape,
+    /// One process.
+    Process,
+    /// The simulated network, clocks and processes.
+    World,
+    /// A part of the simulated world that is stored with the cluster.
+    StoredWorld,
+    /// Simulated clients and operations. It is stored while operations repeat.
+    Workload,
+    /// What a checked simulation draws and expects.
+    Check,
+}
+
+/// A setting, as files and flags name it.
+#[derive(Debug)]
+pub struct Key {
+    /// Name at the top level of a file, and of the flag if there is one.
+    pub name: &'static str,
+    /// What it describes.
+    pub scope: Scope,
+    /// Section of a file and of serialized settings. Empty for the top level.
+    pub section: &'static str,
+    form: Form,
+    fields: &'static [&'static str],
+    range: Option<(u64, u64)>,
+    doc: &'static [&'static str],
+}
+
+/// A setting with this name. [`settings!`](crate::settings) adds its section, field and help.
+pub const fn key(name: &'static str, form: Form, scope: Scope) -> Key {
+    Key {
+        name,
+        scope,
+        section: "",
+        form,
+        fields: &[],
+        range: None,
+        doc: &[],
+    }
+}
+
+impl Key {
+    /// Sets the lowest and the highest value of the field.
+    pub const fn range(mut self, min: u64, max: u64) -> Self {
+        self.range = Some((min, max));
+        self
+    }
+
+    /// Names the serialized fields, if they differ from the declared one.
+    pub const fn fields(self, fields: &'static [&'static str]) -> Self {
+        Self { fields, ..self }
+    }
+
+    /// Adds what [`settings!`](crate::settings) knows of the setting.
+    #[doc(hidden)]
+    pub const fn declared(
+        mut self,
+        section: &'static str,
+        field: &'static [&'static str],
+        doc: &'static [&'static str],
+    ) -> Self {
+        (self.section, self.doc) = (section, doc);
+        if self.fields.is_empty() {
+            self.fields = field;
+        }
+        self
+    }
+
+    /// The first paragraph of the field's documentation, without the last full stop.
+    pub fn help(&self) -> String {
+        let lines = self.doc.iter().copied().take_while(|it| !it.is_empty());
+        lines
+            .collect::<String>()
+            .trim_matches([' ', '.'])
+            .to_owned()
+    }
+
+    /// Its value in settings with sections, as in a file. `None` if it is not set.
+    pub fn value(&self, settings: &impl Serialize) -> Option<Value> {
+        self.read(&json!(settings))
+    }
+
+    /// The same, as on the command line.
+    pub fn text(&self, settings: &impl Serialize) -> String {
+        self.value(settings)
+            .map_or("none".to_owned(), |value| to_text(&value))
+    }
+
+    /// Its name in a section of a file. `None` if it can't be there.
+    pub fn name_in(&self, section: &str) -> Option<&'static str> {
+        match (section, self.name.split_once('-')) {
+            ("", _) => Some(self.name),
+            _ if section != self.section => None,
+            ("exchange" | "load" | "balance" | "swarm", Some((_, name))) => Some(name),
+            ("balance", None) => Some("by"),
+            _ => Some(self.name),
+        }
+    }
+
+    /// Reads its value from serialized settings.
+    pub fn read(&self, settings: &Value) -> Option<Value> {
+        let section = settings.get(self.section).unwrap_or(settings);
+        let fields: Vec<_> = self.fields.iter().map(|field| &section[field]).collect();
+        self.form.write(&fields)
+    }
+
+    /// Writes a value into serialized settings.
+    pub fn write(&self, value: &Value, settings: &mut Value) -> Result<(), String> {
+        let section = match self.section {
+            "" => settings,
+            section => &mut settings[section],
+        };
+        for (field, value) in self.fields.iter().zip(self.form.parse(value)?) {
+            section[field] = value;
+        }
+        Ok(())
+    }
+}
+
+/// Checks the ranges of these keys in settings with sections.
+pub fn check_ranges(
+    keys: impl Iterator<Item = &'static Key>,
+    settings: &impl Serialize,
+) -> Result<(), String> {
+    let settings = json!(settings);
+    for key in keys {
+        let (Some((min, max)), [field]) = (key.range, key.fields) else {
+            continue;
+        };
+        let (name, value) = (key.name, &settings[key.section][field]);
+        if value
+            .as_f64()
+            .is_some_and(|it| it < min as f64 || it > max as f64)
+        {
+            return Err(
+                match value
+                    .as_u64()
+                    .filter(|_| matches!(key.form, Form::Millis | Form::MillisOrNever))
+                {
+                    Some(time) => {
+                        let [time, min, max] = [time, min, max].map(millis_text);
+                        format!("{name} = {time} must be from {min} to {max}")
+                    }
+                    None => format!("{name} = {value} is outside {min}..={max}"),
+                },
+            );
+        }
+    }
+    Ok(())
+}

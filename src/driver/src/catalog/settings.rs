@@ -1,0 +1,290 @@
+//! [`ClusterSettings`]: what all drivers of a cluster follow, and [`StoredSettings`], their stored form.
+
+use std::time::Duration;
+
+use leasehold_format::codec::Format;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value, json};
+
+use crate::catalog::duration::text;
+use crate::catalog::rules::Model;
+use crate::catalog::setting::{Key, check_ranges};
+use crate::catalog::storage_policy::StorageFormat;
+use crate::catalog::timings::Timings;
+use crate::settings;
+
+/// Maximum number of batches from one snapshot to the next. One transaction deletes them.
+const MAX_SNAPSHOT_EVERY: u32 = 1_024;
+
+/// The settings that all drivers of a cluster follow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(missing_docs)] // The sections of a settings file.
+pub struct ClusterSettings {
+    pub timings: Timings,
+    pub failures: Failures,
+    pub store: StoreSettings,
+    pub balance: BalanceConfig,
+    pub model: Model,
+}
+
+impl ClusterSettings {
+    /// All keys but `model`.
+    pub fn keys() -> impl Iterator<Item = &'static Key> {
+        [
+            Timings::KEYS,
+            Failures::KEYS,
+            StoreSettings::KEYS,
+            BalanceConfig::KEYS,
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    /// The values that differ from those of `before`, as in a file.
+    pub fn changes_since(&self, before: &Self) -> Map<String, Value> {
+        let (before, after) = (json!(before), json!(self));
+        let changed = Self::keys().filter(|key| key.read(&before) != key.read(&after));
+        changed
+            .filter_map(|key| Some((key.name.to_owned(), key.read(&after)?)))
+            .collect()
+    }
+
+    /// Interval between the heartbeats of a connection, milliseconds.
+    pub fn connection_heartbeat_ms(&self) -> u64 {
+        (self.failures.detection_ms / 4).clamp(1, 1_000)
+    }
+
+    /// Checks the settings for a cluster with this number of zones.
+    pub fn validate(&self, zones: usize) -> Result<(), String> {
+        let rules = self.model.rules();
+        check_ranges(Self::keys(), self)?;
+        self.store.validate(zones)?;
+        self.timings
+            .validate_with(rules.restricts_timings)
+            .map_err(|error| error.to_string())?;
+        let (begin, end) = (self.balance.begin_percent, self.balance.end_percent);
+        if end >= begin {
+            return Err(format!(
+                "balance: end_percent = {end} must be below begin_percent = {begin}"
+            ));
+        }
+        if self.failures.replace_after_ms.is_some() && !rules.hands_over_leases {
+            return Err(
+                "replace-after needs --model leasehold: with ignite-3 it is `never`".to_owned(),
+            );
+        }
+        if self.balance.by == BalancePolicy::Count && !rules.hands_over_leases {
+            return Err("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// The settings of a stored cluster. Keys and values are those of a settings file.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct StoredSettings {
+    /// The settings that were given at some time.
+    pub chosen: Map<String, Value>,
+    /// Those that have their default.
+    pub defaults: Map<String, Value>,
+    /// Those of an imported cluster that the import has not found.
+    pub assumed: Map<String, Value>,
+    /// The lowest `max-skew` so far, milliseconds. Successive leases are at least this far apart.
+    pub lowest_max_skew_ms: u64,
+    /// Cluster time from which the times of repeating operations count, microseconds; 0 without any.
+    pub operations_from: u64,
+}
+
+impl StoredSettings {
+    /// The values that drivers follow. They are not validated.
+    pub(super) fn parse(&self) -> Result<ClusterSettings, String> {
+        let get = |name: &str| {
+            [&self.chosen, &self.defaults, &self.assumed]
+                .into_iter()
+                .find_map(|it| it.get(name))
+        };
+        let mut fields = json!({ "model": get("model") });
+        for key in ClusterSettings::keys() {
+            if let Some(value) = get(key.name) {
+                key.write(value, &mut fields)
+                    .map_err(|why| format!("{}: {why}", key.name))?;
+            }
+        }
+        serde_json::from_value(fields).map_err(|error| error.to_string())
+    }
+
+    /// Whether history must be kept, because the retention of an imported cluster is unknown.
+    pub fn keeps_history(&self) -> bool {
+        self.assumed.contains_key("retain")
+    }
+
+    /// Sets values that an administrator has chosen.
+    pub(super) fn choose(&mut self, values: &Map<String, Value>) -> Result<(), String> {
+        for (name, value) in values {
+            self.defaults.remove(name);
+            self.assumed.remove(name);
+            self.chosen.insert(name.clone(), value.clone());
+        }
+        self.lowest_max_skew_ms = self
+            .lowest_max_skew_ms
+            .min(self.parse()?.timings.max_skew_ms);
+        Ok(())
+    }
+}
+
+settings! {
+    /// How batches are stored, and for how long.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct StoreSettings in "store" {
+        /// Format of new batches. One of naive, compact or columnar. compact is the oldest of compact-v1-tables-only,
+        /// compact-v1 and compact-v2 that can store a batch; these can be named too.
+        #[serde(with = "format")]
+        format: Format = StorageFormat::default().format => key("format", Plain, Cluster);
+        /// Layout: full or delta. With full each batch is stored as a snapshot, with delta most are deltas. With another
+        /// format than columnar the default is full, unless snapshot-every is given.
+        layout: Layout = Layout::Delta => key("layout", Plain, Cluster);
+        /// In the layout delta: write a snapshot in place of the Kth delta. Successive renewals without changes count
+        /// as one.
+        snapshot_every: u32 = StorageFormat::default().snapshot_every
+            => key("snapshot-every", Number, Cluster);
+        /// Keep the history of the leases for this cluster time.
+        #[serde(with = "text")]
+        retain: Duration = Duration::from_secs(10 * 60) => key("retain", Time, Cluster);
+        /// How long size rows are kept before they are merged, in cluster time. At least as long as their batches.
+        #[serde(with = "text")]
+        retain_sizes: Duration = Duration::from_secs(24 * 60 * 60) => key("retain-sizes", Time, Cluster);
+    }
+}
+
+impl StoreSettings {
+    /// The storage format that drivers use.
+    pub fn storage_format(&self) -> StorageFormat {
+        StorageFormat {
+            format: self.format,
+            snapshot_every: self.batches_per_snapshot(),
+        }
+    }
+
+    /// Number of batches from one snapshot to the next; 1 if every batch is stored in full.
+    pub fn batches_per_snapshot(&self) -> u32 {
+        match self.layout {
+            Layout::Full => 1,
+            Layout::Delta => self.snapshot_every,
+        }
+    }
+
+    fn validate(&self, zones: usize) -> Result<(), String> {
+        if !(2..=MAX_SNAPSHOT_EVERY).contains(&self.snapshot_every) {
+            return Err(format!(
+                "snapshot-every = {} is outside 2..={MAX_SNAPSHOT_EVERY}: to store every batch in full, \
+                 choose the layout `full`",
+                self.snapshot_every
+            ));
+        }
+        if zones > 0 && has_tables_only(self.format) {
+            return Err(format!(
+                "zones = {}, but {} carries tables only: use columnar or compact",
+                zones, self.format
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a format can't store the leases of zones.
+pub fn has_tables_only(format: Format) -> bool {
+    matches!(format, Format::Naive | Format::CompactV1TablesOnly)
+}
+
+/// Whether batches are stored as deltas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Layout {
+    /// Each batch is stored in full.
+    Full,
+    /// Snapshots, with deltas between them.
+    Delta,
+}
+
+impl Layout {
+    /// All layouts.
+    pub const ALL: [Self; 2] = [Self::Full, Self::Delta];
+
+    /// Name in settings and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Delta => "delta",
+        }
+    }
+}
+
+settings! {
+    /// Times that follow a failure, in milliseconds.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Failures in "failures" {
+        /// Time until a node that is down leaves the topology. With ignite-3 the default is 23s or more, by --nodes.
+        detection_ms: u64 = 1_000 => key("detection", Millis, Cluster).range(0, 600_000);
+        /// Time after which a node that is down loses its replicas and is forgotten, or never. With ignite-3 it is never.
+        replace_after_ms: Option<u64> = Some(300_000)
+            => key("replace-after", MillisOrNever, Cluster).range(1_000, 86_400_000);
+        /// Time until a node that has started joins the topology.
+        join_ms: u64 = 100 => key("join", Millis, StoredWorld).range(0, 600_000);
+        /// Time until a group that lost its leader has a new one.
+        election_ms: u64 = 500 => key("election", Millis, StoredWorld).range(0, 600_000);
+        /// Maximum time that a simulated replica needs to catch up before it accepts a lease.
+        catch_up_ms: u64 = 20 => key("catch-up", Millis, StoredWorld).range(0, 600_000);
+    }
+}
+
+settings! {
+    /// Configuration of balancing. All numbers but `cooldown_ms` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct BalanceConfig in "balance" {
+        /// What leases move for: count (even shares), load or off.
+        by: BalancePolicy = BalancePolicy::default()
+            => key("balance", Plain, Cluster);
+        /// Maximum number of leases that begin to move per tick, 1 to 10,000.
+        max_moves: u32 = 10 => key("balance-max-moves", Number, Cluster).range(1, 10_000);
+        /// Leases begin to move when a node's load is more than this percentage above the average.
+        begin_percent: u32 = 10 => key("balance-begin-percent", Number, Cluster);
+        /// They stop when no node's load is more than this percentage above the average.
+        end_percent: u32 = 3 => key("balance-end-percent", Number, Cluster);
+        /// Until this time after its start a lease does not move by load, and moves last by count. Milliseconds.
+        cooldown_ms: u64 = 60_000 => key("balance-cooldown", Millis, Cluster);
+        /// No lease moves while the average load is below this cost: differences may be random.
+        min_load: u64 = 1_000 => key("balance-min-load", Number, Cluster);
+        /// No lease moves for balance while store calls take longer than this: its partition would wait as long. Milliseconds.
+        max_latency_ms: u64 = 200 => key("balance-max-latency", Millis, Cluster).range(1, 600_000);
+    }
+}
+
+/// What decides which node holds a lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BalancePolicy {
+    /// The number of leases: all nodes have the same share.
+    #[default]
+    Count,
+    /// The leader of its group, or a hash. Leases stay where they are.
+    Off,
+    /// The cost of the requests that the nodes serve.
+    Load,
+}
+
+/// Formats by name.
+mod format {
+    use super::*;
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Format, D::Error> {
+        let text = String::deserialize(from)?;
+        text.parse().map_err(D::Error::custom)
+    }
+
+    pub(crate) fn serialize<S: Serializer>(value: &Format, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(value.name())
+    }
+}

@@ -1,0 +1,837 @@
+//! [`Driver`]: a whole driver process, without I/O.
+//!
+//! It adds to the [`PlacementDriver`] what a process needs: the cluster record, connections to nodes, their
+//! [membership](crate::membership), and a check of its own [clock](crate::clock). `leasehold driver` connects it by sockets, the simulator by its network.
+//!
+//! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the bytes of
+//! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
+//! [`Endpoint::next_at`] names.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_exchange::config::{BatchingConfig, ConnectionConfig};
+use leasehold_exchange::connection::CloseReason;
+use leasehold_exchange::driver_connection::StoredLeases;
+use leasehold_exchange::endpoint::{ConnectionId, Endpoint};
+use leasehold_exchange::message::{Heartbeat, NodeMessage, Offer};
+use leasehold_exchange::packet::VersionRange;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::lease::StopProlongation;
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::topology::Topology;
+
+use crate::catalog::Catalog;
+use crate::catalog::command::{AdminCommand, AdminError, AdminResult, Answer, CommandId};
+use crate::catalog::members::{MAX_NODES, MemberState};
+use crate::catalog::settings::ClusterSettings;
+use crate::catalog::timings::Timings;
+use crate::clock::{ClockState, DriverClock};
+use crate::ledger::lost::Members;
+use crate::member_changes::MemberChanges;
+use crate::membership::{Member, Membership};
+use crate::messages::{ClockReadings, DriverEvent, Input, Output};
+use crate::placement::PlacementDriver;
+use crate::record_sync::{RecordSync, SyncOutput};
+use crate::records::request::StoreReply;
+
+/// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
+const SHARED_POLL_MS: u64 = 500;
+
+/// The same for a single driver, which only has to find a loss.
+const SINGLE_POLL_MS: u64 = 10_000;
+
+/// The options of one driver process. All other settings are in the cluster record.
+#[derive(Clone, Debug)]
+pub struct DriverConfig {
+    /// Name of its machine.
+    pub host: String,
+    /// The exchange versions that it offers.
+    pub versions: VersionRange,
+    /// Batching and compression of its packets.
+    pub batching: BatchingConfig,
+    /// Whether other drivers may use the store.
+    pub has_other_drivers: bool,
+    /// A number in which the drivers differ, so that their epochs do.
+    pub nonce: u16,
+    /// A lower bound of `MemberStates::joins`, in case the store has lost nodes.
+    pub known_joins: usize,
+}
+
+impl DriverConfig {
+    /// The settings of the connections to nodes.
+    pub fn connections(&self, catalog: &Catalog, timings: Timings) -> ConnectionConfig {
+        let settings = catalog.settings();
+        ConnectionConfig {
+            cluster: catalog.record().identity,
+            node_count: catalog.members().joins() as u64,
+            host: self.host.clone(),
+            versions: self.versions,
+            batching: self.batching,
+            max_skew_ms: timings.max_skew_ms,
+            lease_interval_ms: timings.lease_interval_ms,
+            catch_up_ms: settings.failures.catch_up_ms,
+            heartbeat_ms: settings.connection_heartbeat_ms(),
+        }
+    }
+
+    /// The timings of the placement driver. A single voter of the store elects itself at once.
+    fn timings(&self, settings: &ClusterSettings) -> Timings {
+        match settings.model.rules().store_elects_driver && !self.has_other_drivers {
+            true => Timings {
+                takeover_ms: 0,
+                ..settings.timings
+            },
+            false => settings.timings,
+        }
+    }
+}
+
+/// The clocks of the driver's machine, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct DriverClocks {
+    /// Time since the Unix epoch. It may be set forwards and backwards.
+    pub physical: u64,
+    /// Time from any origin. It never goes back.
+    pub monotonic: u64,
+}
+
+/// Input of a driver.
+#[derive(Debug)]
+pub enum DriverInput<'a> {
+    /// A tick, or an input from the store, or from a node that watches the store.
+    /// [`Input::Topology`] has only such nodes.
+    Placement(Input),
+    /// A command, which gets one [`DriverOutput::Answer`].
+    Command(CommandId, AdminCommand),
+    /// A node has connected. With a client certificate, its name must be one of these.
+    Connected(ConnectionId, Option<Vec<String>>),
+    /// Bytes have arrived from a node.
+    Received(ConnectionId, &'a [u8]),
+    /// A connection is closed.
+    Closed(ConnectionId),
+}
+
+/// Output of a driver.
+#[derive(Debug)]
+pub enum DriverOutput {
+    /// A store request, an event, or a message to a node that watches the store.
+    Placement(Output),
+    /// A connection has bytes to send, or must be closed.
+    Transmit(ConnectionId),
+    /// The next tick is due now: ticks have another length, or a takeover has used most of the time that the stored leases had left.
+    TickDue,
+    /// The nodes that are up have changed.
+    Topology(Topology),
+    /// A node that is connected is up now.
+    NodeUp(Incarnation),
+    /// Such a node is down.
+    NodeDown(Incarnation),
+    /// The connection of a node was closed.
+    Disconnected(NodeName, CloseReason),
+    /// The driver's own clock has become wrong, or right again.
+    Clock(ClockState),
+    /// From now on the driver adds this number of milliseconds to its machine's clock. It may be negative.
+    ClockMoved(i64),
+    /// The driver has a new [`catalog`](Driver::catalog).
+    Catalog,
+    /// The answer to a command.
+    Answer(CommandId, Answer),
+}
+
+/// A driver process.
+#[derive(Debug)]
+pub struct Driver {
+    placement: PlacementDriver,
+    config: DriverConfig,
+    record: RecordSync,
+    /// The version of the record that the placement driver has.
+    catalog: Arc<Catalog>,
+    endpoint: Endpoint,
+    /// The timings in force that the endpoint has. `None` after a change of the record.
+    announced: Option<Timings>,
+    membership: Membership,
+    member_changes: MemberChanges,
+    /// Number of earlier processes of nodes that may still hold leases.
+    displaced: usize,
+    /// The nodes that watch the store and are up.
+    watchers: Topology,
+    /// These, and the connected nodes that are up.
+    topology: Topology,
+    clock: DriverClock,
+    /// The clocks at the last step.
+    clocks: Option<DriverClocks>,
+    /// Until this monotonic time, nodes may report what they measured before the clock was set.
+    measured_from: u64,
+    /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
+    is_reported_wrong: bool,
+    /// Connections with bytes to send.
+    ready: BTreeSet<ConnectionId>,
+}
+
+impl Driver {
+    /// A driver without connections. It begins its work at [`Input::Start`].
+    pub fn new(catalog: Arc<Catalog>, config: DriverConfig) -> Self {
+        let settings = catalog.settings();
+        let mut placement = PlacementDriver::new(
+            config.timings(settings),
+            catalog.retention(),
+            settings.store.storage_format(),
+        );
+        placement.set_nonce(config.nonce);
+        placement.set_assignments(Arc::new(catalog.assignments()));
+        let mut driver = Self {
+            announced: None,
+            placement,
+            endpoint: Endpoint::new(config.connections(&catalog, settings.timings)),
+            record: RecordSync::new(catalog.clone()),
+            catalog,
+            config,
+            membership: Membership::default(),
+            member_changes: MemberChanges::default(),
+            displaced: 0,
+            watchers: Topology::default(),
+            topology: Topology::default(),
+            clock: DriverClock::default(),
+            clocks: None,
+            measured_from: 0,
+            is_reported_wrong: false,
+            ready: BTreeSet::new(),
+        };
+        driver.reconfigure();
+        driver.update_members();
+        driver
+    }
+
+    /// The tables, members and settings that the driver follows.
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    fn settings(&self) -> &ClusterSettings {
+        self.catalog.settings()
+    }
+
+    /// Whether the store never loses a write, so that any driver may become active.
+    fn trusts_store(&self) -> bool {
+        !self.settings().model.rules().waits_for_lost_leases
+    }
+
+    /// The placement driver.
+    pub fn placement(&self) -> &PlacementDriver {
+        &self.placement
+    }
+
+    /// The connections to nodes.
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// The nodes that have connected.
+    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
+        self.membership.members()
+    }
+
+    /// The nodes that are up.
+    pub fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// Whether the driver's clock is right.
+    pub fn clock_state(&self) -> ClockState {
+        self.clock.state
+    }
+
+    /// Whether the owner must read the machine's clock again, because an operator may have corrected it. Otherwise
+    /// [`DriverClocks::physical`] follows the monotonic clock from the start of the process on.
+    pub fn must_read_wall_clock(&self) -> bool {
+        matches!(self.clock.state, ClockState::Wrong(_)) && !self.placement.role().is_active()
+    }
+
+    /// Cluster time when the machine's clock shows `physical`, microseconds since the Unix epoch.
+    pub fn cluster_time(&self, physical: u64) -> u64 {
+        physical.saturating_add_signed(self.clock.added_ms * MICROS_PER_MILLI.cast_signed())
+    }
+
+    /// The next bytes to send on a connection.
+    pub fn poll_transmit(&mut self, clocks: DriverClocks, id: ConnectionId) -> Option<Bytes> {
+        self.endpoint
+            .poll_transmit(clocks.monotonic, self.cluster_time(clocks.physical), id)
+    }
+
+    /// Whether the owner must close a connection, because it has timed out or for another reason.
+    pub fn must_close(&mut self, clocks: DriverClocks, id: ConnectionId) -> bool {
+        self.endpoint.check_timeouts(clocks.monotonic, id);
+        self.endpoint.close_reason(id).is_some()
+    }
+
+    /// Handles one input and appends the outputs to `out`.
+    pub fn step(
+        &mut self,
+        clocks: DriverClocks,
+        input: DriverInput<'_>,
+        out: &mut Vec<DriverOutput>,
+    ) {
+        self.advance(clocks);
+        let tick_ms = self.placement.timings().tick_ms;
+        let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
+        match input {
+            DriverInput::Placement(Input::Start) => {
+                self.review_members(clocks);
+                self.step_placement(
+                    clocks,
+                    Input::Draining(self.catalog.members().draining()),
+                    out,
+                );
+                self.step_placement(clocks, Input::Start, out);
+            }
+            DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
+                let members = |it: &Catalog| {
+                    self.member_changes
+                        .apply_due(now_ms, it, &self.topology, &self.placement)
+                };
+                self.record
+                    .on_reply(now_ms, id, reply, &self.topology, members);
+            }
+            DriverInput::Placement(Input::Topology(watchers)) => {
+                self.watchers = *watchers;
+                self.update_topology(clocks, out);
+            }
+            DriverInput::Placement(Input::Tick) => {
+                // A heartbeat can be late by its interval.
+                let timeout_ms = self.settings().failures.detection_ms
+                    + self.settings().connection_heartbeat_ms();
+                self.membership.expire(now, timeout_ms * MICROS_PER_MILLI);
+                self.drop_former_members(now);
+                self.report_membership(clocks, out);
+                self.check_clock(clocks, out);
+                self.step_placement(clocks, Input::Tick, out);
+                self.poll_record(now_ms);
+            }
+            DriverInput::Placement(input) => {
+                if let Input::Reply(_, StoreReply::Read(stored)) = &input {
+                    if self.record.observe(stored.record.as_ref()) == Ok(true) {
+                        self.record.poll(now_ms, 0);
+                    }
+                    self.follow_record(clocks, out);
+                }
+                if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
+                    &input
+                {
+                    let time = stored.time.max(stored.epoch.time);
+                    self.clock.stored_ms = self
+                        .clock
+                        .stored_ms
+                        .max(time.map_or(0, |time| time.physical()));
+                    self.check_clock(clocks, out);
+                }
+                self.step_placement(clocks, input, out);
+            }
+            DriverInput::Command(id, AdminCommand::Change(change)) => {
+                self.record.submit(now_ms, id, change)
+            }
+            DriverInput::Command(id, AdminCommand::ReleaseLease(group, candidate)) => {
+                let stop = self.release_lease(clocks, group, candidate);
+                self.execute(clocks, id, stop, out);
+            }
+            DriverInput::Command(id, AdminCommand::Snapshot) => {
+                let snapshot = Input::SetStorageFormat(self.settings().store.storage_format());
+                self.execute(clocks, id, Ok(snapshot), out);
+            }
+            DriverInput::Connected(id, certified_names) => {
+                self.endpoint.add_connection(now, id);
+                if let Some(names) = certified_names {
+                    self.endpoint.set_certified_names(id, names);
+                }
+                self.ready.insert(id);
+            }
+            DriverInput::Received(id, bytes) => self.on_received(clocks, id, bytes, out),
+            DriverInput::Closed(id) => {
+                if let Some((Some(hello), reason)) = self.endpoint.remove_connection(id) {
+                    out.push(DriverOutput::Disconnected(hello.node.name, reason));
+                }
+            }
+        }
+        if let Some(other) = self.record.other_cluster {
+            let own = self.catalog.record().identity.id;
+            let reason = format!(
+                "its store has cluster {other} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
+            );
+            return out.push(DriverOutput::Placement(Output::Event(DriverEvent::Halted(
+                reason,
+            ))));
+        }
+        self.follow_record(clocks, out);
+        self.announce_timings(now);
+        if self.placement.timings().tick_ms != tick_ms {
+            out.push(DriverOutput::TickDue);
+        }
+        out.extend(
+            std::mem::take(&mut self.ready)
+                .into_iter()
+                .map(DriverOutput::Transmit),
+        );
+    }
+
+    fn review_members(&mut self, clocks: DriverClocks) {
+        self.member_changes.update(
+            clocks.monotonic / MICROS_PER_MILLI,
+            &self.catalog,
+            &self.topology,
+            &self.placement,
+        );
+    }
+
+    fn poll_record(&mut self, now_ms: u64) {
+        let interval = match self.member_changes.apply_due(
+            now_ms,
+            &self.catalog,
+            &self.topology,
+            &self.placement,
+        ) {
+            Some(_) => 0,
+            None if self.config.has_other_drivers => SHARED_POLL_MS,
+            None => SINGLE_POLL_MS,
+        };
+        // A tick can be slightly less than its interval after the last request.
+        self.record.poll(
+            now_ms,
+            interval.saturating_sub(self.placement.timings().tick_ms / 2),
+        );
+    }
+
+    /// Passes on a new version of the record, and then the outputs of [`RecordSync`].
+    fn follow_record(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        if !Arc::ptr_eq(&self.catalog, &self.record.catalog) {
+            let new = self.record.catalog.clone();
+            let old = std::mem::replace(&mut self.catalog, new.clone());
+            out.push(DriverOutput::Catalog);
+            self.review_members(clocks);
+            if new.record().identity != old.record().identity {
+                self.config.known_joins = 0;
+            }
+            self.reconfigure();
+            self.update_members();
+            let (draining, changes, format) = (
+                new.members().draining(),
+                new.changes_since(&old),
+                new.settings().store.storage_format(),
+            );
+            let inputs = [
+                (draining != old.members().draining()).then_some(Input::Draining(draining)),
+                (!changes.is_empty()).then_some(Input::Assignments(changes)),
+                (format != old.settings().store.storage_format())
+                    .then_some(Input::SetStorageFormat(format)),
+            ];
+            for input in inputs.into_iter().flatten() {
+                self.step_placement(clocks, input, out);
+            }
+            self.drop_former_members(clocks.monotonic);
+            self.report_membership(clocks, out);
+        }
+        out.extend(self.record.outputs.drain(..).map(|output| match output {
+            SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),
+            SyncOutput::Answer(id, answer) => DriverOutput::Answer(id, answer),
+            SyncOutput::Event(event) => DriverOutput::Placement(Output::Event(event)),
+        }));
+    }
+
+    /// Executes a command that needs the active driver.
+    fn execute(
+        &mut self,
+        clocks: DriverClocks,
+        id: CommandId,
+        input: Result<Input, AdminError>,
+        out: &mut Vec<DriverOutput>,
+    ) {
+        let result = match self.placement.stored_leases() {
+            Some(_) => input.map(|input| self.step_placement(clocks, input, out)),
+            None => Err(AdminError::Conflict(
+                "this driver is a standby: send the request to the active one".to_owned(),
+            )),
+        };
+        out.push(DriverOutput::Answer(
+            id,
+            result.map(|()| AdminResult::Started),
+        ));
+    }
+
+    /// The request of a holder that its lease is not prolonged.
+    fn release_lease(
+        &self,
+        clocks: DriverClocks,
+        group: GroupId,
+        candidate: Option<NodeName>,
+    ) -> Result<Input, AdminError> {
+        let conflict = |reason: String| Err(AdminError::Conflict(reason));
+        if !self.catalog.contains(group) {
+            return Err(AdminError::NotFound(format!("there is no {group}")));
+        }
+        if let Some(name) = &candidate {
+            if self.catalog.members().get(name).is_none() {
+                return Err(AdminError::Invalid(format!("there is no node `{name}`")));
+            }
+            if self.topology.id_of(name).is_none() {
+                return conflict(format!("{name} is down"));
+            }
+            if !self.catalog.has_replica_on(group, name) {
+                return conflict(format!(
+                    "{name} has no replica of {group}: name another candidate, or none"
+                ));
+            }
+        }
+        let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
+        let lease = self
+            .placement
+            .stored_leases()
+            .and_then(|(.., it)| Some(it.lease(it.get(group)?)));
+        match lease.filter(|it| {
+            it.accepted
+                && it.expiration.physical() > time_ms
+                && self.topology.is_alive(it.holder_id)
+        }) {
+            Some(lease) => Ok(Input::StopProlongation(StopProlongation {
+                group,
+                start: Some(lease.start),
+                holder: lease.holder_id,
+                candidate,
+            })),
+            None => conflict(format!("no node serves {group} at the moment")),
+        }
+    }
+
+    /// Passes on the settings of the record. They take effect without an interruption.
+    fn reconfigure(&mut self) {
+        let (settings, retention) = (self.catalog.settings(), self.catalog.retention());
+        let (timings, rules) = (self.config.timings(settings), settings.model.rules());
+        (self.placement).reconfigure(timings, rules, settings.balance, retention);
+        self.placement.set_detection(settings.failures.detection_ms);
+        self.announced = None;
+    }
+
+    /// Sends the nodes the timings in force, if these or the record have changed.
+    fn announce_timings(&mut self, now: u64) {
+        let timings = self.placement.timings();
+        if self.announced.replace(timings) != Some(timings)
+            && (self.endpoint).reconfigure(now, self.config.connections(&self.catalog, timings))
+        {
+            self.ready.extend(self.endpoint.connections());
+        }
+    }
+
+    /// Detects a pause of the process, and a step of the machine's clock.
+    fn advance(&mut self, clocks: DriverClocks) {
+        let Some(last) = self.clocks.replace(clocks) else {
+            return;
+        };
+        let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
+        let pause = elapsed.saturating_sub(self.placement.timings().tick_ms * MICROS_PER_MILLI);
+        if pause > 0 {
+            self.membership.skip(pause);
+        }
+        if clocks.physical.abs_diff(last.physical + elapsed)
+            > self.placement.timings().max_skew_ms * MICROS_PER_MILLI
+        {
+            self.on_clock_set(clocks);
+            // It made up for the error of the old time.
+            if !self.placement.role().is_active() {
+                self.clock.added_ms = 0;
+            }
+        }
+    }
+
+    fn on_clock_set(&mut self, clocks: DriverClocks) {
+        // Nodes ignore replies that take longer than half the lease interval.
+        let delay_ms =
+            self.placement.timings().due_within_ms() + self.settings().connection_heartbeat_ms();
+        self.measured_from = clocks.monotonic + delay_ms * MICROS_PER_MILLI;
+        self.clock.state = ClockState::Unknown;
+    }
+
+    /// Judges the own clock, and decides whether the driver may become active.
+    fn check_clock(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        if self.trusts_store() {
+            return;
+        }
+        let is_measured = clocks.monotonic >= self.measured_from;
+        let statuses = self
+            .membership
+            .members()
+            .values()
+            .filter_map(|member| member.status.as_ref());
+        let has_statuses = statuses.clone().next().is_some();
+        let (time_ms, added_ms) = (
+            self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
+            self.clock.added_ms,
+        );
+        let may_change = !self.placement.role().is_active();
+        self.clock.update(
+            statuses.filter(|_| is_measured),
+            time_ms,
+            self.placement.timings().max_skew_ms,
+            may_change,
+        );
+        if self.clock.added_ms != added_ms {
+            self.on_clock_set(clocks);
+            out.push(DriverOutput::ClockMoved(self.clock.added_ms));
+        }
+        let state = self.clock.state;
+        if state != ClockState::Unknown && self.is_reported_wrong == (state == ClockState::Right) {
+            self.is_reported_wrong = state != ClockState::Right;
+            out.push(DriverOutput::Clock(state));
+        }
+        let is_right = state == ClockState::Right || !has_statuses;
+        self.placement
+            .set_may_take_over(is_right && !self.topology.is_empty());
+    }
+
+    fn on_received(
+        &mut self,
+        clocks: DriverClocks,
+        id: ConnectionId,
+        bytes: &[u8],
+        out: &mut Vec<DriverOutput>,
+    ) {
+        let node_of = |endpoint: &Endpoint| Some(endpoint.peer(id)?.node.clone());
+        let (known, mut messages) = (node_of(&self.endpoint), Vec::new());
+        self.endpoint
+            .receive(clocks.monotonic, id, bytes, &mut messages);
+        self.ready.insert(id);
+        if self.endpoint.check_generation().is_err() {
+            self.ready.extend(self.endpoint.connections());
+        }
+        // Messages count also if the same bytes end the connection. A node that leaves sends its Done last.
+        let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
+            return;
+        };
+        for message in messages {
+            match message {
+                NodeMessage::Hello(_)
+                    if self.members().len() >= MAX_NODES
+                        && !self.members().contains_key(&node.name) =>
+                {
+                    return self
+                        .endpoint
+                        .refuse(id, &format!("a cluster has at most {MAX_NODES} nodes"));
+                }
+                // This may have closed an earlier connection of the node.
+                NodeMessage::Hello(_) => self.ready.extend(
+                    self.endpoint
+                        .connections()
+                        .filter(|id| self.endpoint.peer(*id).is_none()),
+                ),
+                NodeMessage::Heartbeat(heartbeat) => {
+                    self.on_heartbeat(clocks, &node, &heartbeat, out)
+                }
+                NodeMessage::OfferAnswers(answers) => {
+                    self.step_placement(clocks, Input::Answers(answers), out)
+                }
+                NodeMessage::Ready(ready) => self.step_placement(clocks, Input::Ready(ready), out),
+                NodeMessage::StopProlongations(stops) => {
+                    for stop in stops {
+                        self.step_placement(clocks, Input::StopProlongation(stop), out);
+                    }
+                }
+                NodeMessage::Leaving => {
+                    self.membership.record_leaving(clocks.monotonic, &node);
+                    self.report_membership(clocks, out);
+                }
+                NodeMessage::Close(_) => {}
+            }
+        }
+    }
+
+    fn on_heartbeat(
+        &mut self,
+        clocks: DriverClocks,
+        node: &Incarnation,
+        heartbeat: &Heartbeat,
+        out: &mut Vec<DriverOutput>,
+    ) {
+        let Some(status) = heartbeat.status else {
+            return;
+        };
+        if self.catalog.members().of(&node.name) == MemberState::Removed {
+            return;
+        }
+        let node_count = heartbeat.node_count.min(u32::MAX.into()) as usize;
+        if node_count > self.config.known_joins {
+            self.config.known_joins = node_count;
+            self.update_members();
+        }
+        // The store may have lost the batch that the node has.
+        let batch_time = status.leases.batch_time;
+        self.clock.stored_ms = self
+            .clock
+            .stored_ms
+            .max(batch_time.map_or(0, |time| time.physical()));
+        let has_time = self
+            .membership
+            .record_heartbeat(clocks.monotonic, node, status);
+        self.report_membership(clocks, out);
+        if status.is_service_down != self.placement.is_service_down(node.id) {
+            self.step_placement(
+                clocks,
+                Input::ServiceDown(node.id, status.is_service_down),
+                out,
+            );
+            self.review_members(clocks);
+        }
+        // With a wrong clock, the driver would blame the nodes for the difference.
+        let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
+        match status.to_report(node.id) {
+            Some(mut report) if can_judge => {
+                let member = self.members().get(&node.name);
+                report.is_leaving = member.is_some_and(|member| member.has_left(node.id));
+                self.step_placement(clocks, Input::NodeReport(report), out)
+            }
+            _ if has_time => self.placement.record_heartbeat(node.id),
+            _ => (self.placement).record_leases_without_time(node.id, &status.leases),
+        }
+    }
+
+    /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the process of a removed one.
+    fn drop_former_members(&mut self, now: u64) {
+        // Another driver may have added a node again before it has connected.
+        let read_at = match self.config.has_other_drivers {
+            true => self.record.read_at * MICROS_PER_MILLI,
+            false => now,
+        };
+        for (name, state) in self.catalog.members().iter() {
+            if !matches!(state, MemberState::Removed | MemberState::Forgotten) {
+                continue;
+            }
+            let member = self.members().get(name).copied();
+            if state == MemberState::Removed {
+                if self.placement.role().is_active() {
+                    self.ready.extend(self.endpoint.dismiss_removed(
+                        name,
+                        member.map(|it| it.id),
+                        read_at,
+                    ));
+                }
+                self.membership.remove(now, name);
+            }
+            if member.is_none_or(|it| !it.is_up) && self.endpoint.forget(name) {
+                self.membership.remove(now, name);
+            }
+        }
+    }
+
+    /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
+    fn update_members(&mut self) {
+        let members = self.catalog.members();
+        let (nodes, lost) = (
+            members.names(),
+            self.config.known_joins.saturating_sub(members.joins()),
+        );
+        if !self.trusts_store() {
+            self.placement.set_members(Members {
+                node_count: match members.has_unknown_nodes {
+                    true => usize::MAX,
+                    false => members.count().max(nodes.len() + lost) + self.displaced,
+                },
+                nodes: nodes.into(),
+                has_other_drivers: self.config.has_other_drivers,
+            });
+        }
+    }
+
+    fn report_membership(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        let since = clocks
+            .monotonic
+            .saturating_sub(self.placement.expiry_ms() * MICROS_PER_MILLI);
+        let displaced = self.membership.displaced_since(since);
+        if std::mem::replace(&mut self.displaced, displaced) != displaced {
+            self.update_members();
+        }
+        let changes = self.membership.take_changes();
+        if !changes.is_empty() {
+            out.extend(changes.into_iter().map(|(node, is_up)| match is_up {
+                true => DriverOutput::NodeUp(node),
+                false => DriverOutput::NodeDown(node),
+            }));
+            self.update_topology(clocks, out);
+            self.poll_record(clocks.monotonic / MICROS_PER_MILLI);
+        }
+    }
+
+    fn update_topology(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        self.topology = self.watchers.clone();
+        for (name, member) in self.membership.members().iter() {
+            let (name, id) = (name.clone(), member.id);
+            if member.is_up {
+                (self.topology).add_node(Incarnation { name, id });
+            } else if member.is_leaving {
+                self.topology.set_leaving(Incarnation { name, id });
+            }
+        }
+        out.push(DriverOutput::Topology(self.topology.clone()));
+        self.check_clock(clocks, out);
+        self.step_placement(clocks, Input::Topology(self.topology.clone().into()), out);
+        self.review_members(clocks);
+    }
+
+    fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {
+        if self.record.other_cluster.is_some() {
+            return;
+        }
+        let readings = ClockReadings {
+            physical: self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
+            monotonic: clocks.monotonic / MICROS_PER_MILLI,
+        };
+        let mut outputs = Vec::new();
+        self.placement.step(readings, input, &mut outputs);
+        if !outputs.is_empty() {
+            self.publish_leases();
+        }
+        let is_activated = outputs
+            .iter()
+            .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));
+        for output in outputs {
+            let connection = match &output {
+                Output::Offers(node, leases) => {
+                    // A node has no consensus groups: it leads the groups that it is offered.
+                    let mut members = self.membership.members().iter();
+                    let leader = members.find(|(_, member)| member.id == *node);
+                    let offers = leases.iter().map(|lease| Offer {
+                        lease: lease.clone(),
+                        leader: leader.map(|(name, _)| name.clone()),
+                    });
+                    self.endpoint.offer(clocks.monotonic, *node, offers)
+                }
+                Output::Prepare(node, prepare) => self.endpoint.prepare(*node, prepare.clone()),
+                _ => None,
+            };
+            self.ready.extend(connection);
+            if connection.is_none() {
+                out.push(DriverOutput::Placement(output));
+            }
+        }
+        let due_before = readings.physical + self.placement.timings().due_within_ms();
+        let is_renewal_due = self.placement.stored_leases().is_some_and(|(.., leases)| {
+            !leases.is_empty() && leases.common_expiration().physical() < due_before
+        });
+        if is_activated && is_renewal_due && !self.trusts_store() {
+            out.push(DriverOutput::TickDue);
+        }
+    }
+
+    /// Sends the nodes what the store has acknowledged. That needs no watch.
+    fn publish_leases(&mut self) {
+        let stored = self.placement.stored_leases();
+        let mut is_new = self.endpoint.set_active(stored.is_some());
+        if let Some((term, revision, time, batch)) = stored {
+            is_new |= self.endpoint.publish(StoredLeases {
+                term,
+                revision,
+                time,
+                batch: batch.clone(),
+            });
+        }
+        if is_new {
+            self.ready.extend(self.endpoint.connections());
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! `Election`: the role of a driver, and the state that it has in that role.
+//!
+//! ```text
+//! Unknown ─read─► Standby ─no heartbeat for takeover_ms─► takes the epoch ─► Reading ─► Active
+//!                    ▲                                                          │         │
+//!                    └──────────────── another driver takes the epoch ◄─────────┴─────────┘
+//! ```
+//!
+//! The **epoch** is the revision at which a driver last wrote the key `lease/epoch`. The active
+//! driver writes under the condition that the epoch is unchanged, so a replaced driver can't write.
+//!
+//! A driver without standbys sends a heartbeat only if no renewal has carried one in time.
+//!
+//! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metastorage::store::Revision;
+
+use crate::ledger::lost::LostLeases;
+use crate::ledger::{Ledger, OwnEpoch};
+use crate::messages::{DriverEvent, RequestId};
+use crate::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
+use crate::roster::Roster;
+use crate::step::Step;
+use crate::takeover::Takeover;
+use crate::term::{Tenure, Term};
+
+/// Role of a driver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// The driver has not read the store yet.
+    Unknown,
+    /// Another driver is active, or none is.
+    Standby,
+    /// The driver has taken the epoch and is reading the stored leases.
+    Reading,
+    /// The driver grants and renews leases.
+    Active,
+    /// The stored leases are unreadable, so the driver has stopped.
+    Halted,
+}
+
+impl Role {
+    /// Whether the driver grants and renews leases.
+    pub const fn is_active(self) -> bool {
+        matches!(self, Self::Active)
+    }
+}
+
+/// A [`Role`] with its state.
+#[derive(Debug, Default)]
+enum State {
+    #[default]
+    Unknown,
+    Standby,
+    /// With the monotonic time from which the driver may read.
+    Reading(OwnEpoch, Tenure, u64),
+    Active(Box<Term>),
+    Halted,
+}
+
+/// Changes the role of a driver. Only a committed takeover leads to a [`Term`].
+#[derive(Debug, Default)]
+pub(crate) struct Election {
+    state: State,
+    pub takeover: Takeover,
+    /// The last takeover request that the store refused. If it was sent several times, an earlier
+    /// copy may have succeeded, and the reply to that copy may arrive later.
+    refused: Option<(RequestId, HybridTimestamp)>,
+    /// See [`LostLeases::last_known_expiration`].
+    last_known_expiration: Option<HybridTimestamp>,
+}
+
+impl Election {
+    pub(crate) fn role(&self) -> Role {
+        match self.state {
+            State::Unknown => Role::Unknown,
+            State::Standby => Role::Standby,
+            State::Reading(..) => Role::Reading,
+            State::Active(_) => Role::Active,
+            State::Halted => Role::Halted,
+        }
+    }
+
+    pub(crate) fn term(&self) -> Option<&Term> {
+        match &self.state {
+            State::Active(term) => Some(term),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn term_mut(&mut self) -> Option<&mut Term> {
+        match &mut self.state {
+            State::Active(term) => Some(term),
+            _ => None,
+        }
+    }
+
+    fn own_epoch(&self) -> Option<Epoch> {
+        match &self.state {
+            State::Reading(own, ..) => Some(own.epoch),
+            _ => self.term().map(Term::epoch),
+        }
+    }
+
+    fn is_read_due(&self, now: u64) -> bool {
+        match self.state {
+            State::Reading(.., read_at) => now >= read_at,
+            _ => self.role() == Role::Unknown,
+        }
+    }
+
+    pub(crate) fn on_tick(&mut self, roster: &mut Roster, step: &mut Step<'_>) {
+        if self.is_read_due(step.now) && step.store.undecided_since().is_none() {
+            step.send(StoreRequest::Read);
+        }
+        match &mut self.state {
+            State::Standby => {
+                let reach = self.takeover.impaired_reach(step.now, &step.timings);
+                if reach.is_some() {
+                    step.send_periodic(StoreRequest::Probe);
+                }
+                self.takeover.request_if_due(roster, step);
+            }
+            State::Reading(own, tenure, _) => {
+                let time = step.next_time();
+                tenure.last_tick = Some((step.now, time));
+                tenure.send_heartbeat(own.epoch, time, None, step);
+            }
+            State::Active(term) => term.on_tick(roster, step),
+            State::Unknown | State::Halted => {}
+        }
+    }
+
+    /// Handles a new epoch or heartbeat that the store's watch has delivered.
+    pub(crate) fn observe(
+        &mut self,
+        epoch: Option<Revision>,
+        heartbeat: Option<Revision>,
+        step: &mut Step<'_>,
+    ) {
+        // After a restore of the store, revisions are lower than the known ones.
+        if let Some(heartbeat) = heartbeat {
+            (self.takeover.heartbeat, self.takeover.heartbeat_seen_at) = (heartbeat, step.now);
+        }
+        match (epoch, self.own_epoch()) {
+            (Some(epoch), Some(own)) if epoch > own.revision => {
+                self.takeover.follow(epoch, step.now);
+                self.step_down(State::Standby, step);
+            }
+            // The new epoch may be the own one, whose reply is still on the way.
+            (Some(epoch), None) if epoch != self.takeover.epoch => {
+                self.takeover.follow(epoch, step.now)
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn on_reply(
+        &mut self,
+        id: RequestId,
+        reply: StoreReply,
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
+        let Some(finished) = step.store.on_reply(id, &reply, step.outputs) else {
+            // Ignite's driver writes only at ticks.
+            if matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_))
+                && !step.rules.sends_previous_batch
+            {
+                step.store
+                    .retry(id, step.now, step.timings.tick_ms, step.outputs);
+            }
+            if let (Some((refused, time)), StoreReply::Committed(epoch)) = (self.refused, reply)
+                && refused == id
+                && self.acquire(epoch, time, step.now)
+            {
+                step.send(StoreRequest::Read);
+            }
+            return;
+        };
+        if let (Some(term), Some(sent_at)) = (self.term_mut(), finished.success_sent_at)
+            && !matches!(finished.request, StoreRequest::Probe)
+        {
+            term.confirm_epoch(sent_at, step);
+        }
+        match (finished.request, reply) {
+            (_, StoreReply::Unreadable(reason)) => {
+                self.step_down(State::Halted, step);
+                step.emit(DriverEvent::Halted(reason));
+            }
+            (StoreRequest::Write(write), reply) => {
+                let Some(term) = self.term_mut() else { return };
+                match term.on_write_reply(&write, reply, finished.is_repeated, roster, step) {
+                    Some(stored) if stored.epoch == write.epoch => self.read_again(&stored, step),
+                    Some(stored) => self.on_epoch_lost(&stored, step),
+                    None => {}
+                }
+            }
+            (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(*stored, roster, step),
+            (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch))
+                if self.acquire(epoch, time, step.now) =>
+            {
+                step.send(StoreRequest::Read)
+            }
+            (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
+                step.send(StoreRequest::Read)
+            }
+            (request, StoreReply::Conflict(stored)) => {
+                if let StoreRequest::TakeEpoch { time, .. } = request {
+                    self.refused = Some((id, time));
+                    if self.role() == Role::Standby
+                        && (self.takeover).correct_epoch(stored.epoch.revision, stored.heartbeat)
+                    {
+                        return self.takeover.request_if_due(roster, step);
+                    }
+                }
+                self.on_epoch_lost(&stored, step);
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes a committed epoch, if the driver is still a standby and has seen no later one. Returns whether to read the leases now.
+    fn acquire(&mut self, revision: Revision, time: HybridTimestamp, now: u64) -> bool {
+        if self.role() != Role::Standby || self.takeover.epoch > revision {
+            return false;
+        }
+        let own = OwnEpoch {
+            epoch: Epoch {
+                revision,
+                time: Some(time),
+            },
+            batch_time: time,
+            last_stored: None,
+        };
+        let read_at = now + self.takeover.activation_delay_ms;
+        self.state = State::Reading(own, Tenure::default(), read_at);
+        self.is_read_due(now)
+    }
+
+    fn on_read(&mut self, stored: StoreContents, roster: &mut Roster, step: &mut Step<'_>) {
+        if let Some(damage) = &stored.damage {
+            step.emit(DriverEvent::Damaged(damage.clone()));
+        }
+        match self.state {
+            State::Reading(own, tenure, _) if own.epoch == stored.epoch => {
+                if let Some(missing) = stored.loss {
+                    step.emit(DriverEvent::StateLost(missing));
+                    return step.send(StoreRequest::DeleteRemains(own.epoch));
+                }
+                let epoch = own.epoch.revision;
+                step.emit(DriverEvent::Active { epoch });
+                let lost = LostLeases {
+                    confirmation: (step.store.last_success_sent_at.unwrap_or(0), step.now),
+                    last_known_expiration: self.last_known_expiration,
+                    ..LostLeases::default()
+                };
+                let term = Term::open(tenure, Ledger::new(own, lost), stored, roster, step);
+                self.state = State::Active(Box::new(term));
+            }
+            State::Active(_) => {}
+            _ => {
+                if let Some(time) = stored.time {
+                    step.clock.restore(time);
+                }
+                self.become_standby(&stored, step);
+                self.takeover.request_if_due(roster, step);
+            }
+        }
+    }
+
+    /// The store has lost batches of this epoch.
+    fn read_again(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
+        let Some(term) = self.term() else { return };
+        let (ledger, mut tenure) = (&term.leases.ledger, term.tenure);
+        let (written, stored) = (ledger.revision(), stored.revision);
+        step.emit(DriverEvent::StateLost(format!(
+            "the batch of revision {written} is gone, the newest readable one has revision {stored}"
+        )));
+        tenure.last_tick = None;
+        self.step_down(State::Reading(ledger.own(), tenure, step.now), step);
+        step.send(StoreRequest::Read);
+    }
+
+    /// Another driver has the epoch, or the store has lost this driver's takeover.
+    fn on_epoch_lost(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
+        if let Some(Epoch { revision, .. }) = self.own_epoch() {
+            if stored.epoch.revision < revision {
+                let text = format!("the takeover of revision {revision} is gone");
+                step.emit(DriverEvent::StateLost(text));
+            }
+            self.step_down(State::Standby, step);
+        }
+        self.become_standby(stored, step);
+    }
+
+    fn become_standby(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(false);
+        (self.state, self.takeover.heartbeat) = (State::Standby, stored.heartbeat);
+        self.takeover.follow(stored.epoch.revision, step.now);
+    }
+
+    /// Drops the term and its requests.
+    fn step_down(&mut self, next: State, step: &mut Step<'_>) {
+        if let State::Active(term) = std::mem::replace(&mut self.state, next) {
+            let last = term.leases.batch().expirations().max();
+            self.last_known_expiration = self.last_known_expiration.max(last);
+        }
+        step.store.clear();
+        step.recorder.outages.deactivate();
+        step.emit(DriverEvent::SteppedDown);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn activation_delay_counts_from_the_reply_to_the_takeover() {
+        let mut standby = Election {
+            state: State::Standby,
+            ..Election::default()
+        };
+        standby.takeover.activation_delay_ms = 1_500;
+        assert!(!standby.acquire(3, HybridTimestamp::MIN, 100));
+        assert!(!standby.is_read_due(1_599) && standby.is_read_due(1_600));
+    }
+}

@@ -1,0 +1,202 @@
+//! [`LeaseTable`]: the groups that need a decision at the next tick.
+//!
+//! A lease is **steady** if the only thing left to do is to prolong it together with the others: it
+//! is accepted, prolongable and on the common expiration, and its holder is up and still a
+//! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
+//! cost of a tick depends on the number of dirty leases only.
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName, ObjectId};
+use leasehold_format::model::row::Row;
+use leasehold_format::model::topology::Assignment;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::ledger::Ledger;
+use crate::records::request::BatchWrite;
+use crate::roster::{Roster, candidates, is_candidate};
+
+/// The stored leases, and the groups to decide about.
+#[derive(Debug)]
+pub(crate) struct LeaseTable {
+    pub ledger: Ledger,
+    /// Groups with a lease that is not steady.
+    pub dirty: GroupSet,
+    /// Those of them whose lease is accepted and [ending](Self::is_ending).
+    pub ending: GroupSet,
+    /// Assigned groups without a lease that have a candidate.
+    pub ungranted: GroupSet,
+    /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
+    pub without_candidate: GroupSet,
+    /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
+    pub removed: GroupSet,
+    /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
+    pub rechecks: u64,
+}
+
+impl LeaseTable {
+    pub(crate) fn new(ledger: Ledger) -> Self {
+        let [dirty, ending, ungranted, without_candidate, removed] = Default::default();
+        Self {
+            ledger,
+            dirty,
+            ending,
+            ungranted,
+            without_candidate,
+            removed,
+            rechecks: 0,
+        }
+    }
+
+    pub(crate) fn batch(&self) -> &LeaseBatch {
+        self.ledger.stored().batch()
+    }
+
+    /// Checks the groups that a committed write has changed, or all if its encoding has chosen another common expiration.
+    pub(crate) fn recheck_written(&mut self, write: &BatchWrite, roster: &Roster) {
+        let (changed, common) = (&write.changed, write.batch.common_expiration());
+        for group in changed {
+            let is_removed =
+                self.batch().get(*group).is_none() && roster.assignments.contains_key(group);
+            self.removed.set(*group, is_removed);
+        }
+        if self.batch().common_expiration() == common {
+            self.recheck(changed, roster);
+        } else {
+            self.recheck_all(roster);
+        }
+    }
+
+    /// Assigns all groups to their sets, after a change of the topology or of all leases.
+    pub(crate) fn recheck_all(&mut self, roster: &Roster) {
+        self.rechecks += 1;
+        let batch = self.batch();
+        let (mut dirty, mut ending) = <(GroupSet, GroupSet)>::default();
+        let holders = self.holder_states(roster);
+        for row in batch.rows() {
+            let (is_dirty, is_ending) = self.classify(row, &holders, roster);
+            dirty.extend(is_dirty.then_some(row.group()));
+            ending.extend(is_ending.then_some(row.group()));
+        }
+        let assigned = roster.assignments.iter();
+        let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
+        let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
+        for (group, assignment) in without_lease {
+            match has_candidate(assignment, roster) {
+                true => ungranted.insert(*group),
+                false => without_candidate.insert(*group),
+            };
+        }
+        (self.ungranted, self.without_candidate) = (ungranted, without_candidate);
+        (self.dirty, self.ending) = (dirty, ending);
+    }
+
+    /// The same for some groups, after a change of their leases or assignments.
+    pub(crate) fn recheck(&mut self, groups: &[GroupId], roster: &Roster) {
+        if groups.is_empty() {
+            return;
+        }
+        self.rechecks += 1;
+        let holders = self.holder_states(roster);
+        for group in groups {
+            let row = self.batch().get(*group);
+            let (is_dirty, is_ending) =
+                row.map_or((false, false), |row| self.classify(row, &holders, roster));
+            let assignment = roster.assignments.get(group).filter(|_| row.is_none());
+            if assignment.is_none() {
+                self.removed.set(*group, false);
+            }
+            let has_candidate = assignment.map(|assignment| has_candidate(assignment, roster));
+            self.dirty.set(*group, is_dirty);
+            self.ending.set(*group, is_ending);
+            self.ungranted.set(*group, has_candidate == Some(true));
+            self.without_candidate
+                .set(*group, has_candidate == Some(false));
+        }
+    }
+
+    /// The leases of a table or zone.
+    pub(crate) fn rows_of(&self, table: ObjectId) -> impl Iterator<Item = &Row> {
+        self.batch()
+            .rows()
+            .iter_from_group(table.first_group())
+            .take_while(move |it| ObjectId::from(it.group()) == table)
+    }
+
+    /// Makes all leases dirty.
+    pub(crate) fn mark_all_dirty(&mut self) {
+        self.dirty = self.batch().rows().iter().map(Row::group).collect();
+    }
+
+    /// Number of steady leases.
+    pub(crate) fn steady_count(&self) -> usize {
+        self.batch().len() - self.dirty.len()
+    }
+
+    /// Whether a lease belongs in `dirty`, and whether in `ending`.
+    fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> (bool, bool) {
+        let holder = holders[row.holder() as usize];
+        let is_ending = row.is_accepted()
+            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, roster));
+        let is_steady = row.is_accepted() && !is_ending && row.own_expiration().is_none();
+        (!is_steady, is_ending)
+    }
+
+    /// Whether a lease is not prolonged any more, however early the next batch is written.
+    pub(crate) fn is_ending(&self, row: &Row, roster: &Roster) -> bool {
+        !row.is_prolongable() || !self.is_holder_candidate(row, roster)
+    }
+
+    /// Id of a lease's holder.
+    pub(crate) fn holder(&self, row: &Row) -> NodeId {
+        self.batch().holder_id(row)
+    }
+
+    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
+    /// other candidate could serve.
+    pub(crate) fn is_holder_candidate(&self, row: &Row, roster: &Roster) -> bool {
+        self.is_candidate_in_state(row, self.holder_state(row.holder(), roster), roster)
+    }
+
+    fn is_candidate_in_state(&self, row: &Row, holder: HolderState, roster: &Roster) -> bool {
+        let (topology, health) = (&roster.topology, &roster.health);
+        let (_, name) = self.batch().dictionary().node(row.holder());
+        let can_serve =
+            |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
+        let is_kept = |assignment| {
+            is_candidate(name, assignment, topology)
+                && (holder == HolderState::Up || !candidates(assignment, topology).any(can_serve))
+        };
+        holder != HolderState::Gone && roster.assignments.get(&row.group()).is_some_and(is_kept)
+    }
+
+    /// The state of each node of the dictionary.
+    fn holder_states(&self, roster: &Roster) -> Vec<HolderState> {
+        let holders = 0..self.batch().dictionary().nodes().len() as u32;
+        holders.map(|it| self.holder_state(it, roster)).collect()
+    }
+
+    fn holder_state(&self, holder: u32, roster: &Roster) -> HolderState {
+        let (id, name) = self.batch().dictionary().node(holder);
+        match roster.topology.id_of(name) {
+            None => HolderState::Gone,
+            Some(current) if current != id && !bug_enabled(Bug::ProlongForRestartedNode) => {
+                HolderState::Gone
+            }
+            Some(_) if roster.health.is_stalled(id) => HolderState::Stalled,
+            Some(_) => HolderState::Up,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HolderState {
+    Up,
+    Stalled,
+    /// The node is down, or has restarted.
+    Gone,
+}
+
+fn has_candidate(assignment: &Assignment, roster: &Roster) -> bool {
+    candidates(assignment, &roster.topology).next().is_some()
+}

@@ -1,0 +1,333 @@
+//! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no group gets two servers.
+//!
+//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed.
+
+pub(crate) mod lost;
+pub(crate) mod succession;
+pub(crate) mod waits;
+
+use std::collections::BTreeMap;
+
+use leasehold_format::codec::Format;
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::lease::AppliedLeases;
+use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::Revision;
+
+use crate::catalog::rules::Rules;
+use crate::catalog::timings::Timings;
+use crate::ledger::lost::{Environment, LostLeases};
+use crate::ledger::succession::{Changes, Draft};
+use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreContents, StoreReply};
+
+/// An epoch of this driver, and what the driver has written in it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OwnEpoch {
+    pub epoch: Epoch,
+    /// Time of the newest committed batch, or of the takeover.
+    pub batch_time: HybridTimestamp,
+    /// Revision and time of the last batch, according to the store's last reply to a write.
+    pub last_stored: Option<(Revision, HybridTimestamp)>,
+}
+
+/// The committed leases of the active driver, and what decides about their successors.
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    own: OwnEpoch,
+    /// Revision of the last batch; 0 if there is none.
+    revision: Revision,
+    delta_log: DeltaLog,
+    /// The groups whose lease is unaccepted or denied.
+    unprolongable: GroupSet,
+    /// Each node's promise never to act again under an expiration up to this time.
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
+    lost: LostLeases,
+}
+
+impl Ledger {
+    /// A ledger without leases. [`load`](Self::load) must follow.
+    pub(crate) fn new(own: OwnEpoch, lost: LostLeases) -> Self {
+        Self {
+            own,
+            revision: 0,
+            delta_log: DeltaLog::default(),
+            unprolongable: GroupSet::default(),
+            done_until: BTreeMap::new(),
+            lost,
+        }
+    }
+
+    pub(crate) fn stored(&self) -> &DeltaLog {
+        &self.delta_log
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub(crate) fn own(&self) -> OwnEpoch {
+        self.own
+    }
+
+    pub(crate) fn lost(&self) -> &LostLeases {
+        &self.lost
+    }
+
+    /// Takes leases that were read from the store, and begins a term. Returns a time after all their starts.
+    pub(crate) fn load(
+        &mut self,
+        stored: &StoreContents,
+        env: &mut Environment<'_>,
+    ) -> HybridTimestamp {
+        debug_assert_eq!(stored.epoch, self.own.epoch);
+        (self.revision, self.delta_log) = (stored.revision, stored.delta_log.clone());
+        let rows = || stored.delta_log.batch().rows().iter();
+        let unprolongable = rows().filter(|row| is_unprolongable(row));
+        self.unprolongable = unprolongable.map(Row::group).collect();
+        if let Some(latest) = rows().map(Row::start).max().max(stored.time) {
+            env.clock.restore(latest);
+        }
+        let time = env.clock.now(env.physical);
+        if !bug_enabled(Bug::no_wait_after(self.revision)) {
+            self.lost.begin_term(env);
+        }
+        time
+    }
+
+    /// Returns the time of a tick. It is drawn last: new leases must start after the begin and the end of a wait.
+    pub(crate) fn tick(&mut self, env: &mut Environment<'_>) -> HybridTimestamp {
+        self.check_epoch(env);
+        self.lost.end_wait_if_safe(env);
+        env.clock.now(env.physical)
+    }
+
+    /// Begins a term if another driver may have been active. Call it before [`draft`](Self::draft).
+    pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
+        self.lost.check_epoch(0, env);
+    }
+
+    /// Records the success of a request that had the epoch as its condition.
+    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, env: &mut Environment<'_>) {
+        let (previous, _) = self.lost.confirmation;
+        self.lost.check_epoch(sent_at.saturating_sub(previous), env);
+        self.lost.confirmation = (previous.max(sent_at), env.now);
+    }
+
+    /// Records the leases that a node reports. Returns whether it is the node's first confirmation, which may end the wait.
+    pub(crate) fn on_report(
+        &mut self,
+        node: &NodeName,
+        leases: &AppliedLeases,
+        env: &mut Environment<'_>,
+    ) -> bool {
+        let is_first = (self.lost).record_report(node, leases, env.timings.max_skew_ms);
+        if is_first {
+            self.lost.end_wait_if_safe(env);
+        }
+        is_first
+    }
+
+    /// Records a node's Done. Returns whether it is new.
+    pub(crate) fn record_done(&mut self, node: NodeId, until: HybridTimestamp) -> bool {
+        let is_new = self.done_until.get(&node) < Some(&until);
+        self.done_until.extend(is_new.then_some((node, until)));
+        is_new
+    }
+
+    /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
+    pub(crate) fn forget_done(&mut self) {
+        if !self.done_until.is_empty() {
+            let holders = self.delta_log.batch().lease_counts();
+            let kept = holders.filter_map(|(it, _)| Some((it.id, *self.done_until.get(&it.id)?)));
+            self.done_until = kept.collect();
+        }
+    }
+
+    /// Begins the batch of this time. Its leases last from the last tick.
+    pub(crate) fn draft<'a>(
+        &'a self,
+        (time, last_tick): (HybridTimestamp, HybridTimestamp),
+        timings: &'a Timings,
+        rules: Rules,
+    ) -> Draft<'a> {
+        debug_assert!(last_tick <= time && self.own.batch_time <= time);
+        Draft {
+            batch: self.delta_log.batch(),
+            unprolongable: &self.unprolongable,
+            done_until: &self.done_until,
+            lost: &self.lost,
+            timings,
+            rules,
+            time,
+            renewed: last_tick.plus_millis(timings.lease_interval_ms),
+            changes: Changes::default(),
+        }
+    }
+
+    /// Returns the write of a draft. The caller adds the waits, chooses the encoding, and describes it for the size row.
+    pub(crate) fn write(&mut self, changes: &Changes, time: HybridTimestamp) -> BatchWrite {
+        let mut batch = self.delta_log.batch().clone();
+        if let Some(common) = changes.common_expiration {
+            batch.set_common_expiration(common);
+        }
+        batch.edit(changes.leases.iter());
+        if let Some(wait) = &mut self.lost.wait {
+            wait.batches.push(time);
+        }
+        let previous = self.own.last_stored.filter(|it| it.0 == self.revision);
+        BatchWrite {
+            epoch: self.own.epoch,
+            previous_revision: self.revision,
+            previous_time: previous.map(|(_, time)| time),
+            delta_log: self.delta_log.clone(),
+            batch,
+            changed: changes.leases.keys().copied().collect(),
+            done_until: changes.done_until.clone(),
+            time,
+            waits: None,
+            record_kind: RecordKind::Full,
+            format: Format::Naive,
+            substitute: Format::Naive,
+            cause: Cause::default(),
+            naive_bytes: 0,
+        }
+    }
+
+    /// Handles the final reply to a write. Returns whether the write is committed.
+    ///
+    /// **Lost acknowledgement:** the store may commit a batch although its reply is lost or [`StoreReply::Unknown`]. The
+    /// driver then repeats the request. Its conditions no longer hold, so the reply is a conflict with the stored leases. If
+    /// these are the leases of the request, the write has succeeded.
+    pub(crate) fn on_write_reply(
+        &mut self,
+        write: &BatchWrite,
+        reply: &StoreReply,
+        is_repeated: bool,
+        env: &mut Environment<'_>,
+    ) -> bool {
+        debug_assert_eq!(write.previous_revision, self.revision, "two pending writes");
+        (self.revision, self.delta_log) = match reply {
+            StoreReply::Written {
+                revision,
+                delta_log,
+            } => {
+                self.own.last_stored = Some((*revision, write.time));
+                (*revision, delta_log.clone())
+            }
+            StoreReply::Conflict(stored) => {
+                self.own.last_stored = stored.batch_time.map(|time| (stored.revision, time));
+                let is_later = stored.epoch == write.epoch && stored.revision > self.revision;
+                if !is_later || *stored.delta_log.batch() != write.batch {
+                    return false;
+                }
+                (stored.revision, stored.delta_log.clone())
+            }
+            // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
+            StoreReply::Unavailable(_) if is_repeated => {
+                self.lost.begin_term(env);
+                return false;
+            }
+            _ => return false,
+        };
+        self.own.batch_time = write.time;
+        for group in &write.changed {
+            let row = write.batch.get(*group);
+            (self.unprolongable).set(*group, row.is_some_and(is_unprolongable));
+        }
+        self.check_epoch(env);
+        true
+    }
+}
+
+fn is_unprolongable(row: &Row) -> bool {
+    !(row.is_accepted() && row.is_prolongable())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::batch::LeaseBatch;
+    use leasehold_format::model::group_map::GroupMap;
+    use leasehold_format::model::hlc::HybridClock;
+    use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation};
+    use leasehold_format::model::lease::Lease;
+
+    use super::*;
+
+    fn at(ms: u64) -> HybridTimestamp {
+        HybridTimestamp::MIN.plus_millis(ms)
+    }
+
+    fn group(partition: i64) -> GroupId {
+        GroupId::new(GroupKind::Table, 1, partition).unwrap()
+    }
+
+    fn node() -> Incarnation {
+        Incarnation {
+            name: "node1".into(),
+            id: NodeId::from_halves(1, 1),
+        }
+    }
+
+    /// Two accepted leases on the common expiration of 5 s. The second one is denied.
+    fn ledger() -> Ledger {
+        let lease = |it| Lease {
+            prolongable: it == 0,
+            ..Lease::new(group(it), &node(), at(1), at(5_000))
+        };
+        let leases: GroupMap<_> = (0..2).map(|it| (group(it), Some(lease(it)))).collect();
+        let mut batch = LeaseBatch::default();
+        batch.set_common_expiration(at(5_000));
+        batch.edit(leases.iter());
+        let stored = StoreContents {
+            delta_log: DeltaLog::new(1, batch),
+            ..StoreContents::default()
+        };
+        let own = OwnEpoch {
+            epoch: stored.epoch,
+            batch_time: at(1),
+            last_stored: None,
+        };
+        let mut ledger = Ledger::new(own, LostLeases::default());
+        let env = &mut Environment {
+            now: 0,
+            physical: 1,
+            clock: &mut HybridClock::new(500),
+            timings: &Timings::default(),
+            members: None,
+            wait_ms: 0,
+        };
+        ledger.load(&stored, env);
+        ledger
+    }
+
+    #[test]
+    fn lease_has_no_successor_until_it_has_expired_on_every_clock() {
+        let (ledger, timings) = (ledger(), Timings::default());
+        let row = ledger.stored().batch().get(group(0)).unwrap();
+        for (ms, is_allowed) in [(4_000, false), (5_499, false), (5_501, true)] {
+            let mut draft = ledger.draft((at(ms), at(ms)), &timings, Rules::default());
+            assert_eq!(draft.grant(group(0), &node()).is_some(), is_allowed);
+            assert_eq!(draft.hand_over(row, &node()), is_allowed);
+            assert_eq!(draft.remove(row), is_allowed);
+            assert!(!draft.publish(row));
+        }
+    }
+
+    #[test]
+    fn denied_and_expired_leases_are_not_prolonged_even_on_request() {
+        let (mut ledger, timings) = (ledger(), Timings::default());
+        for (ms, expected) in [(4_000, [9_000, 5_000]), (5_000, [5_000, 5_000])] {
+            let mut draft = ledger.draft((at(ms), at(ms)), &timings, Rules::default());
+            let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();
+            draft.prolong(&rows, &GroupSet::default());
+            let changes = draft.finish();
+            let batch = ledger.write(&changes, at(ms)).batch;
+            let expiration = |it| batch.lease(batch.get(group(it)).unwrap()).expiration;
+            assert_eq!([0, 1].map(expiration), expected.map(at));
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! [`Draft`]: the only code of a driver that creates, prolongs or ends a lease.
+//!
+//! 1. **An accepted lease keeps its holder, and never ends before its expiration.**
+//! 2. **The next lease starts after that expiration.** It is stored only when the expiration has passed on every clock, or
+//!    when the holder is *done*: it has promised never to act under that expiration again.
+//! 3. **A lease is not prolonged** once it has expired or was denied.
+//! 4. **No lease becomes accepted** while it could overlap one that the store has [lost](crate::ledger::lost).
+//!
+//! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a change that breaks a rule.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+
+use crate::catalog::rules::Rules;
+use crate::catalog::timings::Timings;
+use crate::ledger::lost::LostLeases;
+
+/// The changes that a [`Draft`] has allowed.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    /// `None` removes a lease.
+    pub(super) leases: GroupMap<Option<Lease>>,
+    pub(super) common_expiration: Option<HybridTimestamp>,
+    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    pub(super) done_until: BTreeMap<NodeId, HybridTimestamp>,
+}
+
+impl Changes {
+    pub(crate) fn leases(&self) -> &GroupMap<Option<Lease>> {
+        &self.leases
+    }
+}
+
+/// The next batch while it is planned. Each `row` is one of the committed batch.
+#[derive(Debug)]
+pub(crate) struct Draft<'a> {
+    pub(super) batch: &'a LeaseBatch,
+    pub(super) unprolongable: &'a GroupSet,
+    pub(super) done_until: &'a BTreeMap<NodeId, HybridTimestamp>,
+    pub(super) lost: &'a LostLeases,
+    pub(super) timings: &'a Timings,
+    pub(super) rules: Rules,
+    pub(super) time: HybridTimestamp,
+    /// Expiration of the leases that are prolonged or published now.
+    pub(super) renewed: HybridTimestamp,
+    pub(super) changes: Changes,
+}
+
+impl Draft<'_> {
+    pub(crate) fn finish(self) -> Changes {
+        self.changes
+    }
+
+    /// Grants a group's next lease, not accepted yet. Returns its start and its expiration.
+    pub(crate) fn grant(
+        &mut self,
+        group: GroupId,
+        holder: &Incarnation,
+    ) -> Option<[HybridTimestamp; 2]> {
+        let start = match self.batch.get(group) {
+            None => self.time,
+            Some(row) if bug_enabled(Bug::StartReused) => row.start(),
+            Some(row) => self.next_start(row)?,
+        };
+        let expiration = start.plus_millis(self.timings.acceptance_limit_ms);
+        let mut lease = Lease::new(group, holder, start, expiration);
+        lease.accepted = false;
+        self.set(group, Some(lease));
+        Some([start, expiration])
+    }
+
+    /// Start of the lease after this one. `None` if this one is accepted, and may be valid on some clock.
+    pub(crate) fn next_start(&self, row: &Row) -> Option<HybridTimestamp> {
+        if !row.is_accepted() {
+            return Some(self.time.max(row.start().tick()));
+        }
+        let mut start = (self.expiration(row)).plus_millis(self.timings.max_skew_ms + 1);
+        if bug_enabled(Bug::NoSkewWait) {
+            start = self.expiration(row);
+        }
+        // Ticks often fall 1 ms before that time. The next lease is then granted now, and starts 1 ms later.
+        (start <= self.time.plus_millis(1)).then_some(self.time.max(start))
+    }
+
+    /// Whether a granted lease can still be published, now or after the wait.
+    pub(crate) fn is_publishable(&self, row: &Row) -> bool {
+        // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
+        !row.is_accepted()
+            && row.is_prolongable()
+            && !self.has_lapsed(self.expiration(row))
+            && !self.lost.is_too_early(row.start())
+    }
+
+    /// Stores a granted lease as accepted, which lets its holder serve.
+    pub(crate) fn publish(&mut self, row: &Row) -> bool {
+        if !self.is_publishable(row) || self.lost.wait.is_some() {
+            return false;
+        }
+        let mut lease = self.batch.lease(row);
+        (lease.accepted, lease.expiration) = (true, self.renewed);
+        self.set(row.group(), Some(lease))
+    }
+
+    /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by at most the maximum skew.
+    /// That clock is not moved: other leases would then expire on it before they are renewed.
+    pub(crate) fn handover_start(&self, row: &Row) -> Option<HybridTimestamp> {
+        let after_done = || {
+            if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
+                return Some(self.time);
+            }
+            let expiration = self.expiration(row);
+            let done_until = self.done_until.get(&self.batch.holder_id(row))?;
+            let is_done = *done_until >= expiration || bug_enabled(Bug::DoneNotCompared);
+            let start = match bug_enabled(Bug::StartBeforeDone) {
+                true => self.time,
+                false => self.time.max(expiration.tick()),
+            };
+            (is_done && !expiration.after(self.time, self.timings.max_skew_ms)).then_some(start)
+        };
+        (self.next_start(row).or_else(after_done)).filter(|_| self.lost.wait.is_none())
+    }
+
+    /// Replaces a lease by an accepted one of its successor.
+    pub(crate) fn hand_over(&mut self, row: &Row, successor: &Incarnation) -> bool {
+        let Some(start) = self.handover_start(row) else {
+            return false;
+        };
+        if self.next_start(row).is_none() {
+            let done = self.done_until.get_key_value(&self.batch.holder_id(row));
+            self.changes.done_until.extend(done);
+        }
+        let lease = Lease::new(row.group(), successor, start, self.renewed);
+        self.set(row.group(), Some(lease))
+    }
+
+    pub(crate) fn may_prolong(&self, row: &Row) -> bool {
+        (row.is_accepted() || bug_enabled(Bug::ProlongUnaccepted))
+            && (row.is_prolongable() || bug_enabled(Bug::ProlongDenied))
+            && (!self.has_lapsed(self.expiration(row)) || bug_enabled(Bug::ProlongExpired))
+    }
+
+    /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed leases stay as they are.
+    pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
+        let (batch, old) = (self.batch, self.batch.common_expiration());
+        let others = (self.unprolongable.iter()).filter(|group| !excepted.contains(group));
+        let kept = excepted.iter().chain(others);
+        let kept: Vec<_> = kept.filter_map(|group| batch.get(*group)).collect();
+        let common = match kept.len() == batch.len() {
+            // No lease depends on the common expiration, which may be far in the future.
+            true => self.renewed,
+            false if self.has_lapsed(old) => return,
+            false => self.renewed.max(old),
+        };
+        self.changes.common_expiration = Some(common);
+        for row in rows {
+            if self.may_prolong(row) && !self.is_changed(row) {
+                let mut lease = batch.lease(row);
+                lease.expiration = lease.expiration.max(common);
+                self.set(row.group(), Some(lease));
+            }
+        }
+        for row in kept {
+            if row.own_expiration().is_none_or(|own| own == common) && !self.is_changed(row) {
+                self.set(row.group(), Some(batch.lease(row)));
+            }
+        }
+    }
+
+    /// Stops the prolongation of a lease. An accepted lease keeps its expiration, an unaccepted one ends at once.
+    pub(crate) fn deny(&mut self, row: &Row, successor: Option<NodeName>) -> bool {
+        if self.has_lapsed(self.expiration(row)) || self.is_changed(row) {
+            return false;
+        }
+        let mut lease = self.batch.lease(row);
+        (lease.prolongable, lease.proposed_candidate) = (false, successor);
+        if !lease.accepted {
+            lease.expiration = lease.start.tick();
+        }
+        self.set(row.group(), Some(lease))
+    }
+
+    /// Removes a lease. The group's next one can then start at the time of any later batch.
+    pub(crate) fn remove(&mut self, row: &Row) -> bool {
+        (self.next_start(row) == Some(self.time) || bug_enabled(Bug::RemovedTooEarly))
+            && self.set(row.group(), None)
+    }
+
+    fn expiration(&self, row: &Row) -> HybridTimestamp {
+        row.expiration(self.batch.common_expiration())
+    }
+
+    fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
+        (self.rules).prolongable_until(expiration, self.timings.max_skew_ms) <= self.time
+    }
+
+    fn is_changed(&self, row: &Row) -> bool {
+        self.changes.leases.contains_key(&row.group())
+    }
+
+    /// Records a change, and returns true.
+    fn set(&mut self, group: GroupId, new: Option<Lease>) -> bool {
+        debug_assert!(self.keeps_rules(group, new.as_ref()) || any_bug_enabled());
+        self.changes.leases.insert(group, new);
+        true
+    }
+
+    fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
+        let old = self.batch.get(group).filter(|row| row.is_accepted());
+        let end = old.map(|row| self.expiration(row));
+        match (old, new) {
+            (Some(old), Some(new)) if new.start == old.start() => {
+                (new.accepted && new.holder_id == self.batch.holder_id(old))
+                    && Some(new.expiration) >= end
+                    && (Some(new.expiration) == end || self.may_prolong(old))
+            }
+            (_, Some(new)) => Some(new.start) > end && (!new.accepted || self.lost.wait.is_none()),
+            (_, None) => Some(self.time) > end,
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! [`TimingsInForce`]: the rule for timings that change, or differ between drivers.
+//!
+//! 1. **A driver uses new timings only after the active one has stored waits that cover them.**
+//! 2. **Each driver waits for the larger of its own and the stored values.**
+//! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
+//! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
+
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::catalog::timings::{Timings, Waits};
+
+/// `now` is the monotonic clock, milliseconds.
+#[derive(Debug, Default)]
+pub(crate) struct TimingsInForce {
+    current: Timings,
+    /// The settings, while they differ from `current`.
+    next: Option<Timings>,
+    stored: Option<Waits>,
+    /// The waits of leases that may still be valid, and when these have expired.
+    earlier: Option<(Waits, u64)>,
+    /// The lease interval of the last batch that this driver has stored with its waits.
+    renewed_for_ms: u64,
+}
+
+impl TimingsInForce {
+    pub(crate) fn new(current: Timings) -> Self {
+        Self {
+            current,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn request(&mut self, timings: Timings) {
+        self.next = Some(timings).filter(|it| *it != self.current);
+    }
+
+    /// The timings to work with. The active driver doubts its epoch no later than any standby takes over.
+    pub(crate) fn timings(&self, is_active: bool) -> Timings {
+        let waits = self.waits();
+        let takeover_ms = match (is_active, self.stored) {
+            (true, Some(stored)) => self.current.takeover_ms.min(stored.takeover_ms),
+            (true, None) => self.current.takeover_ms,
+            (false, stored) => Waits::of(self.current).max(stored).takeover_ms,
+        };
+        Timings {
+            max_skew_ms: waits.max_skew_ms,
+            takeover_ms,
+            ..self.current
+        }
+    }
+
+    pub(crate) fn waits(&self) -> Waits {
+        self.to_store().max(self.stored)
+    }
+
+    pub(crate) fn to_store(&self) -> Waits {
+        (Waits::of(self.current).max(self.next_stage().map(Waits::of)))
+            .max(self.earlier.map(|it| it.0))
+    }
+
+    /// The timings that the active driver takes next.
+    fn next_stage(&self) -> Option<Timings> {
+        let mut next = self.next?;
+        if self.renewed_for_ms < next.lease_interval_ms {
+            next.takeover_ms = next.takeover_ms.min(self.current.takeover_ms);
+            next.heartbeat_ms = next.heartbeat_ms.min(self.current.heartbeat_ms);
+            next.tick_ms = next.tick_ms.min(self.current.tick_ms);
+        }
+        Some(next)
+    }
+
+    /// Whether the active driver must write a batch, in order to store its waits.
+    pub(crate) fn is_write_due(&self) -> bool {
+        self.next.is_some() || self.stored.is_some_and(|it| it != self.to_store())
+    }
+
+    /// Call it before each input. A driver that `stores_waits` takes new timings only at a commit, which confirms its epoch.
+    pub(crate) fn advance(&mut self, now: u64, stores_waits: bool) {
+        self.earlier.take_if(|(_, until)| now >= *until);
+        if !stores_waits {
+            self.switch(self.next, now);
+        }
+    }
+
+    /// This driver has stored these waits.
+    pub(crate) fn on_committed(&mut self, waits: Waits, now: u64) {
+        (self.stored, self.renewed_for_ms) = (Some(waits), self.current.lease_interval_ms);
+        self.switch(self.next_stage(), now);
+    }
+
+    /// The active driver, which is another one, has stored these waits.
+    pub(crate) fn on_watched(&mut self, waits: Waits) {
+        self.stored = Some(waits);
+    }
+
+    /// The store has these waits. It may have lost those that were known before.
+    pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: u64) {
+        self.keep(self.stored.unwrap_or_default().max(waits), now);
+        self.stored = waits.or(self.stored);
+    }
+
+    fn switch(&mut self, next: Option<Timings>, now: u64) {
+        let is_covered = |next| (self.stored).is_none_or(|it| it.max(Some(next)) == it);
+        if let Some(next) = next.filter(|it| is_covered(Waits::of(*it))) {
+            self.next.take_if(|it| *it == next);
+            let old = std::mem::replace(&mut self.current, next);
+            self.keep(Waits::of(old), now);
+        }
+    }
+
+    fn keep(&mut self, mut waits: Waits, now: u64) {
+        // No lease depends on it, and short leases would not outlast a long takeover.
+        waits.takeover_ms = 0;
+        let current = Waits::of(self.current);
+        if current.max(Some(waits)) != current && !bug_enabled(Bug::EarlierWaitsIgnored) {
+            let (kept, until) = self.earlier.unwrap_or_default();
+            self.earlier = Some((waits.max(Some(kept)), until.max(now + waits.expiry_ms())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn short_and_long() -> (Timings, Timings) {
+        (
+            Timings::default().with_lease_interval(1_000, 50),
+            Timings::default(),
+        )
+    }
+
+    #[test]
+    fn longer_leases_begin_only_after_their_waits_are_stored() {
+        let (short, long) = short_and_long();
+        let mut driver = TimingsInForce::new(short);
+        driver.request(long);
+        driver.advance(0, true);
+        driver.on_committed(Waits::of(short), 0);
+        assert_eq!(driver.timings(true).lease_interval_ms, 1_000);
+        assert!(driver.is_write_due());
+        // The first write announces the longer leases, and the second has them.
+        for _ in 0..2 {
+            assert_eq!(driver.to_store().takeover_ms, short.takeover_ms);
+            driver.on_committed(driver.to_store(), 0);
+            assert_eq!(
+                driver.timings(true).lease_interval_ms,
+                long.lease_interval_ms
+            );
+        }
+        driver.on_committed(driver.to_store(), 0);
+        assert_eq!((driver.timings(true), driver.is_write_due()), (long, false));
+    }
+
+    #[test]
+    fn stored_waits_hold_after_a_takeover_until_their_leases_have_expired() {
+        let (short, long) = short_and_long();
+        let mut driver = TimingsInForce::new(short);
+        driver.on_watched(Waits::of(long));
+        assert_eq!(driver.timings(false).takeover_ms, long.takeover_ms);
+        // The store has lost the key.
+        driver.on_read(None, 0);
+        assert_eq!(driver.timings(true).takeover_ms, short.takeover_ms);
+        for (now, expected) in [(6_000, long), (6_001, short)] {
+            driver.advance(now, true);
+            driver.on_committed(driver.to_store(), now);
+            assert_eq!(driver.timings(true).max_skew_ms, expected.max_skew_ms);
+            assert_eq!(driver.waits().expiry_ms(), Waits::of(expected).expiry_ms());
+        }
+    }
+}

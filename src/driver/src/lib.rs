@@ -1,0 +1,54 @@
+//! The placement driver, as a state machine without I/O: it grants, renews and moves leases, and describes each write to
+//! the metastorage as a request. `leasehold-daemon` runs it on sockets and a real store, and `leasehold-sim` in a
+//! simulated cluster.
+//!
+//! Begin at `ledger/`, the safety rules. `renewal.rs` decides when leases are renewed, and `records/write.rs` stores them.
+//! [`Driver`] is the whole process. docs/ARCHITECTURE.md lists the other parts, and follows one renewal through them.
+//!
+//! Three modules describe what drivers store. Commands and the simulator read it too:
+//!
+//! * [`catalog`]: the tables, members and settings of a cluster;
+//! * [`records`]: the keys and values of leases, sizes and outages;
+//! * [`outages`]: how outages and their causes are found.
+//!
+//! # Clocks
+//!
+//! | name | clock | purpose |
+//! |---|---|---|
+//! | `time` | hybrid logical clock, a [`HybridTimestamp`](leasehold_format::model::hlc::HybridTimestamp) | all that is stored or sent: starts and expirations of leases, heartbeats |
+//! | `now` | monotonic clock, milliseconds | time-outs and pauses of this process |
+//! | `physical` | the machine's clock, milliseconds since the Unix epoch. It can be wrong and step back | moves the hybrid clock forward, and shows which nodes have a wrong clock |
+//!
+//! **Cluster time** is what correct clocks show. The `time` of a correct process differs from it by at
+//! most the maximum skew.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod catalog;
+pub mod clock;
+mod driver;
+pub mod election;
+mod leases;
+mod ledger;
+mod member_changes;
+pub mod membership;
+pub mod messages;
+mod moves;
+pub mod offers;
+pub mod outages;
+pub mod placement;
+mod record_sync;
+mod recorder;
+pub mod records;
+mod renewal;
+mod roster;
+mod step;
+pub mod store_call;
+mod store_link;
+mod takeover;
+mod term;
+mod wait_monitor;
+mod writer;
+
+pub use crate::driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};

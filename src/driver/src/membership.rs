@@ -1,0 +1,167 @@
+//! Which nodes are up, as one driver sees them on its own connections.
+//!
+//! A node is up from its first heartbeat that shows that it has the driver's time. It is down when there was no such
+//! heartbeat for the detection time, when it announces its end, or when another process connects under its name.
+
+use std::collections::BTreeMap;
+
+use leasehold_exchange::message::NodeStatus;
+use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+
+/// The latest incarnation of a node that has connected.
+#[derive(Clone, Copy, Debug)]
+pub struct Member {
+    /// Its id.
+    pub id: NodeId,
+    /// Whether it may hold leases.
+    pub is_up: bool,
+    /// Whether it has announced its end. It serves until its leases expire.
+    pub is_leaving: bool,
+    /// The previous incarnation, if that has announced its end.
+    predecessor: Option<NodeId>,
+    /// Its last status; `None` if it has been silent for the detection time.
+    pub status: Option<NodeStatus>,
+    /// Monotonic time of its last heartbeat, microseconds.
+    heard_at: u64,
+}
+
+impl Member {
+    /// Whether this incarnation or the previous one has this id and has announced its end.
+    pub fn has_left(&self, id: NodeId) -> bool {
+        (self.id == id && self.is_leaving) || self.predecessor == Some(id)
+    }
+}
+
+/// The nodes that have connected to a driver.
+#[derive(Debug, Default)]
+pub(crate) struct Membership {
+    members: BTreeMap<NodeName, Member>,
+    /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
+    changes: Vec<(Incarnation, bool)>,
+    /// The time-out in use, and when it was last given.
+    timeout: (u64, u64),
+    /// When each process was last up that has not announced its end and has a successor. It may only be cut off.
+    displaced_at: Vec<u64>,
+}
+
+impl Membership {
+    pub(crate) fn members(&self) -> &BTreeMap<NodeName, Member> {
+        &self.members
+    }
+
+    pub(crate) fn take_changes(&mut self) -> Vec<(Incarnation, bool)> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Number of earlier processes of nodes that were up at this time or later.
+    pub(crate) fn displaced_since(&mut self, since: u64) -> usize {
+        self.displaced_at.retain(|at| *at >= since);
+        self.displaced_at.len()
+    }
+
+    /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
+    pub(crate) fn record_heartbeat(
+        &mut self,
+        now: u64,
+        node: &Incarnation,
+        status: NodeStatus,
+    ) -> bool {
+        let has_time = status.sent.is_some();
+        self.update(now, node, |member| {
+            if has_time {
+                (member.heard_at, member.status, member.is_up) =
+                    (now, Some(status), !member.is_leaving);
+            }
+        });
+        has_time
+    }
+
+    pub(crate) fn record_leaving(&mut self, now: u64, node: &Incarnation) {
+        self.update(now, node, |member| {
+            (member.is_leaving, member.is_up) = (true, false)
+        });
+    }
+
+    fn update(&mut self, now: u64, node: &Incarnation, change: impl FnOnce(&mut Member)) {
+        let new = Member {
+            id: node.id,
+            is_up: false,
+            is_leaving: false,
+            predecessor: None,
+            status: None,
+            heard_at: now,
+        };
+        let member = self.members.entry(node.name.clone()).or_insert_with(|| new);
+        if member.id != node.id {
+            let Member {
+                id,
+                is_up,
+                is_leaving,
+                heard_at,
+                ..
+            } = std::mem::replace(member, new);
+            self.displaced_at
+                .extend((!is_leaving).then_some(now.min(heard_at + self.timeout.0)));
+            member.predecessor = is_leaving.then_some(id);
+            self.changes.extend(is_up.then(|| {
+                (
+                    Incarnation {
+                        name: node.name.clone(),
+                        id,
+                    },
+                    false,
+                )
+            }));
+        }
+        let was_up = member.is_up;
+        change(member);
+        self.changes
+            .extend((member.is_up != was_up).then(|| (node.clone(), !was_up)));
+    }
+
+    /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.
+    pub(crate) fn remove(&mut self, now: u64, name: &NodeName) {
+        match self.members.get(name).filter(|member| member.is_up) {
+            Some(&Member { id, .. }) => {
+                let name = name.clone();
+                self.record_leaving(now, &Incarnation { name, id });
+            }
+            None => {
+                self.members.remove(name);
+            }
+        }
+    }
+
+    /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies only after the previous
+    /// one has passed, because nodes must first learn to send heartbeats more often.
+    pub(crate) fn expire(&mut self, now: u64, timeout: u64) {
+        let (previous, given_at) = self.timeout;
+        if timeout >= previous || now >= given_at + previous {
+            self.timeout = (timeout, now);
+        }
+        let since = now.saturating_sub(self.timeout.0);
+        for (name, member) in self
+            .members
+            .iter_mut()
+            .filter(|(_, member)| member.heard_at < since)
+        {
+            member.status = None;
+            if std::mem::take(&mut member.is_up) {
+                self.changes.push((
+                    Incarnation {
+                        name: name.clone(),
+                        id: member.id,
+                    },
+                    false,
+                ));
+            }
+        }
+    }
+
+    /// The driver was paused for this time and could not hear any node.
+    pub(crate) fn skip(&mut self, pause: u64) {
+        for member in self.members.values_mut() {
+            member.heard_at += pause;
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Inputs and outputs of a placement driver.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::lease::{
+    LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready, StopProlongation,
+};
+use leasehold_format::model::topology::{Assignment, Topology};
+use leasehold_metastorage::store::Revision;
+
+use crate::catalog::storage_policy::StorageFormat;
+use crate::catalog::timings::Waits;
+use crate::outages::OutageRecord;
+use crate::records::request::{Cause, StoreReply, StoreRequest};
+use crate::records::watch::LeaseEvent;
+
+/// The clocks of the driver's machine at one step.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ClockReadings {
+    /// Physical clock, milliseconds since the Unix epoch. It may step forwards and backwards.
+    pub physical: u64,
+    /// Monotonic clock, milliseconds from any origin.
+    pub monotonic: u64,
+}
+
+/// Input of a driver. Large and rare ones are boxed, because queues move each input several times.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The driver's process has started. The driver reads the store.
+    Start,
+    /// A tick, every `tick_ms`. The driver plans and writes the next batch.
+    Tick,
+    /// The nodes that are up have changed.
+    Topology(Box<Topology>),
+    /// Assignments have changed. `None` for a removed group.
+    Assignments(Vec<(GroupId, Option<Assignment>)>),
+    /// The store's reply to an [`Output::Store`] request.
+    Reply(RequestId, StoreReply),
+    /// The store's watch has delivered a new epoch or heartbeat.
+    Observed {
+        /// Revision of the new epoch.
+        epoch: Option<Revision>,
+        /// Revision of the active driver's new heartbeat.
+        heartbeat: Option<Revision>,
+        /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
+        reached_nodes: Option<u32>,
+        /// The stored waits, if the watch has seen them.
+        waits: Option<Waits>,
+    },
+    /// The store's watch has delivered the deletion or the damage of keys of the leases.
+    KeysDeleted,
+    /// The nodes that are draining have changed. They keep only the leases that no other node can take.
+    Draining(BTreeSet<NodeName>),
+    /// A node's answers to offered leases.
+    Answers(Vec<LeaseGrantedResponse>),
+    /// A node's answer to [`Output::Prepare`].
+    Ready(Ready),
+    /// A holder requests that its lease is not prolonged.
+    StopProlongation(StopProlongation),
+    /// Load of a node's leases in the last window.
+    Load(LoadReport),
+    /// A node's clock, and the last offer that reached it.
+    NodeReport(NodeReport),
+    /// The service of a node is down (true), or healthy again.
+    ServiceDown(NodeId, bool),
+    /// Change the preferred storage format, and write a snapshot at the next tick.
+    SetStorageFormat(StorageFormat),
+}
+
+impl Input {
+    /// The inputs for a revision that the store's watch has delivered.
+    pub fn from_watch(event: &LeaseEvent) -> impl Iterator<Item = Self> + use<> {
+        let observed = Self::Observed {
+            epoch: event.is_new_epoch.then_some(event.revision),
+            heartbeat: (event.heartbeat.is_some() && !event.is_new_epoch).then_some(event.revision),
+            reached_nodes: event.reached_nodes,
+            waits: event.waits,
+        };
+        [observed]
+            .into_iter()
+            .chain((event.has_deletions || event.damage.is_some()).then_some(Self::KeysDeleted))
+    }
+}
+
+/// Output of a driver.
+#[derive(Clone, Debug)]
+pub enum Output {
+    /// Send a request to the store. Its reply is [`Input::Reply`].
+    Store(RequestId, StoreRequest),
+    /// Offer leases to the node with this id.
+    Offers(NodeId, Vec<LeaseGranted>),
+    /// Prepare the node with this id for the leases that it gets next.
+    Prepare(NodeId, Prepare),
+    /// Record an event in logs and metrics.
+    Event(DriverEvent),
+}
+
+/// Identifies a store request and its reply. A repeated request has the same id.
+pub type RequestId = u64;
+
+/// An event for logs and metrics.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum DriverEvent {
+    /// This driver became active.
+    Active {
+        /// Its epoch.
+        epoch: Revision,
+    },
+    /// This driver is no longer active.
+    SteppedDown,
+    /// A batch was stored.
+    BatchStored {
+        /// Its revision.
+        revision: Revision,
+        /// Reasons for the write.
+        cause: Cause,
+    },
+    /// An outage has begun or changed, or it has ended and is stored.
+    Outage(Arc<OutageRecord>),
+    /// A batch was not stored, because another one had been stored before.
+    WriteConflict,
+    /// A batch may or may not have been stored. Contains the reason.
+    WriteUnknown(String),
+    /// A batch was not stored. Contains the reason.
+    WriteFailed(String),
+    /// This number of leases begins to move, for balance or because their holders are draining.
+    Rebalancing(usize),
+    /// For a minute the store has been too slow for leases to move for balance.
+    BalancingPaused,
+    /// A node declined a lease and named the group's leader.
+    Redirected(GroupId),
+    /// A node's clock differs from the driver's by more than the maximum skew.
+    WrongClock {
+        /// The node.
+        node: NodeName,
+        /// The difference, milliseconds. Negative if the node's clock is slow.
+        ahead_ms: i64,
+    },
+    /// A node's clock is correct again.
+    ClockCorrected(NodeName),
+    /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases go to other
+    /// replicas.
+    Stalled(NodeName),
+    /// A stalled node gets its renewals in time again.
+    Resumed(NodeName),
+    /// The service of a node is down (true), or healthy again.
+    ServiceDown(NodeName, bool),
+    /// The store has lost writes that it had acknowledged. Contains the evidence.
+    StateLost(String),
+    /// The stored epoch, heartbeat or waits are damaged. The active driver writes them again.
+    Damaged(String),
+    /// The store had lost tables, members or settings, and this driver has stored them again.
+    RecordRestored,
+    /// The store has lost commands, and has accepted others since. The lost ones are no longer in effect.
+    CommandsLost,
+    /// The stored cluster record can't be decoded. Contains the reason.
+    RecordUnreadable(String),
+    /// New leases wait, because nodes may hold leases that the store has lost.
+    WaitingForNodes {
+        /// The known nodes that have not reported what they hold.
+        nodes: Vec<NodeName>,
+        /// The longest time that the driver still waits, milliseconds.
+        remaining_ms: u64,
+    },
+    /// The store answers the active driver too late to renew leases in time (true), or in time again.
+    StoreSlow(bool),
+    /// This standby replaces the active driver, because it reaches more nodes.
+    ReachesMoreNodes {
+        /// Number of nodes that this driver reaches.
+        own: u32,
+        /// Number of nodes that the active driver reaches.
+        active: u32,
+    },
+    /// The stored leases are unreadable, and the driver has stopped. Contains the reason.
+    Halted(String),
+}

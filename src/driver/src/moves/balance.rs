@@ -1,0 +1,351 @@
+//! Load balancing: leases move from nodes with much load to nodes with less.
+//!
+//! ```text
+//! LoadReport ─► Balancer ─ plan, once a window ─► some moves each tick ─► handover
+//! ```
+//!
+//! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two holders.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::lease::{LoadReport, WINDOW_MS};
+
+use crate::catalog::settings::{BalanceConfig, BalancePolicy};
+use crate::leases::LeaseTable;
+use crate::moves::shares::Move;
+use crate::roster::{Roster, candidates, is_candidate};
+
+/// Time for the other nodes' reports after the first report of a window, milliseconds.
+const REPORT_TIMEOUT_MS: u64 = 1_000;
+
+/// Reports that are this many windows old are dropped.
+const MAX_REPORT_AGE: u64 = 3;
+
+/// Decides which leases move to other nodes because of their load.
+#[derive(Debug, Default)]
+pub(crate) struct Balancer {
+    config: BalanceConfig,
+    /// The latest report of each node.
+    reports: BTreeMap<NodeName, LoadReport>,
+    costs: GroupCosts,
+    /// Arrival of the newest window's first report (`now`); `None` once moves are planned.
+    first_report_at: Option<u64>,
+    /// Whether a node's load was above `begin_percent` and is still above `end_percent`.
+    is_balancing: bool,
+    /// The planned moves that have not begun.
+    moves: VecDeque<PlannedMove>,
+}
+
+/// A planned move of a lease.
+#[derive(Debug)]
+struct PlannedMove {
+    group: GroupId,
+    from: NodeName,
+    to: NodeName,
+}
+
+/// The load of a node after the planned moves.
+#[derive(Debug, Default)]
+struct PlannedNode {
+    load: u64,
+    /// Cost and group of the leases that may move, ascending.
+    leases: Vec<(u64, GroupId)>,
+    /// Whether no lease of this node can move to a better place.
+    is_stuck: bool,
+}
+
+impl Balancer {
+    pub(crate) fn new(config: BalanceConfig) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
+    /// Records a node's report.
+    pub(crate) fn record(&mut self, now: u64, report: LoadReport) {
+        if self.config.by != BalancePolicy::Load {
+            return;
+        }
+        let is_newer = |known: &LoadReport| {
+            let is_same_node = known.node.id == report.node.id;
+            report.window > known.window || (is_same_node && report.sequence > known.sequence)
+        };
+        if !self.reports.get(&report.node.name).is_none_or(is_newer) {
+            return;
+        }
+        if (self.newest_window()).is_none_or(|newest| report.window > newest) {
+            self.first_report_at = Some(now);
+        }
+        self.reports.insert(report.node.name.clone(), report);
+    }
+
+    fn newest_window(&self) -> Option<u64> {
+        self.reports.values().map(|report| report.window).max()
+    }
+
+    /// Returns the moves that begin at this tick.
+    pub(crate) fn next_moves(
+        &mut self,
+        now: u64,
+        time: HybridTimestamp,
+        tick_ms: u64,
+        leases: &LeaseTable,
+        roster: &Roster,
+    ) -> Vec<Move> {
+        if (self.first_report_at).is_some_and(|at| self.is_ready_to_plan(at, now, roster)) {
+            self.first_report_at = None;
+            self.update_costs(leases.batch());
+            let ticks_per_window = (WINDOW_MS / tick_ms.max(1)).max(1);
+            let max_moves = u64::from(self.config.max_moves) * ticks_per_window;
+            let moves = self.plan_moves(time, max_moves as usize, leases, roster);
+            self.is_balancing = moves.is_some();
+            self.moves = moves.unwrap_or_default();
+        }
+        let mut moves = Vec::new();
+        while moves.len() < self.config.max_moves as usize
+            && let Some(next) = self.moves.pop_front()
+        {
+            moves.extend(check_move(next, leases, roster));
+        }
+        moves
+    }
+
+    /// Whether all nodes have reported the newest window, or the time for it is over.
+    fn is_ready_to_plan(&self, first_report_at: u64, now: u64, roster: &Roster) -> bool {
+        let newest = self.newest_window();
+        let have_all_reported = roster.topology.nodes().all(|node| {
+            let report = self.reports.get(&node.name);
+            report.is_some_and(|report| Some(report.window) == newest)
+        });
+        have_all_reported || now >= first_report_at + REPORT_TIMEOUT_MS
+    }
+
+    fn update_costs(&mut self, batch: &LeaseBatch) {
+        let newest = self.newest_window().unwrap_or(0);
+        (self.reports).retain(|_, report| report.window + MAX_REPORT_AGE > newest);
+        let reports = self.reports.values();
+        let reports: Vec<_> = reports.filter(|report| report.window == newest).collect();
+        self.costs.update(newest, &reports, batch);
+    }
+
+    /// Plans at most `max_moves` moves. Returns `None` if the load is balanced.
+    fn plan_moves(
+        &self,
+        time: HybridTimestamp,
+        max_moves: usize,
+        leases: &LeaseTable,
+        roster: &Roster,
+    ) -> Option<VecDeque<PlannedMove>> {
+        let config = &self.config;
+        let mut nodes = self.node_loads(time, leases, roster);
+        let total: u128 = nodes.values().map(|node| u128::from(node.load)).sum();
+        let count = nodes.len() as u128;
+        if count < 2 || total < count * u128::from(config.min_load) * u128::from(COST_SCALE) {
+            return None;
+        }
+        // Whether a load is more than `percent` above the average.
+        let is_above = |load: u64, percent: u32| {
+            u128::from(load) * count * 100 > total * (100 + u128::from(percent))
+        };
+        let max_load = nodes.values().map(|node| node.load).max().unwrap_or(0);
+        let threshold = match self.is_balancing {
+            true => config.end_percent,
+            false => config.begin_percent,
+        };
+        if !is_above(max_load, threshold) {
+            return None;
+        }
+        // A lease with less than a thousandth of the average load is not worth a move.
+        let min_cost = total / (1_000 * count);
+        let min_cost = u64::try_from(min_cost).unwrap_or(u64::MAX).max(1);
+        for node in nodes.values_mut() {
+            node.leases.retain(|(cost, _)| *cost >= min_cost);
+            node.leases.sort_unstable();
+        }
+        let mut moves = VecDeque::new();
+        while moves.len() < max_moves {
+            let movable = nodes.iter().filter(|(_, node)| !node.is_stuck);
+            let Some((from, node)) = (movable.max_by_key(|(_, node)| node.load))
+                .filter(|(_, node)| is_above(node.load, config.end_percent))
+            else {
+                break;
+            };
+            let from = from.clone();
+            let best = best_move(&nodes, &from, node, roster);
+            let Some(node) = nodes.get_mut(&from) else {
+                break;
+            };
+            let Some((index, to)) = best else {
+                node.is_stuck = true;
+                continue;
+            };
+            let (cost, group) = node.leases.remove(index);
+            node.load -= cost;
+            if let Some(node) = nodes.get_mut(&to) {
+                node.load += cost;
+            }
+            moves.push_back(PlannedMove { group, from, to });
+        }
+        Some(moves)
+    }
+
+    /// Returns the load of each node that is up and has reported recently.
+    fn node_loads(
+        &self,
+        time: HybridTimestamp,
+        leases: &LeaseTable,
+        roster: &Roster,
+    ) -> BTreeMap<NodeName, PlannedNode> {
+        let reported = roster.topology.nodes().filter(|node| {
+            let report = self.reports.get(&node.name);
+            report.is_some_and(|report| report.node.id == node.id)
+        });
+        let mut nodes: BTreeMap<NodeName, PlannedNode> = reported
+            .map(|node| (node.name, PlannedNode::default()))
+            .collect();
+        let batch = leases.batch();
+        for (group, cost) in self.costs.0.iter() {
+            let Some(row) = batch.get(*group) else {
+                continue;
+            };
+            let (_, holder) = batch.dictionary().node(row.holder());
+            // A lease that is already moving counts for its next holder.
+            let next = row.candidate().filter(|_| !row.is_prolongable());
+            let holder = next.map_or(holder, |next| batch.dictionary().name(next));
+            if let Some(node) = nodes.get_mut(holder) {
+                node.load = node.load.saturating_add(*cost);
+                let is_cooled_down = row.start().plus_millis(self.config.cooldown_ms) <= time;
+                if row.is_accepted() && row.is_prolongable() && is_cooled_down {
+                    node.leases.push((*cost, *group));
+                }
+            }
+        }
+        nodes
+    }
+}
+
+/// Chooses the lease that leaves a node, by its index, and the lease's next holder.
+///
+/// The best lease is the most expensive one after whose move the next holder does not have more
+/// load than this node. If there is none, it is the one that leaves the next holder with the least
+/// load, provided that this is a considerable gain.
+fn best_move(
+    nodes: &BTreeMap<NodeName, PlannedNode>,
+    from: &NodeName,
+    node: &PlannedNode,
+    roster: &Roster,
+) -> Option<(usize, NodeName)> {
+    let mut best: Option<(u64, usize, &NodeName)> = None;
+    for (index, (cost, group)) in node.leases.iter().enumerate().rev() {
+        let Some((load, to)) = least_loaded(nodes, from, *group, roster) else {
+            continue;
+        };
+        let (load_left, next_load) = (node.load - cost, load.saturating_add(*cost));
+        if next_load <= load_left {
+            return Some((index, to.clone()));
+        }
+        // A very expensive lease would only overload the next node.
+        let gain = node.load.saturating_sub(next_load);
+        if gain >= cost / 4 && best.is_none_or(|(min_load, _, _)| next_load < min_load) {
+            best = Some((next_load, index, to));
+        }
+    }
+    best.map(|(_, index, to)| (index, to.clone()))
+}
+
+/// Returns the other candidate of a group with the least load, with that load. Nodes that are draining,
+/// have a wrong clock or were absent recently are left out.
+fn least_loaded<'a>(
+    nodes: &BTreeMap<NodeName, PlannedNode>,
+    from: &NodeName,
+    group: GroupId,
+    roster: &'a Roster,
+) -> Option<(u64, &'a NodeName)> {
+    let (topology, health) = (&roster.topology, &roster.health);
+    let others = candidates(roster.assignments.get(&group)?, topology).filter(|name| {
+        let id = topology.id_of(name);
+        let has_wrong_clock = id.is_some_and(|id| health.has_wrong_clock(id));
+        *name != from
+            && !roster.draining.contains(*name)
+            && health.absences(name, false) == 0
+            && !has_wrong_clock
+    });
+    let loads = others.filter_map(|name| Some((nodes.get(name)?.load, name)));
+    loads.min()
+}
+
+/// Returns a planned move if it is still possible.
+fn check_move(planned: PlannedMove, leases: &LeaseTable, roster: &Roster) -> Option<Move> {
+    let row = leases.batch().get(planned.group)?;
+    let (_, holder) = leases.batch().dictionary().node(row.holder());
+    let assignment = roster.assignments.get(&planned.group)?;
+    let is_possible = row.is_accepted()
+        && row.is_prolongable()
+        && *holder == planned.from
+        && is_candidate(&planned.to, assignment, &roster.topology);
+    let (id, name) = (roster.topology.id_of(&planned.to)?, planned.to);
+    is_possible.then(|| (row.id(), Incarnation { name, id }))
+}
+
+/// Estimated cost of each group per window, in units of 1 / [`COST_SCALE`].
+///
+/// A group with few requests has a random number of them in each window, so its estimate is an
+/// average of several windows. For a group with many requests the last window counts alone, because
+/// the group may have become hot just now.
+#[derive(Debug, Default)]
+struct GroupCosts(GroupMap<u64>);
+
+/// Factor between reported costs and estimates. It keeps averages of small costs from becoming 0.
+const COST_SCALE: u64 = 1_024;
+
+/// Weight of the previous estimate in the average; the last window has the weight 1.
+const HISTORY_WEIGHT: u64 = 3;
+
+/// Groups with at most this part of an average node's load are averaged, in thousandths.
+const MAX_AVERAGED_PERMILLE: u64 = 5;
+
+impl GroupCosts {
+    /// Updates the estimates from the reports of a window. Leases without a report keep theirs.
+    fn update(&mut self, window: u64, reports: &[&LoadReport], batch: &LeaseBatch) {
+        let mut new_costs: GroupMap<u64> = GroupMap::new();
+        // Two nodes report the cost of a group that has moved.
+        for (group, cost) in reports.iter().flat_map(|report| report.costs.iter()) {
+            let sum = new_costs.get_or_default(*group);
+            *sum = sum.saturating_add(cost.saturating_mul(COST_SCALE));
+        }
+        let total: u128 = new_costs.values().map(|cost| u128::from(*cost)).sum();
+        let average = total / (reports.len().max(1) as u128);
+        let max_averaged = average * u128::from(MAX_AVERAGED_PERMILLE) / 1_000;
+        let max_averaged = u64::try_from(max_averaged).unwrap_or(u64::MAX);
+        let has_reported: Vec<bool> = (batch.dictionary().nodes().iter())
+            .map(|node| reports.iter().any(|report| report.node.id == node.id))
+            .collect();
+
+        let old_costs = std::mem::take(&mut self.0);
+        for row in batch.rows() {
+            let new = new_costs.get(&row.group());
+            let has_reported = has_reported.get(row.holder() as usize) == Some(&true);
+            let is_known = new.is_some() || has_reported;
+            let new = new.copied().unwrap_or(0);
+            let old = old_costs.get(&row.group()).copied().unwrap_or(0);
+            let cost = if !is_known {
+                old
+            } else if row.start().physical() > window * WINDOW_MS {
+                // The group had no leaseholder for a part of the window.
+                old.max(new)
+            } else if old.max(new) > max_averaged {
+                new
+            } else {
+                (old * HISTORY_WEIGHT + new) / (HISTORY_WEIGHT + 1)
+            };
+            if cost > 0 {
+                self.0.insert(row.group(), cost);
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! `Moves`: the leases that are to get another holder. These are only proposals, so a mistake here costs time, not safety.
+
+pub(crate) mod balance;
+mod handover;
+mod shares;
+
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::lease::StopProlongation;
+
+use crate::catalog::settings::BalancePolicy;
+use crate::leases::LeaseTable;
+use crate::messages::DriverEvent;
+use crate::moves::balance::Balancer;
+use crate::moves::handover::Handovers;
+use crate::moves::shares::{Move, ShareBalancer, WaveInput};
+use crate::roster::Roster;
+use crate::step::Step;
+
+/// Time after which it is reported that a slow store prevents balancing, milliseconds.
+const REPORT_AFTER_MS: u64 = 60_000;
+
+/// The moves of one term.
+#[derive(Debug, Default)]
+pub(crate) struct Moves {
+    pub handovers: Handovers,
+    /// Requests to stop prolongation, for the next batch.
+    pub stops: GroupMap<StopProlongation>,
+    pub by_load: Balancer,
+    pub by_share: ShareBalancer,
+    /// No lease moves for balance before this time on the monotonic clock, because the store was slow.
+    balances_from: u64,
+    /// When that is reported, if it lasts.
+    report_at: Option<u64>,
+}
+
+impl Moves {
+    /// Records a call that has lasted until now. A handover interrupts its group for the time of one or two calls.
+    pub(crate) fn record_store_call(&mut self, sent_at: u64, step: &Step<'_>) {
+        if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency_ms {
+            if step.now >= self.balances_from {
+                self.report_at = Some(step.now + REPORT_AFTER_MS);
+            }
+            self.balances_from = step.now + step.timings.lease_interval_ms;
+        }
+    }
+
+    /// Prepares the successors of the leases that end, and of those that begin to move. No wave begins while handovers
+    /// `would_be_slow`.
+    pub(crate) fn tick(
+        &mut self,
+        time: HybridTimestamp,
+        would_be_slow: bool,
+        leases: &LeaseTable,
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
+        let (now, timings, rules) = (step.now, step.timings, step.rules);
+        for node in self.handovers.remove_obsolete(now, leases, roster) {
+            roster.health.record_interruption(node, now);
+        }
+        if self.report_at.take_if(|at| now >= *at).is_some()
+            && now < self.balances_from
+            && step.balance.by != BalancePolicy::Off
+        {
+            step.emit(DriverEvent::BalancingPaused);
+        }
+        let mut moves = match now >= self.balances_from {
+            true => (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster),
+            false => Vec::new(),
+        };
+        if rules.hands_over_leases {
+            (self.handovers).choose_successors(leases, roster, step.has_even_shares, rules);
+            if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
+                moves.extend(self.next_wave(time, leases, roster, step));
+            }
+        }
+        if !moves.is_empty() {
+            step.emit(DriverEvent::Rebalancing(moves.len()));
+        }
+        for (lease, successor) in moves {
+            if rules.hands_over_leases {
+                // A successor may need as long to catch up as the driver waits for a sign of a node.
+                let ready_by = now + timings.unreachable_after_ms();
+                self.handovers.begin_move(lease, successor, ready_by);
+            } else if let Some(row) = leases.batch().get(lease.group) {
+                (self.stops).get_or_insert_with(lease.group, || StopProlongation {
+                    group: lease.group,
+                    start: Some(lease.start),
+                    holder: leases.holder(row),
+                    candidate: Some(successor.name),
+                });
+            }
+        }
+        (self.handovers).send_prepares(now, time, &timings, step.outputs);
+    }
+
+    /// The next moves for drains and even shares.
+    fn next_wave(
+        &mut self,
+        time: HybridTimestamp,
+        leases: &LeaseTable,
+        roster: &Roster,
+        step: &Step<'_>,
+    ) -> Vec<Move> {
+        let trusted = roster.topology.nodes().filter(|node| {
+            step.has_even_shares
+                && step.now >= self.balances_from
+                && !roster.draining.contains(&node.name)
+                && roster.health.is_trusted(node, step.now, &step.timings)
+        });
+        let mut trusted: Vec<_> = trusted.map(|node| node.id).collect();
+        trusted.sort_unstable();
+        let old_until = time.physical().saturating_sub(step.balance.cooldown_ms);
+        self.by_share.next_wave(WaveInput {
+            leases,
+            roster,
+            handovers: &self.handovers,
+            trusted: &trusted,
+            old_until: HybridTimestamp::MIN.plus_millis(old_until),
+        })
+    }
+}

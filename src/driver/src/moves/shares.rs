@@ -1,0 +1,399 @@
+//! [`ShareBalancer`]: chooses the leases that move because their holder is draining, or has more than its share.
+//!
+//! It only chooses. A [handover](super::handover) moves each lease, so a bad choice costs time but never safety.
+//!
+//! Leases move in **waves**; the next one is planned when the last has ended. For even shares a lease moves only to a
+//! trusted node that has fewer leases of its table, and at least two less either of that table or in all. So no table becomes
+//! less even, and the waves end. With few replicas they can end before the shares are even.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
+use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::row::Row;
+
+use crate::catalog::rules::Rules;
+use crate::leases::LeaseTable;
+use crate::moves::handover::Handovers;
+use crate::offers::negotiation::{Preference, Shares, choose_holder};
+use crate::roster::{Roster, candidates};
+
+/// Maximum number of leases in a wave. They are replaced in one write, whose time grows with their number.
+const MAX_WAVE: usize = 25_000;
+
+/// Shares are even while they differ by at most one lease, or by this percentage of their average.
+const TOLERANCE_PERCENT: usize = 2;
+
+/// The shares of one table are even while they differ by at most this number, or by a quarter of the smaller one.
+const TABLE_TOLERANCE: usize = 2;
+
+/// A lease that moves, and its next holder.
+pub(crate) type Move = (LeaseId, Incarnation);
+
+/// Plans the waves.
+#[derive(Debug, Default)]
+pub(crate) struct ShareBalancer {
+    /// The leases, the nodes that could take leases, and the trusted ones, for which nothing was left to move.
+    settled: Option<(LeaseBatch, [Vec<NodeId>; 2])>,
+    /// For each draining node, the groups whose lease no other node could take then.
+    kept: BTreeMap<NodeName, Vec<GroupId>>,
+    /// The leases and the trusted nodes for which each table was last found even.
+    even_tables: (LeaseBatch, Vec<NodeId>),
+}
+
+/// What a wave is planned from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaveInput<'a> {
+    pub leases: &'a LeaseTable,
+    pub roster: &'a Roster,
+    pub handovers: &'a Handovers,
+    /// The nodes that may get leases for even shares, ascending. Empty if only drains move leases.
+    pub trusted: &'a [NodeId],
+    /// Leases with a later start move last.
+    pub old_until: HybridTimestamp,
+}
+
+impl ShareBalancer {
+    /// Plans again at the next call, because replicas or draining nodes have changed.
+    pub(crate) fn recheck(&mut self) {
+        self.settled = None;
+    }
+
+    /// The groups whose lease a draining node keeps, because no other node can take it.
+    pub(crate) fn kept_by(&self, node: &str) -> &[GroupId] {
+        self.kept.get(node).map_or(&[], Vec::as_slice)
+    }
+
+    /// The moves of the next wave. Reads no lease while nothing changes.
+    pub(crate) fn next_wave(&mut self, input: WaveInput<'_>) -> Vec<Move> {
+        let (batch, roster) = (input.leases.batch(), input.roster);
+        let up = roster.topology.nodes().map(|node| node.id);
+        let healthy = up.filter(|node| roster.health.can_serve(*node));
+        let nodes = [healthy.collect(), input.trusted.to_vec()];
+        let is_settled =
+            |known: &(LeaseBatch, _)| known.0.shares_rows_with(batch) && known.1 == nodes;
+        if self.settled.as_ref().is_some_and(is_settled) {
+            return Vec::new();
+        }
+        self.kept.clear();
+        let mut moves = Vec::new();
+        if !roster.draining.is_empty() || !input.trusted.is_empty() {
+            let mut shares = input.handovers.count_shares(input.leases, roster);
+            moves = self.drain(input, &mut shares);
+            if moves.is_empty() {
+                let mut wave = Wave::new(input, shares);
+                wave.even_totals();
+                if wave.moves.is_empty() && !input.trusted.is_empty() {
+                    self.even_tables(&mut wave);
+                }
+                moves = wave.moves.values().cloned().collect();
+            }
+        }
+        self.settled = (moves.is_empty()).then(|| (batch.clone(), nodes));
+        moves
+    }
+
+    /// Reads only the tables that have changed, unless the trusted nodes have.
+    fn even_tables(&mut self, wave: &mut Wave<'_>) {
+        let (batch, trusted) = (wave.input.leases.batch(), wave.input.trusted);
+        if self.even_tables.1 != trusted {
+            self.even_tables = (LeaseBatch::default(), trusted.to_vec());
+        }
+        let is_same =
+            |old: &Row, new: &Row| old.id() == new.id() && old.is_accepted() == new.is_accepted();
+        let (mut last, mut rows) = (None, Vec::new());
+        for (_, row) in self.even_tables.0.rows().differences(batch.rows(), is_same) {
+            if let Some(table) = row.map(table_of)
+                && last.replace(table) != Some(table)
+            {
+                rows.clear();
+                rows.extend(wave.input.leases.rows_of(table).cloned());
+                wave.even_table(&rows);
+            }
+        }
+        if wave.moves.is_empty() {
+            self.even_tables.0 = batch.clone();
+        }
+    }
+
+    fn drain(&mut self, input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
+        let (batch, roster) = (input.leases.batch(), input.roster);
+        let mut moves = Vec::new();
+        if roster.draining.is_empty() {
+            return moves;
+        }
+        for row in batch.rows() {
+            let (holder, name) = batch.dictionary().node(row.holder());
+            if !roster.draining.contains(name) || !input.is_movable(row) {
+                continue;
+            }
+            (input.handovers).select_table(shares, row.group(), input.leases, roster);
+            let preference = Preference {
+                shares: Some(shares),
+                ..Preference::default()
+            };
+            let successor = (roster.assignments.get(&row.group()))
+                .and_then(|it| choose_holder(row.group(), it, roster, preference, Rules::default()))
+                .filter(|it| !roster.draining.contains(&it.name) && roster.health.can_serve(it.id));
+            match successor {
+                None => self.kept.entry(name.clone()).or_default().push(row.group()),
+                Some(_) if moves.len() == MAX_WAVE => {}
+                Some(successor) => {
+                    shares.transfer(Some(holder), Some(successor.id));
+                    moves.push((row.id(), successor));
+                }
+            }
+        }
+        moves
+    }
+}
+
+impl WaveInput<'_> {
+    fn is_movable(&self, row: &Row) -> bool {
+        !self.leases.dirty.contains(&row.group()) && self.handovers.of(row).is_none()
+    }
+
+    /// The trusted candidates of a group.
+    fn successors(&self, group: GroupId) -> impl Iterator<Item = (&NodeName, NodeId)> {
+        let topology = &self.roster.topology;
+        (self.roster.assignments.get(&group).into_iter())
+            .flat_map(|it| candidates(it, topology))
+            .filter_map(|name| Some((name, topology.id_of(name)?)))
+            .filter(|(_, id)| self.trusted.binary_search(id).is_ok())
+    }
+}
+
+fn table_of(row: &Row) -> ObjectId {
+    row.group().into()
+}
+
+/// Shares with the moves of a wave.
+///
+/// Any move can fail. Each must be useful without the others, or the next wave would take it back. So a holder's share counts
+/// only the leases that it gives, and a successor's only those that it gets.
+struct PlannedShares {
+    of_holders: Shares,
+    of_successors: Shares,
+}
+
+impl PlannedShares {
+    fn new(shares: Shares) -> Self {
+        Self {
+            of_holders: shares.clone(),
+            of_successors: shares,
+        }
+    }
+
+    fn record_move(&mut self, from: NodeId, to: NodeId) {
+        self.of_holders.transfer(Some(from), None);
+        self.of_successors.transfer(None, Some(to));
+    }
+
+    fn allows(&self, rule: Rule<'_>, from: NodeId, to: NodeId) -> bool {
+        rule(self.of_holders.of(from), self.of_successors.of(to))
+    }
+
+    /// The largest share of any node, and the smallest of these nodes.
+    fn extremes(&self, successors: &[NodeId]) -> Option<(usize, usize)> {
+        let min = successors
+            .iter()
+            .map(|it| self.of_successors.of(*it))
+            .min()?;
+        Some((*self.of_holders.counts.values().max()?, min))
+    }
+}
+
+/// Whether a lease may move from a node with the first share to one with the second.
+type Rule<'a> = &'a dyn Fn(usize, usize) -> bool;
+
+/// The moves for even shares, while they are planned.
+struct Wave<'a> {
+    input: WaveInput<'a>,
+    totals: PlannedShares,
+    moves: GroupMap<Move>,
+}
+
+impl<'a> Wave<'a> {
+    fn new(input: WaveInput<'a>, shares: Shares) -> Self {
+        Self {
+            input,
+            totals: PlannedShares::new(shares),
+            moves: GroupMap::new(),
+        }
+    }
+
+    /// Plans the moves that make the numbers of all leases even.
+    fn even_totals(&mut self) {
+        let (shares, trusted) = (&self.totals.of_holders, self.input.trusted);
+        let Some((max, min)) = self.totals.extremes(trusted) else {
+            return;
+        };
+        // A node that is not trusted gets no leases, but gives up those above the average.
+        let (mut sum, mut nodes) = (
+            trusted.iter().map(|it| shares.of(*it)).sum::<usize>(),
+            trusted.len(),
+        );
+        for (node, count) in &shares.counts {
+            if trusted.binary_search(node).is_err() && count * nodes > sum {
+                (sum, nodes) = (sum + count, nodes + 1);
+            }
+        }
+        let tolerance = (sum / nodes * TOLERANCE_PERCENT / 100).max(1);
+        if max <= min + tolerance {
+            return;
+        }
+        self.plan_totals(nodes, &towards_average(sum, nodes));
+        if self.moves.is_empty() {
+            // The fullest and the emptiest nodes have no group in common, so leases move through the others.
+            self.plan_totals(nodes, &|from, to| from > to + tolerance.div_ceil(4));
+        }
+    }
+
+    /// Plans the moves that a rule for the totals allows, beginning with those that their tables need most.
+    fn plan_totals(&mut self, nodes: usize, in_all: Rule<'_>) {
+        let rows = self.input.leases.batch().rows().contiguous();
+        let tables: Vec<_> = rows.chunk_by(|a, b| table_of(a) == table_of(b)).collect();
+        for (pass, only_old) in (0..3).flat_map(|pass| [(pass, true), (pass, false)]) {
+            if !self
+                .totals
+                .extremes(self.input.trusted)
+                .is_some_and(|(max, min)| in_all(max, min))
+            {
+                return;
+            }
+            for rows in scattered(&tables) {
+                let in_table = |from, to| match pass {
+                    0 => from > rows.len().div_ceil(nodes) && to < rows.len() / nodes,
+                    1 => towards_average(rows.len(), nodes)(from, to),
+                    _ => from > to,
+                };
+                if in_table(rows.len(), 0) {
+                    self.plan(rows, only_old, in_all, &in_table);
+                }
+            }
+        }
+    }
+
+    /// Plans the moves that make one table even, if it is not.
+    fn even_table(&mut self, rows: &[Row]) {
+        let is_uneven = |from, to: usize| from > to + TABLE_TOLERANCE.max(to / 4);
+        if !is_uneven(rows.len(), 0) || self.moves.len() == MAX_WAVE {
+            return;
+        }
+        let shares = self.count(rows);
+        if shares
+            .of_holders
+            .counts
+            .values()
+            .any(|it| is_uneven(*it, 0))
+            && shares
+                .extremes(self.input.trusted)
+                .is_some_and(|(max, min)| is_uneven(max, min))
+        {
+            for only_old in [true, false] {
+                self.plan(rows, only_old, &|_, _| true, &is_uneven);
+            }
+        }
+    }
+
+    /// Plans the moves of one table that both rules allow.
+    fn plan(&mut self, rows: &[Row], only_old: bool, in_all: Rule<'_>, in_table: Rule<'_>) {
+        let (input, mut table) = (self.input, None);
+        for row in scattered(rows) {
+            let (group, from) = (row.group(), input.leases.holder(row));
+            if self.moves.len() == MAX_WAVE {
+                return;
+            }
+            if (only_old && row.start() > input.old_until)
+                || !in_all(self.totals.of_holders.of(from), 0)
+                || self.moves.contains_key(&group)
+                || !input.is_movable(row)
+            {
+                continue;
+            }
+            let successors = input
+                .successors(group)
+                .filter(|(_, to)| *to != from && self.totals.allows(in_all, from, *to));
+            let ranked = successors.filter_map(|(name, to)| {
+                let table = table.get_or_insert_with(|| self.count(rows));
+                table.allows(in_table, from, to).then(|| {
+                    (
+                        table.of_successors.of(to),
+                        self.totals.of_successors.of(to),
+                        name,
+                        to,
+                    )
+                })
+            });
+            let Some((.., name, id)) = ranked.min() else {
+                continue;
+            };
+            self.totals.record_move(from, id);
+            table.iter_mut().for_each(|it| it.record_move(from, id));
+            self.moves.insert(
+                group,
+                (
+                    row.id(),
+                    Incarnation {
+                        name: name.clone(),
+                        id,
+                    },
+                ),
+            );
+        }
+    }
+
+    /// The shares of one table.
+    fn count(&self, rows: &[Row]) -> PlannedShares {
+        let (input, leases) = (self.input, self.input.leases);
+        let shares = rows.first().map(|it| {
+            input
+                .handovers
+                .count_table(table_of(it), leases, input.roster)
+        });
+        let mut shares = PlannedShares::new(shares.unwrap_or_default());
+        for row in rows {
+            if let Some((_, to)) = self.moves.get(&row.group()) {
+                shares.record_move(leases.holder(row), to.id);
+            }
+        }
+        shares
+    }
+}
+
+/// The rule for moves from above the average to below it, which needs the fewest.
+fn towards_average(leases: usize, nodes: usize) -> impl Fn(usize, usize) -> bool {
+    move |from, to| from > leases / nodes && to < leases.div_ceil(nodes) && from > to + 1
+}
+
+/// All items, in an order whose first part is spread evenly over the slice. Neighbouring partitions often have
+/// similar load, so one node should not get a range of them.
+fn scattered<T>(items: &[T]) -> impl Iterator<Item = &T> {
+    fn gcd(a: usize, b: usize) -> usize {
+        if b == 0 { a } else { gcd(b, a % b) }
+    }
+    // Steps of the golden ratio. They reach each index if they have no divisor in common with the length.
+    let length = items.len();
+    let step = (length * 618 / 1_000..).find(|step| gcd(*step, length) == 1);
+    let next = move |index: &usize| (index + step?).checked_rem(length);
+    let indexes = std::iter::successors(Some(0), next).take(length);
+    indexes.filter_map(|index| items.get(index))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scattered_order_has_each_item_once() {
+        for length in 0..200 {
+            let items: Vec<_> = (0..length).collect();
+            let mut order: Vec<_> = scattered(&items).copied().collect();
+            order.sort_unstable();
+            assert_eq!(order, items);
+        }
+    }
+}

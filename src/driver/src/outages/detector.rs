@@ -1,0 +1,934 @@
+//! [`OutageDetector`]: finds the begin and the end of outages.
+//!
+//! An outage is opened only when it is certain: an accepted lease has expired, or a node reports that it did not serve.
+//! Its begin can be earlier than that. It ends when each of its groups has a valid lease again, or is dropped. Groups that
+//! never had a lease are in no outage.
+//!
+//! All times are cluster time in milliseconds since the Unix epoch. A renewal of unchanged leases takes constant time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
+use leasehold_format::model::lease::NodeReport;
+use leasehold_format::model::row::Row;
+use leasehold_format::model::topology::{Assignments, Topology};
+
+use crate::catalog::rules::{Model, Rules};
+use crate::catalog::timings::Timings;
+use crate::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting};
+use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, StepKind};
+
+/// A planned move of leases is an outage only if it takes longer than this, milliseconds.
+pub const MAX_PLANNED_MOVE_MS: u64 = 1_000;
+
+/// What a node reports counts only if it is at least this long after its last outage, milliseconds. Its clock can differ
+/// from the driver's, and the batch that has ended the outage needs time to reach it. It shrinks with short leases.
+const MIN_REPORTED_MS: u64 = 500;
+
+/// Maximum number of changed outages that wait to be stored. The oldest one is dropped.
+const MAX_UNSTORED: usize = 1_024;
+
+/// Why a group has no valid lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GroupState {
+    /// Its table or zone does not exist any more.
+    Dropped,
+    /// No node with a replica is up.
+    WithoutReplica,
+    /// Its new lease is offered, and the answer is missing.
+    Offered,
+    /// Any other reason.
+    Other,
+}
+
+/// What the owner of a detector knows of the groups.
+#[derive(Clone, Copy)]
+pub struct Groups<'a> {
+    /// The replicas of the groups, as far as they are known.
+    pub assignments: &'a Assignments,
+    /// The state of a group without a valid lease.
+    pub state: &'a dyn Fn(GroupId) -> GroupState,
+}
+
+/// What the next driver needs of the stored outages.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StoredOutages {
+    /// The highest number and the latest end.
+    pub progress: OutageProgress,
+    /// The outages that have not ended.
+    pub open: Vec<OutageRecord>,
+}
+
+/// An outage that has not ended.
+#[derive(Debug)]
+struct OpenOutage {
+    /// Its number is 0 while it is a planned move that is not late yet.
+    record: OutageRecord,
+    /// The groups that are still not served.
+    waiting: GroupSet,
+    /// The holders that its groups had.
+    holders: BTreeSet<NodeId>,
+    /// When the last of its groups lost its server.
+    last_lapse: u64,
+    /// What keeps waiting groups from a new lease, and since when.
+    obstacle: Option<(OutageCause, u64)>,
+    /// Whether nothing can change until the leases or the assignments do.
+    is_idle: bool,
+    is_changed: bool,
+}
+
+/// Finds outages in stored batches and in the observations of a driver.
+#[derive(Debug)]
+pub struct OutageDetector {
+    evidence: Evidence,
+    rules: Rules,
+    /// The stored leases.
+    batch: LeaseBatch,
+    /// They were written at this time, or before.
+    written_at: u64,
+    /// Of the accepted leases that are in no outage: whether any has the common expiration, and the first own expiration.
+    /// `None` if that must be found again.
+    expirations: Option<(bool, Option<u64>)>,
+    /// If the store has lost the last renewals: the latest expiration that a node has reported.
+    lost_until: Option<u64>,
+    /// The start of each lease that its holder has reported as stale, and the time of that report.
+    stale: GroupMap<(HybridTimestamp, u64)>,
+    open: Vec<OpenOutage>,
+    last_number: u64,
+    last_end_ms: u64,
+    /// The latest end of an outage that another driver has recorded.
+    recorded_until: u64,
+    /// The outages that have changed, by number.
+    unstored: BTreeMap<u64, Arc<OutageRecord>>,
+    /// Outages that have begun or changed since [`take_open_changes`](Self::take_open_changes).
+    open_changes: Vec<Arc<OutageRecord>>,
+}
+
+impl OutageDetector {
+    /// A detector for a driver. It records observations at once, and outages after [`activate`](Self::activate).
+    pub(crate) fn new(timings: Timings) -> Self {
+        Self {
+            evidence: Evidence::new(timings),
+            rules: Rules::default(),
+            batch: LeaseBatch::default(),
+            written_at: 0,
+            expirations: None,
+            lost_until: None,
+            stale: GroupMap::new(),
+            open: Vec::new(),
+            last_number: 0,
+            last_end_ms: 0,
+            recorded_until: 0,
+            unstored: BTreeMap::new(),
+            open_changes: Vec::new(),
+        }
+    }
+
+    /// A detector for the batches of a dump of Apache Ignite 3.
+    pub fn for_dump() -> Self {
+        let mut detector = Self::new(Timings::default());
+        detector.rules = Model::Ignite3.rules();
+        detector.evidence.is_dump = true;
+        detector
+    }
+
+    /// Sets the rules of another model.
+    pub(crate) fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+    }
+
+    /// Changes the timings.
+    pub fn set_timings(&mut self, timings: Timings) {
+        self.evidence.timings = timings;
+    }
+
+    /// Sets the time until a silent node leaves the topology. Timelines name it.
+    pub(crate) fn set_detection(&mut self, detection_ms: u64) {
+        self.evidence.detection_ms = Some(detection_ms);
+    }
+
+    // Observations
+
+    /// Records what the driver does from a time on.
+    pub fn record_state(&mut self, state: DriverState, from: u64) {
+        self.evidence.record_state(state, from);
+    }
+
+    /// Records a change of the nodes that are up.
+    pub(crate) fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
+        self.evidence.record_topology(old, new, now);
+        self.recheck();
+    }
+
+    /// Records that the clock of a node is wrong.
+    pub(crate) fn record_wrong_clock(&mut self, node: NodeId, now: u64) {
+        self.evidence.node_mut(node).wrong_clock_at = Some(now);
+    }
+
+    /// Records that the service of a node is down, or healthy again.
+    pub(crate) fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
+        let period = &mut self.evidence.node_mut(node).service_down;
+        *period = if is_down {
+            Some((now, u64::MAX))
+        } else {
+            period.map(|(from, _)| (from, now))
+        };
+    }
+
+    /// Records that a node is stalled.
+    pub(crate) fn record_stalled(&mut self, node: NodeId, now: u64) {
+        self.evidence.node_mut(node).stalled_at = Some(now);
+    }
+
+    /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no outage before the holder reports.
+    pub(crate) fn record_term(&mut self, now: u64) {
+        for (holder, expiration) in self.latest_expirations() {
+            if expiration <= now && self.evidence.node(holder).knows_terms {
+                let node = self.evidence.node_mut(holder);
+                (node.has_missed_renewal, node.stale_at) = (true, now);
+            }
+        }
+    }
+
+    /// Records that a node does not serve the lease of a group, because it is stale.
+    pub(crate) fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
+        if let Some(row) = self
+            .batch
+            .get(group)
+            .filter(|row| self.batch.holder_id(row) == holder)
+        {
+            self.stale.get_or_insert_with(group, || (row.start(), now));
+        }
+    }
+
+    /// Records that the store has lost writes.
+    pub(crate) fn record_lost_writes(&mut self, now: u64) {
+        self.evidence.writes_lost_at = Some(now);
+    }
+
+    /// Records that a node has accepted the new lease of a group.
+    pub(crate) fn record_acceptance(&mut self, group: GroupId, now: u64) {
+        let mut open = self.open.iter_mut();
+        if let Some(outage) = open.find(|it| it.waiting.contains(&group))
+            && outage.record.time_of(StepKind::Accepted).is_none()
+        {
+            let (text, setting) = ("first node caught up and accepted", Some(Setting::CatchUp));
+            let step = self.evidence.step(now, StepKind::Accepted, text, setting);
+            outage.record.add_step(step);
+        }
+    }
+
+    /// Records that accepted leases are not published yet, because nodes may hold leases that the driver does not know.
+    pub(crate) fn record_wait_for_nodes(&mut self, now: u64) {
+        let text = "new leases waited for the reports of all nodes";
+        for outage in &mut self.open {
+            let step = (self.evidence).step(
+                now,
+                StepKind::WaitForNodes,
+                text,
+                Some(Setting::LeaseInterval),
+            );
+            outage.is_changed |= outage.record.add_step(step);
+        }
+    }
+
+    /// Checks all open outages at the next [`update`](Self::update), because assignments or nodes have changed.
+    pub(crate) fn recheck(&mut self) {
+        self.open.iter_mut().for_each(|it| it.is_idle = false);
+    }
+
+    /// Records a node's report. `groups` is `None` unless the driver is active.
+    pub(crate) fn on_report(&mut self, report: &NodeReport, now: u64, groups: Option<Groups<'_>>) {
+        // Times on a fast clock are moved back to the driver's.
+        let sent = report.sent.physical().min(now);
+        let (Some(previous), Some(groups)) = (self.evidence.record_report(report, sent), groups)
+        else {
+            return;
+        };
+        let (id, node) = (report.node, self.evidence.node(report.node));
+        let mut recorded_until = node.recorded_until.max(self.recorded_until);
+        let min_ms = self.evidence.timings.scaled(MIN_REPORTED_MS);
+        if let Some(pause) = report.pause {
+            let to = sent.saturating_sub(pause.ended_ms_ago);
+            let from = to.saturating_sub(pause.duration_ms).max(recorded_until);
+            if to >= from.saturating_add(min_ms) {
+                self.record_pause(id, from, to, groups);
+                recorded_until = to;
+            }
+        }
+        let (time, early_stop) = (report.sent.physical(), self.early_stop_ms());
+        let (stored, timings) = (self.batch.common_expiration(), &self.evidence.timings);
+        let valid_until = report.leases.valid_until(stored, timings.lease_interval_ms);
+        let expired_for = valid_until.and_then(|it| (time + early_stop).checked_sub(it.physical()));
+        // Leases that no batch has renewed expire first on the clock that is ahead. That is no fault of its node.
+        let ahead_ms = u64::from(valid_until >= Some(stored)) * timings.max_skew_ms;
+        let is_renewed = stored.physical() > now + early_stop + ahead_ms;
+        let is_new =
+            !node.has_missed_renewal && sent >= recorded_until.max(node.served_again_at) + min_ms;
+        match expired_for {
+            Some(expired_for) if is_renewed && is_new => {
+                // A clock that has stepped shows a time that has not passed.
+                let from = sent
+                    .saturating_sub(expired_for)
+                    .max(previous.max(recorded_until));
+                let is_missed = |it| it == stored || Some(it) > valid_until;
+                let held = self.served_by(id, is_missed, groups);
+                self.record_missed_renewal(id, from, held);
+            }
+            None if node.has_missed_renewal && sent >= node.stale_at + min_ms / 2 => {
+                self.evidence.node_mut(id).has_missed_renewal = false;
+                self.recheck();
+                self.update_open(previous.midpoint(sent), groups);
+            }
+            _ => {}
+        }
+    }
+
+    fn record_pause(&mut self, id: NodeId, from: u64, to: u64, groups: Groups<'_>) {
+        self.evidence.node_mut(id).recorded_until = to;
+        let Some((holder, held)) = self.served_by(id, |_| true, groups) else {
+            return;
+        };
+        let text = format!("{} stopped running", holder.name);
+        let diagnosis = Diagnosis {
+            cause: OutageCause::NodePaused,
+            from,
+            at_least: false,
+            steps: vec![self.evidence.step(from, StepKind::NodePaused, text, None)],
+        };
+        let mut outage = OpenOutage::new(&diagnosis, false);
+        outage.add(diagnosis, from, holder, held);
+        self.end(outage, to);
+    }
+
+    fn record_missed_renewal(
+        &mut self,
+        id: NodeId,
+        from: u64,
+        held: Option<(Incarnation, Vec<GroupId>)>,
+    ) {
+        let node = self.evidence.node_mut(id);
+        node.has_missed_renewal = true;
+        let has_wrong_clock = node.wrong_clock_at >= Some(from);
+        let Some((holder, held)) = held else {
+            return;
+        };
+        let text = format!("leases expired on {}", holder.name);
+        let setting = Some(Setting::LeaseInterval);
+        let diagnosis = Diagnosis {
+            cause: match has_wrong_clock {
+                true => OutageCause::WrongClock,
+                false => OutageCause::NodeStalled,
+            },
+            from,
+            at_least: false,
+            steps: vec![(self.evidence).step(from, StepKind::LeaseExpired, text, setting)],
+        };
+        self.interrupt(diagnosis, from, holder, held);
+        self.publish_changes(from);
+    }
+
+    /// A node and its groups whose expiration matches and that are in no outage; `None` if there are none.
+    fn served_by(
+        &self,
+        id: NodeId,
+        matches: impl Fn(HybridTimestamp) -> bool,
+        groups: Groups<'_>,
+    ) -> Option<(Incarnation, Vec<GroupId>)> {
+        let rows = self.served_rows(matches).filter(|row| {
+            self.batch.holder_id(row) == id && (groups.state)(row.group()) != GroupState::Dropped
+        });
+        let rows: Vec<_> = rows.collect();
+        let holder = self.batch.lease(rows.first()?).holder();
+        Some((holder, rows.into_iter().map(Row::group).collect()))
+    }
+
+    // Batches
+
+    /// The driver has become active, and continues the outages that an earlier one has stored.
+    pub(crate) fn activate(&mut self, stored: StoredOutages, now: u64) {
+        self.evidence.activated_at = Some(now);
+        (self.last_number, self.last_end_ms) = (stored.progress.number, stored.progress.end_ms);
+        self.recorded_until = stored.progress.end_ms;
+        for mut record in stored.open {
+            if std::mem::take(&mut record.is_preview) {
+                self.evidence.diagnose_preview(&mut record, now);
+            }
+            let (text, setting) = ("a driver became active", Some(Setting::Takeover));
+            record.add_step((self.evidence).step(now, StepKind::DriverActive, text, setting));
+            self.last_number = self.last_number.max(record.outage.number);
+            self.open_changes.push(Arc::new(record.clone()));
+            self.open.push(OpenOutage::from_record(record));
+        }
+    }
+
+    /// The driver is no longer active. Outages that are not stored are left to the next one.
+    pub(crate) fn deactivate(&mut self) {
+        self.open.clear();
+        self.unstored.clear();
+    }
+
+    /// Takes leases that do not follow the previous ones: those that the driver has read from the store.
+    pub fn load(&mut self, batch: &LeaseBatch, now: u64) {
+        (self.batch, self.expirations) = (batch.clone(), None);
+        let stored = self.latest_expirations().into_values().max();
+        let timings = self.evidence.timings;
+        self.written_at =
+            (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
+        // Nodes that know later expirations have received batches that the store has lost.
+        let is_known =
+            (self.evidence.writes_lost_at).is_some_and(|at| at + timings.lease_interval_ms > now);
+        let is_lost = |reported: &u64| match stored {
+            Some(stored) => stored < now.min(*reported),
+            None => batch.is_empty() || is_known || *reported > now,
+        };
+        self.lost_until = self.evidence.reported_expiration().filter(is_lost);
+        self.recheck();
+    }
+
+    /// Takes a batch that was written at `written_at`, and is known to be stored at `now`.
+    pub fn on_batch(&mut self, batch: &LeaseBatch, written_at: u64, now: u64, groups: Groups<'_>) {
+        if let Some(until) = self.lost_until {
+            self.interrupt_lost(until.min(now), groups);
+        }
+        self.find_expired(now, groups);
+        if !self.batch.shares_rows_with(batch) {
+            // A lease can be replaced before it is known to have expired, if the store has lost its renewals.
+            let pairs = (self.batch.rows())
+                .differences(batch.rows(), |old, new| old.start() == new.start());
+            let replaced = pairs.filter_map(|(old, _)| {
+                old.filter(|old| old.is_accepted() && !self.is_waiting(old.group()))
+            });
+            let lapses = self.group_by_lapse(replaced, now, groups);
+            self.interrupt_lapsed(lapses, now);
+            self.expirations = None;
+            self.recheck();
+        }
+        (self.batch, self.written_at) = (batch.clone(), written_at);
+        self.update_open(now, groups);
+    }
+
+    /// Finds the outages that have begun or ended by now.
+    pub(crate) fn update(&mut self, now: u64, groups: Groups<'_>) {
+        match self.lost_until {
+            Some(until) if until <= now => self.interrupt_lost(until, groups),
+            Some(_) => {}
+            None => self.find_expired(now, groups),
+        }
+        self.update_open(now, groups);
+    }
+
+    /// The outage of leases that have expired so long ago that an active driver would have reported it. It has no number.
+    pub fn preview(
+        timings: Timings,
+        rules: Rules,
+        batch: &LeaseBatch,
+        now: u64,
+    ) -> Option<OutageRecord> {
+        let (assignments, state) = (&Assignments::new(), &|_| GroupState::Other);
+        let mut detector = Self::new(timings);
+        (detector.rules, detector.batch) = (rules, batch.clone());
+        let time = now.saturating_sub(2 * timings.tick_ms);
+        detector.find_expired(time, Groups { assignments, state });
+        let records = detector.open.into_iter().map(|it| it.record);
+        Some(OutageRecord {
+            is_preview: true,
+            ..records.max_by_key(|record| record.outage.partitions)?
+        })
+    }
+
+    fn early_stop_ms(&self) -> u64 {
+        self.rules.early_stop_ms(&self.evidence.timings)
+    }
+
+    fn is_waiting(&self, group: GroupId) -> bool {
+        self.open.iter().any(|it| it.waiting.contains(&group))
+    }
+
+    /// The accepted leases whose expiration matches, and whose groups are in no outage.
+    fn served_rows(&self, matches: impl Fn(HybridTimestamp) -> bool) -> impl Iterator<Item = &Row> {
+        (self.batch.accepted_expiring(matches)).filter(|row| !self.is_waiting(row.group()))
+    }
+
+    /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
+    /// and that was written in time to renew the lease.
+    fn expiration(&self, row: &Row) -> u64 {
+        if let Some(&(start, at)) = self.stale.get(&row.group())
+            && start == row.start()
+        {
+            return at;
+        }
+        let stored = row.expiration(self.batch.common_expiration()).physical();
+        let applied = || self.evidence.node(self.batch.holder_id(row)).applied;
+        match row.own_expiration().is_none().then(applied).flatten() {
+            Some((time, applied)) if time > self.written_at && time <= stored => {
+                stored.max(applied)
+            }
+            _ => stored,
+        }
+    }
+
+    fn find_expired(&mut self, now: u64, groups: Groups<'_>) {
+        if !self.stale.is_empty() {
+            self.stale.retain(|group, (start, _)| {
+                self.batch
+                    .get(*group)
+                    .is_some_and(|row| row.start() == *start)
+            });
+            let new = self.stale.keys().filter(|group| !self.is_waiting(**group));
+            let lapses =
+                self.group_by_lapse(new.filter_map(|group| self.batch.get(*group)), now, groups);
+            self.interrupt_lapsed(lapses, now);
+        }
+        let (has_common, first_own) = self.expirations.unwrap_or_else(|| {
+            let common = self.batch.common_expiration();
+            let own = self
+                .served_rows(|it| it != common)
+                .filter_map(Row::own_expiration);
+            let has_common = self.served_rows(|it| it == common).next().is_some();
+            (has_common, own.min().map(HybridTimestamp::physical))
+        });
+        self.expirations = Some((has_common, first_own));
+        let first = match has_common {
+            true => earlier(first_own, self.batch.common_expiration().physical()),
+            false => first_own,
+        };
+        let horizon = now + self.early_stop_ms();
+        if first.is_some_and(|first| first < horizon) {
+            let expired = self.served_rows(|stored| stored.physical() < horizon);
+            let expired = expired.filter(|row| self.expiration(row) < horizon);
+            let lapses = self.group_by_lapse(expired, now, groups);
+            self.interrupt_lapsed(lapses, now);
+        }
+    }
+
+    /// Puts leases together that have lapsed at the same time and in the same way.
+    fn group_by_lapse<'a>(
+        &self,
+        rows: impl Iterator<Item = &'a Row>,
+        now: u64,
+        groups: Groups<'_>,
+    ) -> BTreeMap<Lapse, Vec<GroupId>> {
+        let mut rows = rows
+            .filter(|row| (groups.state)(row.group()) != GroupState::Dropped)
+            .peekable();
+        if rows.peek().is_none() {
+            return BTreeMap::new();
+        }
+        let latest = self.latest_expirations();
+        // By holder, own expiration, and whether the lease was given up.
+        let mut similar = BTreeMap::<_, (&Row, Vec<_>)>::new();
+        for row in rows {
+            let (_, name) = self.batch.dictionary().node(row.holder());
+            let assignment = groups.assignments.get(&row.group());
+            let is_given_up =
+                !row.is_prolongable() || assignment.is_some_and(|it| !it.has_replica_on(name));
+            let key = (row.holder(), row.own_expiration(), is_given_up);
+            similar
+                .entry(key)
+                .or_insert((row, Vec::new()))
+                .1
+                .push(row.group());
+        }
+        let (last, mut lapses) = (latest.values().max(), BTreeMap::<_, Vec<_>>::new());
+        for ((.., is_given_up), (row, groups)) in similar {
+            let (holder, expiration) = (self.batch.lease(row).holder(), self.expiration(row));
+            let stored = row.expiration(self.batch.common_expiration()).physical();
+            let lapse = Lapse {
+                at: expiration.saturating_sub(self.early_stop_ms()).min(now),
+                expiration,
+                is_moved: is_given_up || latest.get(&holder.id) > Some(&stored),
+                is_left_out: last > Some(&stored),
+                holder,
+            };
+            lapses.entry(lapse).or_default().extend(groups);
+        }
+        lapses
+    }
+
+    /// The latest expiration of an accepted lease of each holder.
+    fn latest_expirations(&self) -> BTreeMap<NodeId, u64> {
+        let (batch, common) = (&self.batch, self.batch.common_expiration());
+        let on_common = batch
+            .holders_on_common()
+            .map(|(holder, _)| (holder, common.physical()));
+        let own = batch.own_expirations();
+        let mut latest = BTreeMap::<_, u64>::new();
+        for (holder, expiration) in on_common.chain(own.map(|(id, it, _)| (id, it.physical()))) {
+            let known = latest.entry(holder).or_default();
+            *known = expiration.max(*known);
+        }
+        latest
+    }
+
+    fn interrupt_lapsed(&mut self, lapses: BTreeMap<Lapse, Vec<GroupId>>, now: u64) {
+        for (lapse, groups) in lapses {
+            let diagnosis = self.evidence.diagnose(&lapse, now);
+            self.interrupt(diagnosis, lapse.at, lapse.holder, groups);
+        }
+    }
+
+    /// Opens an outage of all groups, because the store has lost their renewals.
+    fn interrupt_lost(&mut self, from: u64, groups: Groups<'_>) {
+        (self.lost_until, self.expirations) = (None, None);
+        let text = "the nodes' leases ended, and the store had lost their last renewals";
+        let diagnosis = Diagnosis {
+            cause: OutageCause::StoreLostWrites,
+            from,
+            at_least: false,
+            steps: vec![self.evidence.step(from, StepKind::LeaseExpired, text, None)],
+        };
+        let mut outage = OpenOutage::new(&diagnosis, false);
+        let all = groups.assignments.keys().copied();
+        outage.add_groups(all.filter(|group| !self.is_waiting(*group)).collect());
+        self.open
+            .extend(Some(outage).filter(|it| !it.waiting.is_empty()));
+    }
+
+    /// Adds groups to the outage with their cause that has begun at about their time, or opens one.
+    fn interrupt(
+        &mut self,
+        diagnosis: Diagnosis,
+        at: u64,
+        holder: Incarnation,
+        held: Vec<GroupId>,
+    ) {
+        // Each planned move has its own time limit.
+        let max_distance = match diagnosis.cause {
+            OutageCause::LeaseMoved => 0,
+            _ => self.evidence.timings.lease_interval_ms,
+        };
+        let is_same = |it: &OpenOutage| {
+            it.record.outage.cause == diagnosis.cause && it.last_lapse.abs_diff(at) <= max_distance
+        };
+        let mut outage = match self.open.iter().position(is_same) {
+            Some(index) => self.open.remove(index),
+            None => OpenOutage::new(&diagnosis, self.evidence.is_dump),
+        };
+        outage.add(diagnosis, at, holder, held);
+        self.open.push(outage);
+        self.expirations = None;
+    }
+
+    /// Removes the groups that are served again from the open outages, and ends those without groups.
+    fn update_open(&mut self, now: u64, groups: Groups<'_>) {
+        if self.open.is_empty() {
+            return;
+        }
+        let mut split = Vec::new();
+        for mut outage in std::mem::take(&mut self.open) {
+            outage.revise_cause(&self.evidence, now);
+            if !outage.is_idle {
+                if let Some(mut stranded) = outage.split_without_replica(groups) {
+                    self.update_waiting(&mut stranded, now, groups);
+                    split.push(stranded);
+                }
+                self.update_waiting(&mut outage, now, groups);
+            }
+            match outage.waiting.is_empty() {
+                true => self.end(outage, now),
+                false => self.open.push(outage),
+            }
+        }
+        self.open.append(&mut split);
+        self.publish_changes(now);
+    }
+
+    fn update_waiting(&mut self, outage: &mut OpenOutage, now: u64, groups: Groups<'_>) {
+        let (mut offer, mut obstacle, mut restarted) = (None, None, None);
+        let (mut new_holders, mut is_idle) = (BTreeSet::new(), true);
+        let (count, horizon) = (outage.waiting.len(), now + self.early_stop_ms());
+        let is_node_lost = outage.record.outage.cause == OutageCause::NodeLost;
+        outage.waiting.retain(|group| {
+            if let Some(row) = self.batch.get(*group) {
+                let (id, name) = self.batch.dictionary().node(row.holder());
+                if !row.is_accepted() {
+                    offer = offer.max(Some(row.start().physical()));
+                } else if self.expiration(row) > horizon
+                    && !self.evidence.node(id).has_missed_renewal
+                {
+                    new_holders.insert(id);
+                    return false;
+                }
+                if is_node_lost
+                    && !outage.holders.contains(&id)
+                    && outage.record.outage.nodes.contains(name)
+                {
+                    restarted = Some(name.clone());
+                }
+            }
+            let state = (groups.state)(*group);
+            obstacle = obstacle.max(match state {
+                GroupState::WithoutReplica => Some(OutageCause::NoReplica),
+                GroupState::Offered => Some(OutageCause::OfferUnanswered),
+                GroupState::Dropped | GroupState::Other => None,
+            });
+            is_idle &= state == GroupState::WithoutReplica;
+            state != GroupState::Dropped
+        });
+        for holder in &new_holders {
+            self.evidence.node_mut(*holder).served_again_at = now;
+        }
+        if outage.waiting.len() < count {
+            self.expirations = None;
+        }
+        let unserved = outage.waiting.len() as u64;
+        outage.is_changed |=
+            std::mem::replace(&mut outage.record.outage.unserved, unserved) != unserved;
+        outage.is_idle = is_idle;
+        outage.obstacle = obstacle.map(|cause| match outage.obstacle {
+            Some((before, since)) if before == cause => (cause, since),
+            _ => (cause, now),
+        });
+        let mut steps = Vec::new();
+        let mut add_step = |time, kind, text: &str, setting| {
+            steps.push(self.evidence.step(time, kind, text, setting));
+        };
+        let record = &mut outage.record;
+        if let Some(name) = restarted
+            && !outage.holders.is_empty()
+        {
+            record.outage.cause = OutageCause::NodeRestarted;
+            let text = format!("{name} got leases under a new id");
+            add_step(now, StepKind::NodeRestarted, &text, None);
+        }
+        let (offered_at, skew_ms) = (
+            record.time_of(StepKind::Offered),
+            self.evidence.timings.max_skew_ms,
+        );
+        if let (Some(expiration), None) = (record.time_of(StepKind::LeaseExpired), offered_at) {
+            // A prepared successor gets no offer.
+            let has_successor = new_holders.iter().any(|id| !outage.holders.contains(id));
+            if offer.is_some() || (has_successor && now >= expiration + skew_ms) {
+                let (time, text) = (
+                    (expiration + skew_ms).min(now),
+                    "leases expired on every clock",
+                );
+                add_step(time, StepKind::SkewOver, text, Some(Setting::MaxSkew));
+            }
+        }
+        match (offer, offered_at) {
+            (Some(start), None) => {
+                let text = "new leases stored and offered";
+                add_step(start.max(now), StepKind::Offered, text, Some(Setting::Tick));
+            }
+            (Some(start), Some(first))
+                if start > first + self.evidence.timings.lease_interval_ms =>
+            {
+                let is_unanswered = record.outage.cause == OutageCause::OfferUnanswered;
+                let setting = is_unanswered.then_some(Setting::AcceptanceLimit);
+                add_step(now, StepKind::OfferedAgain, "leases offered again", setting);
+            }
+            _ => {}
+        }
+        if obstacle == Some(OutageCause::NoReplica) {
+            add_step(now, StepKind::NoReplica, "no replica was up", None);
+        }
+        if !new_holders.is_empty() && !outage.waiting.is_empty() {
+            let text = "first partitions served again";
+            add_step(now, StepKind::FirstServed, text, None);
+        }
+        for step in steps {
+            outage.is_changed |= record.add_step(step);
+        }
+    }
+
+    fn end(&mut self, mut outage: OpenOutage, now: u64) {
+        let to = now.max(outage.record.outage.from_ms);
+        for holder in &outage.holders {
+            let node = self.evidence.node_mut(*holder);
+            node.recorded_until = node.recorded_until.max(to);
+        }
+        if !outage.assign_number(&mut self.last_number, to) {
+            return;
+        }
+        let mut record = outage.record;
+        record.timeline.retain(|step| step.time_ms <= to);
+        let text = "all partitions served again";
+        record.add_step(self.evidence.step(to, StepKind::Served, text, None));
+        (record.outage.to_ms, record.outage.unserved) = (Some(to), 0);
+        self.last_end_ms = self.last_end_ms.max(to);
+        self.enqueue(Arc::new(record));
+    }
+
+    // Results
+
+    fn publish_changes(&mut self, now: u64) {
+        let mut changed = Vec::new();
+        for outage in &mut self.open {
+            if outage.assign_number(&mut self.last_number, now)
+                && std::mem::take(&mut outage.is_changed)
+            {
+                changed.push(Arc::new(outage.record.clone()));
+            }
+        }
+        for record in changed {
+            self.open_changes.push(record.clone());
+            self.enqueue(record);
+        }
+    }
+
+    fn enqueue(&mut self, record: Arc<OutageRecord>) {
+        self.unstored.insert(record.outage.number, record);
+        if self.unstored.len() > MAX_UNSTORED {
+            self.unstored.pop_first();
+        }
+    }
+
+    /// The outages that have begun or changed since the last call, and have not ended.
+    pub fn take_open_changes(&mut self) -> Vec<Arc<OutageRecord>> {
+        std::mem::take(&mut self.open_changes)
+    }
+
+    /// Whether an outage has changed since it was last taken.
+    pub(crate) fn has_unstored(&self) -> bool {
+        !self.unstored.is_empty()
+    }
+
+    /// Takes the oldest outage that has changed since it was last taken.
+    pub fn take_unstored(&mut self) -> Option<Arc<OutageRecord>> {
+        self.unstored.pop_first().map(|(_, record)| record)
+    }
+
+    /// What to store with an outage at this time.
+    pub fn progress(&self, time_ms: u64) -> OutageProgress {
+        OutageProgress {
+            number: self.last_number,
+            end_ms: self.last_end_ms,
+            time_ms,
+        }
+    }
+}
+
+fn earlier(known: Option<u64>, time: u64) -> Option<u64> {
+    Some(known.map_or(time, |known| known.min(time)))
+}
+
+impl OpenOutage {
+    /// An outage without groups.
+    fn new(diagnosis: &Diagnosis, is_imported: bool) -> Self {
+        Self::from_record(OutageRecord {
+            outage: Outage {
+                number: 0,
+                from_ms: diagnosis.from,
+                to_ms: None,
+                partitions: 0,
+                unserved: 0,
+                nodes: Vec::new(),
+                cause: diagnosis.cause,
+                at_least: false,
+            },
+            timeline: Vec::new(),
+            is_imported,
+            is_preview: false,
+            groups: Arc::default(),
+        })
+    }
+
+    fn from_record(record: OutageRecord) -> Self {
+        Self {
+            waiting: GroupSet::clone(&record.groups),
+            holders: BTreeSet::new(),
+            last_lapse: (record.time_of(StepKind::LeaseExpired)).unwrap_or(record.outage.from_ms),
+            obstacle: None,
+            is_idle: false,
+            is_changed: false,
+            record,
+        }
+    }
+
+    /// Adds groups of one holder, which have lost their server at `at` or before.
+    fn add(&mut self, diagnosis: Diagnosis, at: u64, holder: Incarnation, groups: Vec<GroupId>) {
+        let outage = &mut self.record.outage;
+        outage.from_ms = outage.from_ms.min(diagnosis.from);
+        outage.at_least |= diagnosis.at_least;
+        if let Err(index) = outage.nodes.binary_search(&holder.name) {
+            outage.nodes.insert(index, holder.name);
+        }
+        for step in diagnosis.steps {
+            self.record.add_step(step);
+        }
+        self.holders.insert(holder.id);
+        self.last_lapse = at;
+        self.add_groups(groups);
+    }
+
+    fn add_groups(&mut self, groups: Vec<GroupId>) {
+        Arc::make_mut(&mut self.record.groups).extend(groups.iter().copied());
+        self.record.outage.partitions = self.record.groups.len() as u64;
+        self.waiting.extend(groups);
+        self.record.outage.unserved = self.waiting.len() as u64;
+        (self.is_idle, self.is_changed) = (false, true);
+    }
+
+    /// Moves the groups without a replica to an outage of their own, if the failed node also had groups that can fail over.
+    fn split_without_replica(&mut self, groups: Groups<'_>) -> Option<Self> {
+        use OutageCause::{NodeLost, NodeRestarted, NodeStopped};
+        if !matches!(
+            self.record.outage.cause,
+            NodeLost | NodeRestarted | NodeStopped
+        ) {
+            return None;
+        }
+        let waiting = self.waiting.iter().copied();
+        let stranded: Vec<_> = waiting
+            .filter(|it| (groups.state)(*it) == GroupState::WithoutReplica)
+            .collect();
+        if stranded.is_empty() || stranded.len() == self.record.groups.len() {
+            return None;
+        }
+        for group in &stranded {
+            self.waiting.remove(group);
+            Arc::make_mut(&mut self.record.groups).remove(group);
+        }
+        (self.record.outage.partitions, self.is_changed) = (self.record.groups.len() as u64, true);
+
+        let mut record = OutageRecord {
+            groups: Arc::default(),
+            ..self.record.clone()
+        };
+        (record.outage.number, record.outage.cause) = (0, OutageCause::NoReplica);
+        record.timeline.retain(|it| {
+            !matches!(
+                it.step,
+                StepKind::Offered | StepKind::Accepted | StepKind::FirstServed
+            )
+        });
+        let mut split = Self {
+            holders: self.holders.clone(),
+            ..Self::from_record(record)
+        };
+        split.add_groups(stranded);
+        Some(split)
+    }
+
+    /// Changes the cause if something else has made the outage long.
+    fn revise_cause(&mut self, evidence: &Evidence, now: u64) {
+        let outage = &mut self.record.outage;
+        let is_long = |since: u64| now > since + evidence.timings.lease_interval_ms;
+        let cause = match (outage.cause, self.obstacle) {
+            (OutageCause::StoreSlow, _) if evidence.is_store_away(outage.from_ms, now) => {
+                OutageCause::StoreAway
+            }
+            (_, Some((cause, since))) if is_long(since) => cause,
+            (cause, _) => cause,
+        };
+        self.is_changed |= std::mem::replace(&mut outage.cause, cause) != cause;
+    }
+
+    /// Gives the outage the next number, unless it has one or is a planned move that is not late. Returns whether it has one.
+    fn assign_number(&mut self, last_number: &mut u64, now: u64) -> bool {
+        let outage = &mut self.record.outage;
+        let is_planned =
+            outage.cause.is_planned() && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS;
+        if outage.number == 0 && !is_planned {
+            *last_number = last_number.saturating_add(1);
+            outage.number = *last_number;
+        }
+        outage.number > 0
+    }
+}

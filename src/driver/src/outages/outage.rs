@@ -1,0 +1,234 @@
+//! [`Outage`] and [`OutageRecord`]: one incident, with its cause, its partitions and its timeline.
+
+use std::fmt;
+use std::sync::Arc;
+
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::ids::NodeName;
+use serde::{Deserialize, Serialize};
+
+/// A period in which partitions that had been served were not served, for one cause. Times are cluster time in
+/// milliseconds since the Unix epoch.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
+pub struct Outage {
+    /// Outages are numbered from 1, in the order of their detection.
+    pub number: u64,
+    /// When the first partition lost its server.
+    pub from_ms: u64,
+    /// When the last one was served again, or dropped. Null while the outage lasts.
+    pub to_ms: Option<u64>,
+    /// Number of partitions that were not served for some time.
+    pub partitions: u64,
+    /// Number of those that are still not served. 0 after the end.
+    #[serde(default)]
+    pub unserved: u64,
+    /// The nodes that held their leases.
+    pub nodes: Vec<NodeName>,
+    /// The cause.
+    pub cause: OutageCause,
+    /// Whether the outage may have lasted longer than is known.
+    pub at_least: bool,
+}
+
+impl Outage {
+    /// Its duration in milliseconds; until `now` if it still lasts.
+    pub fn duration_ms(&self, now: u64) -> u64 {
+        self.to_ms.unwrap_or(now).saturating_sub(self.from_ms)
+    }
+}
+
+impl OutageCause {
+    /// Whether the leases have ended on purpose.
+    pub(crate) fn is_planned(self) -> bool {
+        matches!(self, Self::LeaseMoved | Self::NodeStopped)
+    }
+}
+
+macro_rules! causes {
+    ($($(#[doc = $doc:literal])+ $variant:ident $name:literal,)*) => {
+        /// Why partitions were not served. If an outage lasted long for another reason than the one that began it, that
+        /// reason is its cause.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+        pub enum OutageCause {
+            $($(#[doc = $doc])+ $variant,)*
+        }
+
+        impl OutageCause {
+            /// Name in reports.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// What it means, in one or two sentences.
+            pub fn description(self) -> &'static str {
+                match self { $(Self::$variant => concat!($($doc),+).trim_start(),)* }
+            }
+        }
+    };
+}
+
+causes! {
+    /// A leaseholder left the cluster: it crashed, was paused or was cut off.
+    NodeLost "node-lost",
+    /// A leaseholder started again. The leases of its previous process had to expire.
+    NodeRestarted "node-restarted",
+    /// A leaseholder was shut down. Its leases moved to other nodes when they had expired.
+    NodeStopped "node-stopped",
+    /// The process of a leaseholder did not run for some time. It kept its leases.
+    NodePaused "node-paused",
+    /// A leaseholder was up, but renewals did not reach it in time, or its reports did not reach the driver.
+    NodeStalled "node-stalled",
+    /// The service next to a leaseholder failed its health checks. Its leases moved when they had expired.
+    ServiceDown "service-down",
+    /// The clock of a leaseholder differed from that of the driver by more than the maximum skew.
+    WrongClock "wrong-clock",
+    /// The store answered the renewal too late.
+    StoreSlow "store-slow",
+    /// The store refused the renewal, or did not answer for a whole lease interval.
+    StoreAway "store-away",
+    /// The store lost leases that it had acknowledged: it was restored from a backup, or keys were deleted.
+    StoreLostWrites "store-lost-writes",
+    /// No driver renewed the leases: none was active, or the active one was paused.
+    NoDriver "no-driver",
+    /// A new lease was offered, and its node did not answer.
+    OfferUnanswered "offer-unanswered",
+    /// No node with a replica was up, so the partitions could not fail over.
+    NoReplica "no-replica",
+    /// Leases moved as planned, but that took more than a second.
+    LeaseMoved "lease-moved",
+    /// Leases expired, and nothing that the driver observed shows why.
+    Unknown "unknown",
+}
+
+impl fmt::Display for OutageCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// What happened in a step of an outage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[allow(missing_docs)] // The text of a step describes it.
+pub enum StepKind {
+    LastRenewal,
+    LastReport,
+    NodeLeft,
+    NodeRestarted,
+    NodePaused,
+    NodeStalled,
+    WrongClock,
+    StoreWait,
+    DriverPaused,
+    DriverActive,
+    LeaseExpired,
+    SkewOver,
+    NoReplica,
+    WaitForNodes,
+    Offered,
+    OfferedAgain,
+    Accepted,
+    FirstServed,
+    Served,
+}
+
+/// A step in the timeline of an outage.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Step {
+    /// Cluster time, milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// What happened.
+    pub step: StepKind,
+    /// The same in words.
+    pub text: String,
+    /// The setting that governs the time of this step, with its value if that is known.
+    pub setting: Option<String>,
+}
+
+/// All that is known of an outage.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OutageRecord {
+    /// Times and cause.
+    pub outage: Outage,
+    /// The steps, ascending by time. Each kind appears at most once.
+    pub timeline: Vec<Step>,
+    /// Whether it was found in the batches of a dump, without the observations of a driver.
+    pub is_imported: bool,
+    /// Whether no driver has seen it yet. The next active driver finds its cause.
+    #[serde(default)]
+    pub is_preview: bool,
+    /// The partitions. They are stored in a format of their own.
+    #[serde(skip)]
+    pub groups: Arc<GroupSet>,
+}
+
+impl OutageRecord {
+    /// Describes the cause, and what can't be known.
+    pub fn explanation(&self) -> String {
+        use OutageCause::*;
+        let Outage {
+            cause, at_least, ..
+        } = self.outage;
+        let limits = match cause {
+            NodeLost | NodeRestarted | OfferUnanswered | NoReplica if self.is_imported => {
+                "A dump shows neither whether the node crashed or was shut down, nor when: it may have stopped \
+                 serving long before its leases expired."
+            }
+            StoreSlow | StoreAway if self.is_imported => {
+                "A dump does not show when a write was completed. Further writes of the driver failed meanwhile, which shows \
+                 that it took at least this long."
+            }
+            NoDriver if self.is_imported => {
+                "A dump shows only that no batch was written. A metastorage without a leader looks the same."
+            }
+            _ if at_least => "The holder may have stopped serving before its leases expired.",
+            NodeLost | NodeRestarted => {
+                "The begin is estimated from the last report of the node. A node that was only cut off served until \
+                 its leases expired."
+            }
+            _ => "",
+        };
+        let assumption = match self.is_imported {
+            true => {
+                "Ignite's nodes stop serving one maximum clock skew before their leases expire: that of the \
+                 cluster's configuration, or 500 ms if the import has found none."
+            }
+            false => "",
+        };
+        let sentences = [cause.description(), limits, assumption];
+        let sentences: Vec<_> = sentences.into_iter().filter(|it| !it.is_empty()).collect();
+        sentences.join(" ")
+    }
+
+    /// The time of a step, if the timeline has it.
+    pub(super) fn time_of(&self, kind: StepKind) -> Option<u64> {
+        let mut steps = self.timeline.iter();
+        Some(steps.find(|step| step.step == kind)?.time_ms)
+    }
+
+    /// Adds a step, unless the timeline has one of its kind. Returns whether it was added.
+    pub(super) fn add_step(&mut self, step: Step) -> bool {
+        let is_new = self.time_of(step.step).is_none();
+        if is_new {
+            let index = (self.timeline).partition_point(|it| it.time_ms <= step.time_ms);
+            self.timeline.insert(index, step);
+        }
+        is_new
+    }
+}
+
+/// How far the recording of outages has got. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct OutageProgress {
+    /// The highest number of an outage.
+    pub number: u64,
+    /// The latest end of an outage.
+    pub end_ms: u64,
+    /// Cluster time when an outage was last stored. A simulated cluster continues after it.
+    pub time_ms: u64,
+}

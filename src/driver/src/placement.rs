@@ -1,0 +1,479 @@
+//! The placement driver: a state machine that turns inputs into store requests and offers.
+//!
+//! Its state is split by lifetime. A `Step` lasts for one input, and a `Term` while the driver is active. The other parts
+//! last as long as the process.
+
+use std::sync::Arc;
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::lease::{AppliedLeases, LeaseGrantedResponse, NodeReport};
+use leasehold_format::model::topology::{Assignment, Assignments};
+use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_metastorage::store::Revision;
+
+use crate::catalog::rules::Rules;
+use crate::catalog::settings::{BalanceConfig, BalancePolicy};
+use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use crate::catalog::timings::Timings;
+use crate::election::{Election, Role};
+use crate::ledger::lost::Members;
+use crate::ledger::waits::TimingsInForce;
+use crate::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
+use crate::moves::balance::Balancer;
+use crate::outages::{DriverState, OutageDetector};
+use crate::recorder::Recorder;
+use crate::records::outages::PRUNE_EVERY;
+use crate::records::request::{StoreReply, StoreRequest};
+use crate::roster::Roster;
+use crate::roster::health::has_valid_leases;
+use crate::step::Step;
+use crate::store_link::StoreLink;
+
+/// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
+///
+/// The owner passes each input to [`step`](Self::step) and carries out the outputs. tests/driver/harness.rs
+/// shows how.
+#[derive(Debug)]
+pub struct PlacementDriver {
+    in_force: TimingsInForce,
+    rules: Rules,
+    balance: BalanceConfig,
+    format: StorageFormat,
+    members: Option<Members>,
+    /// The clocks at the last step.
+    clocks: ClockReadings,
+    clock: HybridClock,
+    election: Election,
+    roster: Roster,
+    store: StoreLink,
+    recorder: Recorder,
+}
+
+impl PlacementDriver {
+    /// Creates a driver. `timings` must be valid.
+    pub fn new(timings: Timings, retention: RetentionConfig, format: StorageFormat) -> Self {
+        Self {
+            in_force: TimingsInForce::new(timings),
+            rules: Rules::default(),
+            balance: BalanceConfig::default(),
+            format,
+            members: None,
+            clocks: ClockReadings::default(),
+            clock: HybridClock::new(timings.max_skew_ms),
+            election: Election::default(),
+            roster: Roster::default(),
+            store: StoreLink::default(),
+            recorder: Recorder::new(timings, retention),
+        }
+    }
+
+    /// Sets the assignments of all groups. Call it before [`Input::Start`].
+    pub fn set_assignments(&mut self, assignments: Arc<Assignments>) {
+        self.roster.assignments = assignments;
+    }
+
+    /// Sets the time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
+    pub(crate) fn set_detection(&mut self, detection_ms: u64) {
+        self.recorder.outages.set_detection(detection_ms);
+    }
+
+    /// Changes the settings, in any role. An active driver takes the timings when it has stored a batch for them.
+    pub fn reconfigure(
+        &mut self,
+        timings: Timings,
+        rules: Rules,
+        balance: BalanceConfig,
+        retention: RetentionConfig,
+    ) {
+        self.in_force.request(timings);
+        self.rules = rules;
+        self.recorder.outages.set_rules(rules);
+        self.recorder.retention.config = retention;
+        if std::mem::replace(&mut self.balance, balance) != balance
+            && let Some(term) = self.election.term_mut()
+        {
+            term.moves.by_load = Balancer::new(balance);
+            term.moves.by_share.recheck();
+        }
+    }
+
+    /// The timings in force. After a change they differ from the settings for some time. Ticks must follow these.
+    pub fn timings(&self) -> Timings {
+        self.in_force.timings(self.role().is_active())
+    }
+
+    /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
+    /// lost](crate::ledger::lost), and a standby that reaches more nodes replaces it.
+    pub(crate) fn set_members(&mut self, members: Members) {
+        self.members = Some(members);
+    }
+
+    /// Sets a number in which drivers differ. It is added to the logical part of the time of a takeover: otherwise two takeovers
+    /// in one millisecond could be the same epoch, one before and one after a restore.
+    pub(crate) fn set_nonce(&mut self, nonce: u16) {
+        self.election.takeover.nonce = nonce;
+    }
+
+    /// Sets whether the driver may become active. An active driver stays so.
+    pub(crate) fn set_may_take_over(&mut self, may_take_over: bool) {
+        self.election.takeover.is_forbidden = !may_take_over;
+    }
+
+    /// While the driver is active: its term, and the stored leases with their revision and their time.
+    pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
+        let ledger = &self.election.term()?.leases.ledger;
+        let (term, time) = (ledger.lost().term, ledger.own().batch_time);
+        Some((term, ledger.revision(), time, ledger.stored().batch()))
+    }
+
+    /// Records that a node is up which sends no [`NodeReport`].
+    pub(crate) fn record_heartbeat(&mut self, node: NodeId) {
+        (self.roster.health).record_progress(node, Some(true), self.clocks.monotonic);
+    }
+
+    /// Records the leases of a node whose round trip is too long to know the time. Only expired ones count.
+    pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
+        let time = self.clock.peek(self.clocks.physical);
+        let renewals = (self.election.term()).and_then(|it| it.renewals(time, &self.timings()));
+        if has_valid_leases(leases, time, renewals, &longest(&self.in_force)) == Some(false) {
+            (self.roster.health).record_progress(node, Some(false), self.clocks.monotonic);
+        }
+    }
+
+    /// Whether a node is up, and has reported that its service is down.
+    pub(crate) fn is_service_down(&self, node: NodeId) -> bool {
+        self.roster.health.is_service_down(node)
+    }
+
+    /// The driver's role.
+    pub fn role(&self) -> Role {
+        self.election.role()
+    }
+
+    /// Number of assigned groups without a candidate at the last tick.
+    pub fn groups_without_candidate(&self) -> usize {
+        self.election.term().map_or(0, |it| it.without_candidate)
+    }
+
+    /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
+    pub fn kept_by(&self, node: &str) -> &[GroupId] {
+        (self.election.term()).map_or(&[], |it| it.moves.by_share.kept_by(node))
+    }
+
+    /// Time until leases move for even shares to a node that has returned, milliseconds. Only the active driver knows it.
+    pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
+        let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
+        let left_ms = (self.roster.health.trusted_at(node, &self.timings()))
+            .saturating_sub(self.clocks.monotonic);
+        (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
+    }
+
+    /// Whether the driver is active, and no longer waits for leases that the store may have lost.
+    pub(crate) fn knows_all_leases(&self) -> bool {
+        self.election.term().is_some_and(|term| !term.is_waiting())
+    }
+
+    /// Whether a node certainly holds no lease. Only the active driver can know that.
+    pub fn holds_no_lease(&self, node: &NodeName) -> bool {
+        self.election.term().is_some_and(|term| {
+            let batch = term.leases.batch();
+            !term.writer.is_pending()
+                && !term.is_waiting()
+                && (batch.lease_counts()).all(|(it, _)| batch.dictionary().name(it.name) != node)
+        })
+    }
+
+    /// Time after which all present leases have expired on every clock, milliseconds.
+    pub(crate) fn expiry_ms(&self) -> u64 {
+        self.in_force.waits().expiry_ms()
+    }
+
+    /// Number of negotiations about new leases.
+    pub fn negotiation_count(&self) -> usize {
+        (self.election.term()).map_or(0, |it| it.offers.negotiations.len())
+    }
+
+    /// Handles one input and appends the outputs to `out`.
+    pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
+        self.clocks = clocks;
+        let tick_ms = self.timings().tick_ms;
+        let stores_waits = self.role().is_active() && self.members.is_some();
+        self.in_force.advance(clocks.monotonic, stores_waits);
+        let timings = self.timings();
+        self.clock.set_max_skew(timings.max_skew_ms);
+        self.recorder.outages.set_timings(longest(&self.in_force));
+        let step = Step {
+            now: clocks.monotonic,
+            physical: clocks.physical,
+            has_even_shares: self.has_even_shares(),
+            clock: &mut self.clock,
+            timings,
+            in_force: &mut self.in_force,
+            rules: self.rules,
+            balance: &self.balance,
+            format: &mut self.format,
+            members: self.members.as_ref(),
+            store: &mut self.store,
+            recorder: &mut self.recorder,
+            outputs: out,
+        };
+        let mut dispatcher = Dispatcher {
+            election: &mut self.election,
+            roster: &mut self.roster,
+            step,
+        };
+        dispatcher.handle(input);
+        dispatcher.store_outages();
+        if self.timings().tick_ms != tick_ms {
+            self.roster.health.reset_ticks();
+            self.recorder.ticked_at = None;
+        }
+    }
+
+    fn has_even_shares(&self) -> bool {
+        self.balance.by == BalancePolicy::Count && self.rules.hands_over_leases
+    }
+}
+
+/// The timings by which to judge leases that may be from before a change.
+fn longest(in_force: &TimingsInForce) -> Timings {
+    Timings {
+        lease_interval_ms: in_force.waits().lease_interval_ms,
+        ..in_force.timings(false)
+    }
+}
+
+/// Passes one input to the parts that it concerns.
+struct Dispatcher<'a> {
+    election: &'a mut Election,
+    roster: &'a mut Roster,
+    step: Step<'a>,
+}
+
+impl Dispatcher<'_> {
+    fn handle(&mut self, input: Input) {
+        let (roster, step) = (&mut *self.roster, &mut self.step);
+        match (input, self.election.term_mut()) {
+            (Input::Start, _) => step.send(StoreRequest::Read),
+            (Input::Tick, _) => self.on_tick(),
+            (Input::Reply(_, StoreReply::Expired(Some(revision))), Some(_)) => {
+                step.send_once(StoreRequest::Compact(revision))
+            }
+            (Input::Reply(id, reply), _) => self.on_reply(id, reply),
+            (
+                Input::Observed {
+                    epoch,
+                    heartbeat,
+                    reached_nodes,
+                    waits,
+                },
+                _,
+            ) => {
+                if let Some(nodes) = reached_nodes {
+                    self.election.takeover.reached_by_active = Some((nodes, step.now));
+                }
+                self.election.observe(epoch, heartbeat, step);
+                if let (Some(waits), None) = (waits, self.election.term()) {
+                    step.in_force.on_watched(waits);
+                }
+            }
+            (Input::Topology(up), _) => self.change_roster(|it, step| it.set_topology(*up, step)),
+            (Input::Assignments(changes), _) => self.on_assignments(changes),
+            (Input::Draining(nodes), term) => {
+                if let Some(term) = term {
+                    let is_new =
+                        |it: &NodeName| nodes.contains(it) && !roster.draining.contains(it);
+                    term.moves.handovers.remove_successors(is_new);
+                    term.moves.by_share.recheck();
+                }
+                roster.draining = nodes;
+            }
+            (Input::Answers(answers), _) => answers.iter().for_each(|it| self.on_answer(it)),
+            (Input::ServiceDown(node, is_down), _) => {
+                self.change_roster(|it, step| it.set_service_down(node, is_down, step))
+            }
+            (Input::NodeReport(report), _) => self.on_node_report(&report),
+            (Input::SetStorageFormat(format), term) => {
+                *step.format = format;
+                if let Some(term) = term {
+                    term.writer.snapshot_requested = true;
+                }
+            }
+            (_, None) => {}
+            (Input::KeysDeleted, Some(term)) => term.writer.snapshot_requested = true,
+            (Input::Ready(ready), Some(term)) => {
+                if term.moves.handovers.record_ready(&ready) {
+                    term.renew_soon(roster, step);
+                }
+            }
+            (Input::Load(report), Some(term)) => term.moves.by_load.record(step.now, report),
+            (Input::StopProlongation(stop), Some(term)) => term.on_stop(stop, roster, step),
+        }
+    }
+
+    fn change_roster(&mut self, change: impl FnOnce(&mut Roster, &mut Step<'_>) -> bool) {
+        if change(self.roster, &mut self.step)
+            && let Some(term) = self.election.term_mut()
+        {
+            term.leases.recheck_all(self.roster);
+        }
+    }
+
+    fn on_tick(&mut self) {
+        self.detect_outages();
+        let (step, is_active) = (&mut self.step, self.election.role().is_active());
+        let max_pause = match step.rules.sends_previous_batch {
+            true => step.timings.tick_ms,
+            false => step.timings.due_within_ms(),
+        };
+        step.store.resend_due(step.now, max_pause, step.outputs);
+        self.change_roster(Roster::expire_wrong_clocks);
+        self.change_roster(|roster, step| roster.update_stalled(is_active, step));
+        self.election.on_tick(self.roster, &mut self.step);
+    }
+
+    fn on_reply(&mut self, id: RequestId, reply: StoreReply) {
+        let reply = if any_bug_enabled() {
+            self.inject_bugs(id, reply)
+        } else {
+            reply
+        };
+        let step = &mut self.step;
+        let Some(StoreRequest::WriteOutage { record, .. }) = step.store.get(id) else {
+            return self.election.on_reply(id, reply, self.roster, step);
+        };
+        // The end of an outage is reported when it is stored. After any other reply the request is repeated.
+        if matches!(reply, StoreReply::Committed(_)) {
+            let record = record.clone();
+            step.store.finish(id);
+            if record.outage.to_ms.is_some() {
+                if record.outage.number.is_multiple_of(PRUNE_EVERY) {
+                    step.send_once(StoreRequest::PruneOutages);
+                }
+                step.emit(DriverEvent::Outage(record));
+            }
+        }
+    }
+
+    fn on_assignments(&mut self, changes: Vec<(GroupId, Option<Assignment>)>) {
+        let assignments = Arc::make_mut(&mut self.roster.assignments);
+        let groups: Vec<_> = changes.iter().map(|(group, _)| *group).collect();
+        for (group, change) in changes {
+            match change {
+                Some(assignment) => assignments.insert(group, assignment),
+                None => assignments.remove(&group),
+            };
+        }
+        if let Some(term) = self.election.term_mut() {
+            term.leases.recheck(&groups, self.roster);
+            term.moves.by_share.recheck();
+            self.step.recorder.outages.recheck();
+        }
+    }
+
+    fn on_answer(&mut self, answer: &LeaseGrantedResponse) {
+        let step = &mut self.step;
+        if !step.clock.observe(step.physical, answer.sent) {
+            // The node counts as one that has declined: the next tick grants the lease to another.
+            let ahead = answer.sent.physical().saturating_sub(step.physical);
+            let ahead_ms = i64::try_from(ahead).unwrap_or(i64::MAX);
+            return self.change_roster(|it, step| it.on_wrong_clock(answer.node, ahead_ms, step));
+        }
+        if let Some(term) = self.election.term_mut()
+            && term.offers.on_answer(answer, step)
+        {
+            term.renew_between_ticks(self.roster, step);
+        }
+    }
+
+    fn on_node_report(&mut self, report: &NodeReport) {
+        let (roster, step) = (&mut *self.roster, &mut self.step);
+        let renewals = self.election.term_mut().and_then(|term| {
+            term.on_done(report, roster, step);
+            term.renewals(step.time(), &step.timings)
+        });
+        let is_valid = has_valid_leases(
+            &report.leases,
+            report.sent,
+            renewals,
+            &longest(step.in_force),
+        );
+        (roster.health).record_progress(report.node, is_valid, step.now);
+        if let Some(term) = self.election.term_mut() {
+            term.on_leases(report, roster, step);
+        }
+        self.change_roster(|roster, step| roster.check_clock(report, step));
+        let step = &mut self.step;
+        match self.election.term() {
+            Some(term) => term.with_outages(self.roster, step, |outages, time, groups| {
+                outages.on_report(report, time, Some(groups));
+            }),
+            None => (step.recorder.outages).on_report(report, step.time_ms(), None),
+        }
+    }
+
+    /// Records what the driver has done since the last tick, and finds the outages that have begun or ended.
+    fn detect_outages(&mut self) {
+        let (step, term) = (&mut self.step, self.election.term());
+        let unstored_since = term.and_then(|term| term.writer.unstored_since());
+        let state = match unstored_since.or(step.store.undecided_since()) {
+            Some(since) if step.store.is_refused => (DriverState::RefusedByStore, since),
+            Some(since) => (DriverState::WaitsForStore, since),
+            None if term.is_some() => (DriverState::Working, step.now),
+            None => (DriverState::Inactive, step.now),
+        };
+        if (step.recorder).tick(step.now, step.time_ms(), step.timings.tick_ms, state)
+            && let Some(term) = term
+        {
+            term.with_outages(self.roster, step, OutageDetector::update);
+        }
+    }
+
+    /// Reports open outages, and stores the changed ones.
+    fn store_outages(&mut self) {
+        let step = &mut self.step;
+        for record in step.recorder.outages.take_open_changes() {
+            step.emit(DriverEvent::Outage(record));
+        }
+        if let Some(term) = self.election.term()
+            && let Some(write) =
+                (step.recorder).next_write(term.epoch(), step.time_ms(), step.store)
+        {
+            step.send(write);
+        }
+    }
+}
+
+impl Dispatcher<'_> {
+    /// The injected bugs that mishandle a reply of the store. Returns the reply as the driver then sees it.
+    fn inject_bugs(&mut self, id: RequestId, reply: StoreReply) -> StoreReply {
+        match (self.step.store.get(id), reply) {
+            (Some(StoreRequest::Write(write)), StoreReply::Unknown(_))
+                if bug_enabled(Bug::UnknownOutcomeAsCommitted) =>
+            {
+                let encoded = crate::records::encode(write);
+                StoreReply::Written {
+                    revision: 0,
+                    delta_log: encoded.map(|it| it.delta_log(0)).unwrap_or_default(),
+                }
+            }
+            (Some(StoreRequest::Write(write)), StoreReply::Conflict(mut stored))
+                if bug_enabled(Bug::UpdateDropped) && *stored.delta_log.batch() != write.batch =>
+            {
+                let own = write.delta_log.batch().clone();
+                stored.delta_log = DeltaLog::new(stored.delta_log.snapshot_revision(), own);
+                StoreReply::Conflict(stored)
+            }
+            (Some(_), reply @ StoreReply::Unknown(_)) if bug_enabled(Bug::LateReplyDropped) => {
+                if let Some(request) = self.step.store.finish(id) {
+                    self.step.send(request);
+                }
+                reply
+            }
+            (_, reply) => reply,
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! [`RecordSync`]: keeps a driver's cluster record equal to the stored one, and commits commands.
+//!
+//! A round reads the record, and then replaces it by compare-and-set, once for each of these:
+//!
+//! 1. what the store has lost or damaged;
+//! 2. nodes that have joined or left;
+//! 3. each command that arrived before the round, validated against the version that it replaces.
+//!
+//! A command is answered when a stored version lists its id. So it is applied once, also if a reply is lost.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::topology::Topology;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::Bytes;
+
+use crate::catalog::Catalog;
+use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
+use crate::catalog::members::MemberStates;
+use crate::catalog::record::ClusterRecord;
+use crate::messages::{DriverEvent, RequestId};
+use crate::records::RecordError;
+use crate::records::request::{StoreReply, StoreRequest};
+
+/// The ids of these requests begin here, above those of the requests for leases.
+const FIRST_REQUEST_ID: RequestId = 1 << 62;
+
+/// Time after which a request without a result is sent again, milliseconds.
+const RESEND_MS: u64 = 1_000;
+
+/// Time after which a command fails, milliseconds.
+const COMMAND_TIMEOUT_MS: u64 = 9_000;
+
+/// Times are those of the monotonic clock, milliseconds.
+#[derive(Debug)]
+pub(crate) struct RecordSync {
+    /// The newest record that this driver has seen in the store.
+    pub catalog: Arc<Catalog>,
+    /// What the driver has to pass on.
+    pub outputs: Vec<SyncOutput>,
+    /// When the last request was sent whose result is in `catalog`.
+    pub read_at: u64,
+    /// The id of another cluster that was found in the store.
+    pub other_cluster: Option<ClusterId>,
+    commands: VecDeque<Queued>,
+    /// The request that has no result yet.
+    pending: Option<StoreRequest>,
+    id: RequestId,
+    sent_at: u64,
+    /// Why the pending request has failed last.
+    error: Option<String>,
+}
+
+#[derive(Debug)]
+struct Queued {
+    id: CommandId,
+    change: RecordChange,
+    deadline: u64,
+    /// The last request before it arrived, whose result may be outdated.
+    arrived_after: RequestId,
+    /// The number of the version as which it was last sent to the store.
+    sent_version: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) enum SyncOutput {
+    Store(RequestId, StoreRequest),
+    Answer(CommandId, Answer),
+    Event(DriverEvent),
+}
+
+impl RecordSync {
+    pub(crate) fn new(catalog: Arc<Catalog>) -> Self {
+        Self {
+            catalog,
+            outputs: Vec::new(),
+            read_at: 0,
+            other_cluster: None,
+            commands: VecDeque::new(),
+            pending: None,
+            id: FIRST_REQUEST_ID,
+            sent_at: 0,
+            error: None,
+        }
+    }
+
+    pub(crate) const fn is_own(id: RequestId) -> bool {
+        id >= FIRST_REQUEST_ID
+    }
+
+    pub(crate) fn submit(&mut self, now: u64, id: CommandId, change: RecordChange) {
+        self.commands.push_back(Queued {
+            id,
+            change,
+            deadline: now + COMMAND_TIMEOUT_MS,
+            arrived_after: self.id,
+            sent_version: None,
+        });
+        self.poll(now, 0);
+    }
+
+    /// Begins a round if the last request is `interval` ago. Also handles time-outs.
+    pub(crate) fn poll(&mut self, now: u64, interval: u64) {
+        while let Some(command) = self.commands.front().filter(|it| it.deadline <= now) {
+            let reason = self
+                .error
+                .as_deref()
+                .unwrap_or("the store has not answered in time");
+            // The write is not repeated after the answer.
+            self.pending.take_if(|_| command.sent_version.is_some());
+            self.answer(Err(AdminError::Unavailable(reason.to_owned())));
+        }
+        match &self.pending {
+            None if now >= self.sent_at + interval || !self.commands.is_empty() => {
+                self.send(now, StoreRequest::ReadRecord)
+            }
+            Some(request) if now >= self.sent_at + RESEND_MS => {
+                self.sent_at = now;
+                self.outputs
+                    .push(SyncOutput::Store(self.id, request.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    fn send(&mut self, now: u64, request: StoreRequest) {
+        (self.id, self.sent_at, self.error) = (self.id + 1, now, None);
+        self.outputs
+            .push(SyncOutput::Store(self.id, request.clone()));
+        self.pending = Some(request);
+    }
+
+    /// Answers the first command.
+    fn answer(&mut self, answer: Answer) {
+        let Some(command) = self.commands.pop_front() else {
+            return;
+        };
+        let answer = answer.map_err(|error| match command.sent_version {
+            Some(_) => AdminError::outcome_unknown(&error.to_string()),
+            None => error,
+        });
+        self.outputs.push(SyncOutput::Answer(command.id, answer));
+    }
+
+    /// Takes a value that the store has or has had. Returns whether the store lacks something of the result.
+    pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, String> {
+        let Some(stored) = stored.filter(|it| *it != self.catalog.encoded()) else {
+            return Ok(stored.is_none());
+        };
+        if !ClusterRecord::is_intact(stored) {
+            return Ok(true);
+        }
+        let stored = Catalog::decode(stored.clone())?;
+        let id = stored.record().identity.id;
+        if id != self.catalog.record().identity.id {
+            self.other_cluster = Some(id);
+            return Err(format!("it is of cluster {id}"));
+        }
+        let merged = self.catalog.record().merge(stored.record());
+        let known = self.catalog.record();
+        if merged.version() != known.version() && !merged.supersedes(known) {
+            self.outputs
+                .push(SyncOutput::Event(DriverEvent::CommandsLost));
+        }
+        let is_lost = merged != *stored.record();
+        if merged != *self.catalog.record() {
+            self.catalog = Arc::new(self.catalog.with_record(merged));
+        }
+        Ok(is_lost)
+    }
+
+    /// Handles a reply, and continues the round. `members` returns the members if nodes have joined or left.
+    pub(crate) fn on_reply(
+        &mut self,
+        now: u64,
+        id: RequestId,
+        reply: StoreReply,
+        topology: &Topology,
+        members: impl Fn(&Catalog) -> Option<MemberStates>,
+    ) {
+        let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
+            (Some(StoreRequest::SwapRecord(_, new)), StoreReply::Committed(_)) => {
+                self.outputs.extend(
+                    Arc::ptr_eq(new, &self.catalog)
+                        .then_some(SyncOutput::Event(DriverEvent::RecordRestored)),
+                );
+                Some(new.encoded().clone())
+            }
+            (Some(_), StoreReply::Record(stored)) => stored,
+            (
+                Some(_),
+                StoreReply::Unknown(reason)
+                | StoreReply::Unavailable(reason)
+                | StoreReply::Unreadable(reason),
+            ) => {
+                self.error = Some(reason);
+                return;
+            }
+            _ => return,
+        };
+        let is_lost = match self.observe(stored.as_ref()) {
+            Ok(is_lost) => is_lost,
+            // Another build may have written it, so it is not replaced.
+            Err(reason) => {
+                let reason = RecordError::Cluster(reason).to_string();
+                if self.error.replace(reason.clone()).as_ref() != Some(&reason) {
+                    self.outputs
+                        .push(SyncOutput::Event(DriverEvent::RecordUnreadable(reason)));
+                }
+                return;
+            }
+        };
+        if is_lost {
+            return self.send(now, StoreRequest::SwapRecord(stored, self.catalog.clone()));
+        }
+        (self.pending, self.read_at) = (None, self.sent_at);
+        self.find_outcome();
+        let next = members(&self.catalog)
+            .map(|it| self.catalog.with_record(self.catalog.with_members(it)));
+        match next.or_else(|| self.apply_next(topology)) {
+            Some(next) => self.send(now, StoreRequest::SwapRecord(stored, Arc::new(next))),
+            None if self.commands.is_empty() => {}
+            None => self.send(now, StoreRequest::ReadRecord),
+        }
+    }
+
+    /// Answers the command that was sent, if the record has it. Otherwise it is validated again.
+    fn find_outcome(&mut self) {
+        let Some(command) = self.commands.front_mut() else {
+            return;
+        };
+        let Some(number) = command.sent_version else {
+            return;
+        };
+        let history = &self.catalog.record().history;
+        let mut versions = history
+            .iter()
+            .rev()
+            .take(if bug_enabled(Bug::CommandRepeated) {
+                1
+            } else {
+                usize::MAX
+            });
+        match (
+            versions.find(|it| it.command == command.id),
+            &command.change,
+        ) {
+            (Some(version), RecordChange::CreateTables { tables, .. }) => {
+                let first = version.last_table.saturating_sub_unsigned(tables - 1);
+                self.answer(Ok(AdminResult::Created(first..=version.last_table)));
+            }
+            (Some(_), _) => self.answer(Ok(AdminResult::Started)),
+            _ if history.front().is_some_and(|oldest| oldest.number > number) => {
+                self.answer(Err(AdminError::Unavailable(
+                    "the reply of the store was lost".to_owned(),
+                )));
+            }
+            _ => command.sent_version = None,
+        }
+    }
+
+    /// The record after the next valid command. Refuses those before it.
+    fn apply_next(&mut self, topology: &Topology) -> Option<Catalog> {
+        loop {
+            let command = self
+                .commands
+                .front_mut()
+                .filter(|it| it.arrived_after < self.id)?;
+            match self.catalog.apply(command.id, &command.change, &|node| {
+                topology.id_of(node).is_some()
+            }) {
+                Ok(next) => {
+                    command.sent_version = Some(next.record().version().number);
+                    return Some(next);
+                }
+                Err(error) => self.answer(Err(error)),
+            }
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The checksum at the end of each stored value that has none in its own format.
+
+/// Size of the checksum.
+pub(crate) const CHECKSUM_BYTES: usize = 4;
+
+/// Returns the content, followed by its CRC-32 in little-endian order.
+pub fn with_checksum(content: &[u8]) -> Vec<u8> {
+    [content, &crc32fast::hash(content).to_le_bytes()].concat()
+}
+
+/// Returns the content of a value; `None` if the checksum does not match.
+pub(crate) fn without_checksum(value: &[u8]) -> Option<&[u8]> {
+    let (content, sum) = value.split_last_chunk::<CHECKSUM_BYTES>()?;
+    (crc32fast::hash(content).to_le_bytes() == *sum).then_some(content)
+}

@@ -1,0 +1,48 @@
+//! Reads and replaces the [`ClusterRecord`](crate::catalog::record::ClusterRecord).
+
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::{Bytes, Condition, Metastorage, Op, StoreError, Transaction};
+
+use crate::catalog::Catalog;
+use crate::records::keys::RecordError;
+use crate::records::read::ReadError;
+use crate::records::request::StoreReply;
+
+/// Key of the record.
+pub const RECORD_KEY: &[u8] = b"cluster/identity";
+
+/// Reads the record; `None` if the store has none. May block.
+///
+/// # Errors
+/// If the store fails, or the record can't be decoded.
+pub fn read_catalog(store: &dyn Metastorage) -> Result<Option<Catalog>, ReadError> {
+    let catalog = store
+        .get(RECORD_KEY, None)?
+        .map(|entry| Catalog::decode(entry.value));
+    Ok(catalog.transpose().map_err(RecordError::Cluster)?)
+}
+
+/// Stores a record if the store has the expected one, or none. Returns [`StoreReply::Committed`], or [`StoreReply::Record`]
+/// with what it has instead. Compares values, because a restored store uses revisions again. May block.
+///
+/// # Errors
+/// If the store fails.
+pub fn swap_record(
+    store: &dyn Metastorage,
+    expected: Option<Bytes>,
+    new: &Catalog,
+) -> Result<StoreReply, StoreError> {
+    let mut transaction = Transaction::put(RECORD_KEY, new.encoded().to_vec());
+    transaction.failure.push(Op::Get(RECORD_KEY.into()));
+    if !bug_enabled(Bug::RecordWithoutCondition) {
+        transaction.conditions.push(match expected {
+            Some(value) => Condition::Value(RECORD_KEY.into(), value),
+            None => Condition::Absent(RECORD_KEY.into()),
+        });
+    }
+    let mut outcome = store.invoke(transaction)?;
+    Ok(match outcome.succeeded {
+        true => StoreReply::Committed(outcome.revision),
+        false => StoreReply::Record(outcome.reads.pop().flatten().map(|it| it.value)),
+    })
+}

@@ -1,0 +1,114 @@
+//! Copies a cluster into a store that chooses its own revisions, as etcd does.
+//!
+//! Deltas and size rows depend on their revisions. So the leases become one snapshot, and the rows are merged into their buckets.
+//! The cluster record is written last: until then, drivers wait.
+
+use leasehold_metastorage::store::{
+    Bytes, Condition, Metastorage, Op, Range, StoreError, Transaction,
+};
+
+use crate::catalog::Catalog;
+use crate::records::cluster::RECORD_KEY;
+use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, WAITS_KEY, decode_time};
+use crate::records::read::{ReadError, read};
+use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
+use crate::records::sizes::merge_transaction;
+use crate::records::write::execute_request;
+
+/// Exists while a copy is not complete. Its value identifies the copy.
+pub const COPY_KEY: &[u8] = b"cluster/restoring";
+/// etcd allows 128 operations in a transaction.
+const MAX_KEYS: usize = 100;
+/// Size of the values at which a transaction is complete. etcd allows 1.5 MiB.
+const MAX_BYTES: usize = 256 << 10;
+
+/// Copies `source`, which it changes, with this catalog. Replaces an unfinished copy. May block.
+///
+/// # Errors
+/// If a store fails, or `target` has other keys.
+pub fn copy_cluster(
+    source: &dyn Metastorage,
+    catalog: &Catalog,
+    target: &dyn Metastorage,
+) -> Result<(), ReadError> {
+    let refused = |reason: &str| StoreError::Unavailable(reason.to_owned());
+    let page = Range {
+        limit: Some(MAX_KEYS),
+        ..Range::default()
+    };
+    if target.get(COPY_KEY, None)?.is_none() && !target.range(&page)?.is_empty() {
+        return Err(refused("the prefix has keys already: choose an empty one").into());
+    }
+    let id = Bytes::from(crc32fast::hash(catalog.encoded()).to_be_bytes());
+    let write = |own: Option<&Bytes>, success| {
+        let mut conditions = vec![Condition::Absent(RECORD_KEY.into())];
+        conditions.extend(own.map(|id| Condition::Value(COPY_KEY.into(), id.clone())));
+        let outcome = target.invoke(Transaction {
+            conditions,
+            success,
+            ..Transaction::default()
+        })?;
+        outcome
+            .succeeded
+            .then_some(())
+            .ok_or_else(|| refused("another process writes to the prefix"))
+    };
+    write(None, vec![Op::Put(COPY_KEY.into(), id.clone())])?;
+    while let entries = target.range(&page)?
+        && entries.len() > 1
+    {
+        let keys = entries.into_iter().map(|it| it.key);
+        write(
+            Some(&id),
+            keys.filter(|it| **it != *COPY_KEY)
+                .map(Op::Delete)
+                .collect(),
+        )?;
+    }
+
+    while let Some(merge) = merge_transaction(source, u64::MAX)? {
+        source.invoke(merge)?;
+    }
+    let (mut puts, mut bytes) = (Vec::new(), 0);
+    for entry in source.range(&Range::default())? {
+        if *entry.key == *RECORD_KEY
+            || (entry.key.starts_with(LEASE_PREFIX)
+                && ![WAITS_KEY, HEARTBEAT_KEY].contains(&&*entry.key))
+        {
+            continue;
+        }
+        bytes += entry.value.len();
+        puts.push(Op::Put(entry.key, entry.value));
+        if puts.len() == MAX_KEYS || bytes >= MAX_BYTES {
+            write(Some(&id), std::mem::take(&mut puts))?;
+            bytes = 0;
+        }
+    }
+    write(Some(&id), puts)?;
+
+    // A driver replaces leases that can't be read.
+    let time = source
+        .get(HEARTBEAT_KEY, None)?
+        .and_then(|it| decode_time(&it).ok());
+    if let (Ok(Some(state)), Some(time)) = (read(source, None), time) {
+        let batch = BatchWrite::first(
+            state.batch().clone(),
+            catalog.settings().store.storage_format(),
+            time.tick(),
+        );
+        match execute_request(target, StoreRequest::Write(Box::new(batch)), None) {
+            StoreReply::Written { .. } => {}
+            StoreReply::Unencodable(reason)
+            | StoreReply::Unavailable(reason)
+            | StoreReply::Unknown(reason) => return Err(refused(&reason).into()),
+            _ => return Err(refused("another process writes to the prefix").into()),
+        }
+    }
+    Ok(write(
+        Some(&id),
+        vec![
+            Op::Delete(COPY_KEY.into()),
+            Op::Put(RECORD_KEY.into(), catalog.encoded().clone()),
+        ],
+    )?)
+}

@@ -1,0 +1,333 @@
+//! Keys of the stored leases, the values of the small ones, and errors of stored values.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::codec::format::EncodeError;
+use leasehold_format::codec::record::RecordFormatError;
+use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold_format::model::ids::NodeId;
+use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use leasehold_metastorage::store::{Bytes, Entry, Range, Revision};
+use thiserror::Error;
+
+use crate::catalog::timings::Waits;
+use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
+
+/// Prefix of all keys but those of size rows and their buckets.
+pub const LEASE_PREFIX: &[u8] = b"lease/";
+/// Key of the snapshot.
+pub const BATCH_KEY: &[u8] = b"lease/batch";
+/// Prefix of the keys of deltas.
+pub const DELTA_PREFIX: &[u8] = b"lease/delta/";
+/// Key of the heartbeat.
+pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
+/// Key of the epoch.
+pub const EPOCH_KEY: &[u8] = b"lease/epoch";
+/// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
+pub(crate) const REACH_KEY: &[u8] = b"lease/reach";
+/// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
+pub const DONE_KEY: &[u8] = b"lease/done";
+/// Key of the [`Waits`] that are in force.
+pub(crate) const WAITS_KEY: &[u8] = b"lease/waits";
+/// A key that never exists. Its deletion takes as long as a write.
+pub(crate) const PROBE_KEY: &[u8] = b"lease/probe";
+/// Prefix of the keys of size rows.
+pub const SIZE_PREFIX: &[u8] = b"sizes/";
+/// Prefix of the keys of the buckets that old size rows are merged into.
+pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
+
+/// Length of a [`delta_key`].
+pub(super) const DELTA_KEY_BYTES: usize = DELTA_PREFIX.len() + 8;
+/// Length of a [`size_key`].
+pub(super) const SIZE_KEY_BYTES: usize = SIZE_PREFIX.len() + 16;
+
+/// Size of a heartbeat with its key.
+pub const HEARTBEAT_BYTES: usize = HEARTBEAT_KEY.len() + size_of::<u64>() + CHECKSUM_BYTES;
+
+/// Whether a key is that of the snapshot or of a delta.
+pub fn is_batch_key(key: &[u8]) -> bool {
+    key == BATCH_KEY || key.starts_with(DELTA_PREFIX)
+}
+
+/// Returns the key of a delta. The first one has the index 1.
+pub fn delta_key(index: u64) -> Bytes {
+    let digits = format!("{index:08x}");
+    [DELTA_PREFIX, digits.as_bytes()].concat().into()
+}
+
+/// Returns the key of the size row of a batch written at this time.
+pub fn size_key(time: HybridTimestamp) -> Bytes {
+    time_key(SIZE_PREFIX, time).into()
+}
+
+/// Returns the key of the bucket that begins at this time, milliseconds since the Unix epoch.
+pub(super) fn size_bucket_key(start: u64) -> Bytes {
+    time_key(SIZE_BUCKET_PREFIX, first_timestamp(start)).into()
+}
+
+fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
+    [prefix, format!("{:016x}", time.packed()).as_bytes()].concat()
+}
+
+/// The first timestamp of a millisecond.
+fn first_timestamp(time: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time.min(MAX_PHYSICAL), 0).unwrap_or(HybridTimestamp::MIN)
+}
+
+/// Returns the time in the key of a size row or a bucket, milliseconds since the Unix epoch.
+pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
+    timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
+}
+
+/// The same, with its logical part.
+pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimestamp> {
+    let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
+    HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
+}
+
+/// Returns the range of the size rows or buckets from `since` until before `until`, milliseconds since the Unix epoch.
+pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range {
+    let mut range = Range::prefix(prefix);
+    range.start = time_key(prefix, first_timestamp(since));
+    if let Some(until) = until {
+        range.end = Some(time_key(prefix, first_timestamp(until)));
+    }
+    range
+}
+
+/// Returns the range of all size rows written at `since` or later, oldest first.
+pub fn size_range(since: Option<HybridTimestamp>) -> Range {
+    let mut range = Range::prefix(SIZE_PREFIX);
+    if let Some(since) = since {
+        range.start = size_key(since).to_vec();
+    }
+    range
+}
+
+/// Returns the value of a heartbeat or epoch.
+pub fn encode_time(time: HybridTimestamp) -> Bytes {
+    with_checksum(&time.packed().to_be_bytes()).into()
+}
+
+/// Decodes the value of a heartbeat or epoch.
+///
+/// # Errors
+/// If the value is not a timestamp.
+pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
+    let packed = u64::from_be_bytes(checked_array("time", entry)?);
+    HybridTimestamp::from_packed(packed)
+        .map_err(|error| RecordError::invalid("time", entry.mod_revision, error))
+}
+
+/// Decodes the value of [`REACH_KEY`].
+pub(super) fn decode_reach(entry: &Entry) -> Result<u32, RecordError> {
+    checked_array("number of reached nodes", entry).map(u32::from_be_bytes)
+}
+
+/// Returns the content of a value if its checksum matches. The error calls the value `what`.
+pub(super) fn checked<'a>(what: &'static str, entry: &'a Entry) -> Result<&'a [u8], RecordError> {
+    without_checksum(&entry.value).ok_or_else(|| {
+        let reason = format!(
+            "the checksum of `{}` does not match",
+            entry.key.escape_ascii()
+        );
+        RecordError::invalid(what, entry.mod_revision, reason)
+    })
+}
+
+fn checked_array<const N: usize>(
+    what: &'static str,
+    entry: &Entry,
+) -> Result<[u8; N], RecordError> {
+    let content = checked(what, entry)?.try_into();
+    content
+        .map_err(|_| RecordError::invalid(what, entry.mod_revision, format!("expected {N} bytes")))
+}
+
+/// The damage of a value below [`LEASE_PREFIX`], other than a snapshot or a delta.
+pub(super) fn find_damage(entry: &Entry) -> Option<RecordError> {
+    match &*entry.key {
+        EPOCH_KEY | HEARTBEAT_KEY => decode_time(entry).err(),
+        REACH_KEY => decode_reach(entry).err(),
+        DONE_KEY => decode_done(entry).err(),
+        WAITS_KEY => decode_waits(entry).err(),
+        _ => None,
+    }
+}
+
+/// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
+pub(crate) fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
+    let words = done_until.iter().flat_map(|(node, until)| {
+        let (high, low) = node.halves();
+        [high, low, until.packed()]
+    });
+    with_checksum(&words.flat_map(u64::to_be_bytes).collect::<Vec<_>>()).into()
+}
+
+/// Decodes the value of [`DONE_KEY`].
+///
+/// # Errors
+/// If the value is no such list.
+pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
+    let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
+    let content = checked("Done", entry)?;
+    let size = content.len();
+    if !size.is_multiple_of(24) {
+        return Err(invalid(format!("{size} bytes are no multiple of 24")));
+    }
+    let (words, _) = content.as_chunks::<8>();
+    let (nodes, _) = words.as_chunks::<3>();
+    if !nodes.is_sorted() {
+        return Err(invalid("the nodes are not in ascending order".to_owned()));
+    }
+    let node = |words: &[[u8; 8]; 3]| {
+        let [high, low, until] = words.map(u64::from_be_bytes);
+        let until = HybridTimestamp::from_packed(until).map_err(|it| invalid(it.to_string()))?;
+        Ok((NodeId::from_halves(high, low), until))
+    };
+    nodes.iter().map(node).collect()
+}
+
+/// Returns the value of [`WAITS_KEY`]: three numbers of 8 bytes, big-endian.
+pub(crate) fn encode_waits(waits: Waits) -> Bytes {
+    let words = [
+        waits.lease_interval_ms,
+        waits.max_skew_ms,
+        waits.takeover_ms,
+    ];
+    with_checksum(words.map(u64::to_be_bytes).as_flattened()).into()
+}
+
+/// Decodes the value of [`WAITS_KEY`].
+///
+/// # Errors
+/// If the value is not three times of at most the longest lease interval.
+pub(crate) fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
+    if let (&[a, b, c], []) = checked("waits", entry)?.as_chunks::<8>()
+        && let [lease_interval_ms, max_skew_ms, takeover_ms] = [a, b, c].map(u64::from_be_bytes)
+        && lease_interval_ms.max(max_skew_ms).max(takeover_ms) <= MAX_LEASE_INTERVAL_MS
+    {
+        return Ok(Waits {
+            lease_interval_ms,
+            max_skew_ms,
+            takeover_ms,
+        });
+    }
+    let reason = "not three valid times";
+    Err(RecordError::invalid("waits", entry.mod_revision, reason))
+}
+
+/// Why leases can't be stored, or stored values can't be read.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum RecordError {
+    /// The format can't represent the batch.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    /// The batch is too large for a record.
+    #[error(transparent)]
+    TooLarge(#[from] RecordFormatError),
+    /// A stored value is damaged, or a delta can't be applied to the batch before it.
+    #[error("{what} of revision {revision}: {reason}")]
+    Invalid {
+        /// Kind of the value.
+        what: &'static str,
+        /// Its revision.
+        revision: Revision,
+        /// What is wrong, and where in the value.
+        reason: String,
+    },
+    /// A value is not damaged, but this release can't read it. It must not be replaced.
+    #[error("{what} of revision {revision}: {reason}")]
+    Unsupported {
+        /// Kind of the value.
+        what: &'static str,
+        /// Its revision.
+        revision: Revision,
+        /// What this release does not know.
+        reason: String,
+    },
+    /// The cluster record can't be decoded.
+    #[error(
+        "the cluster record (key cluster/identity) is damaged or of another build ({0}): a running driver repairs damage. Without one, use the build that wrote it, `leasehold restore`, or `leasehold init --cluster-id`"
+    )]
+    Cluster(String),
+    /// The next delta is missing, but a later one exists.
+    #[error(
+        "delta {delta_index} after the snapshot of revision {snapshot_revision} is missing, but a \
+         later one exists"
+    )]
+    MissingDelta {
+        /// Revision of the snapshot.
+        snapshot_revision: Revision,
+        /// Index of the missing delta.
+        delta_index: u64,
+    },
+    /// The snapshot is missing, but deltas exist or a batch was read before.
+    #[error("the snapshot (key lease/batch) is missing")]
+    MissingSnapshot,
+    /// The store returned fewer results than the transaction has reads.
+    #[error("the store returned {0} results, but the transaction has at least 4 reads")]
+    MissingReads(usize),
+}
+
+impl RecordError {
+    /// Whether values are missing or damaged. A driver replaces them.
+    pub const fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::MissingDelta { .. } | Self::MissingSnapshot | Self::Invalid { .. }
+        )
+    }
+
+    /// Turns the error of a lost value into `None`.
+    pub(crate) fn skip_lost<T>(decoded: Result<T, Self>) -> Option<Result<T, Self>> {
+        Some(decoded).filter(|it| !it.as_ref().is_err_and(Self::is_loss))
+    }
+
+    pub(crate) fn unsupported(
+        what: &'static str,
+        revision: Revision,
+        reason: impl ToString,
+    ) -> Self {
+        Self::Unsupported {
+            what,
+            revision,
+            reason: reason.to_string(),
+        }
+    }
+
+    pub(crate) fn invalid(what: &'static str, revision: Revision, reason: impl ToString) -> Self {
+        Self::Invalid {
+            what,
+            revision,
+            reason: reason.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn done_round_trips_and_needs_ascending_nodes() {
+        let ids = [(1, u64::MAX), (2, 0)].map(|(high, low)| NodeId::from_halves(high, low));
+        let done = ids
+            .map(|id| (id, HybridTimestamp::MIN))
+            .into_iter()
+            .collect();
+        let decode = |value: Vec<u8>| {
+            decode_done(&Entry {
+                key: DONE_KEY.into(),
+                value: value.into(),
+                create_revision: 1,
+                mod_revision: 1,
+                version: 1,
+            })
+        };
+        let mut value = encode_done(&done).to_vec();
+        assert_eq!(decode(value.clone()), Ok(done));
+        value[..48].rotate_left(24);
+        assert!(decode(with_checksum(&value[..48])).is_err());
+    }
+}

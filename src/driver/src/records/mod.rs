@@ -1,0 +1,58 @@
+//! How leases are stored in the metastorage.
+//!
+//! | key | value |
+//! |---|---|
+//! | `lease/batch` | the **snapshot**: a whole batch of leases, as a [`record`](leasehold_format::codec::record) |
+//! | `lease/delta/` + index, 8 hexadecimal digits | a **delta**: the difference from the previous batch ([`leasehold_format::codec::delta`]) |
+//! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
+//! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
+//! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
+//! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
+//! | `lease/waits` | the lease interval, maximum skew and takeover time that are in force. Written with a batch |
+//! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
+//! | `cluster/identity` | tables, members and settings; see [`cluster`] |
+//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
+//! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
+//! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
+//! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
+//!
+//! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
+//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
+//! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
+//!
+//! Each value has a [`checksum`]. A driver treats a damaged value like a missing one.
+//!
+//! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
+//!
+//! * `write` executes the requests of a driver; `read` reads the stored leases.
+//! * [`watch`] decodes the events of the store's watch.
+//! * [`sizes`] reads, sums up and merges size rows.
+//! * `renewals` writes renewals without a driver, to measure a store.
+//! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
+
+pub mod checksum;
+pub mod cluster;
+mod commit;
+pub mod copy;
+mod history;
+mod keys;
+pub mod outages;
+mod read;
+pub mod renewals;
+pub mod request;
+pub mod sizes;
+pub mod verify;
+pub mod watch;
+mod write;
+
+pub use crate::records::keys::{
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, LEASE_PREFIX,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_done, decode_time, delta_key, encode_time,
+    is_batch_key, size_key, size_range,
+};
+pub(crate) use crate::records::read::MAX_READ_ATTEMPTS;
+pub use crate::records::read::{
+    ReadError, StoredState, decode_batch, read, read_last_record, read_time,
+};
+pub use crate::records::sizes::SizeRow;
+pub use crate::records::write::{encode, execute_request};

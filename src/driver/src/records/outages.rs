@@ -1,0 +1,495 @@
+//! Stored outages: their keys and values, and the queries on them.
+//!
+//! A value is the length of a JSON document, the [`OutageRecord`] as that document, the length of the partitions' bitmaps,
+//! and these bitmaps as an LZ4 block. A bitmap has one bit for each of up to 256 consecutive packed group ids. Before it
+//! are the difference of its first id from that of the previous bitmap, and its length. All numbers are varints.
+//! A checksum follows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::{Reader, invalid, put};
+use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
+use leasehold_metastorage::store::{
+    Bytes, Condition, Entry, Metastorage, Op, Range, StoreError, Transaction,
+};
+
+use crate::catalog::record::ClusterKind;
+use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
+use crate::records::checksum::with_checksum;
+use crate::records::cluster::read_catalog;
+use crate::records::keys::{RecordError, checked};
+use crate::records::read::ReadError;
+
+/// Prefix of all keys of outages.
+pub(crate) const OUTAGE_PREFIX: &[u8] = b"outage/";
+const OPEN_PREFIX: &[u8] = b"outage/open/";
+const ENDED_PREFIX: &[u8] = b"outage/ended/";
+/// Key of the [`OutageProgress`]: three big-endian u64.
+const LAST_KEY: &[u8] = b"outage/last";
+
+/// Maximum number of ended outages that are kept.
+pub const MAX_OUTAGES: usize = 10_000;
+
+/// Maximum size of their values, bytes.
+const MAX_BYTES: usize = 16 << 20;
+
+/// The oldest outages are deleted after this number of new ones.
+pub(crate) const PRUNE_EVERY: u64 = 64;
+
+/// Number of values that are read at a time.
+const PAGE_SIZE: usize = 128;
+
+/// An LZ4 block has at least one byte for this many of its content.
+const MAX_LZ4_RATIO: usize = 256;
+
+fn key(prefix: &[u8], number: u64) -> Bytes {
+    [prefix, format!("{number:016x}").as_bytes()]
+        .concat()
+        .into()
+}
+
+fn encode(record: &OutageRecord) -> Bytes {
+    let groups: Vec<_> = record.groups.iter().copied().collect();
+    let (mut bitmaps, mut previous) = (Vec::new(), 0u64);
+    for groups in groups.chunk_by(|a, b| a.packed() >> 8 == b.packed() >> 8) {
+        let [.., last] = groups else { continue };
+        let first = last.packed() & !0xFF;
+        let mut bitmap = vec![0u8; (last.packed() - first) as usize / 8 + 1];
+        for bit in groups.iter().map(|it| (it.packed() - first) as usize) {
+            bitmap[bit / 8] |= 1 << (bit % 8);
+        }
+        put(&mut bitmaps, first.wrapping_sub(previous).cast_signed());
+        put(&mut bitmaps, bitmap.len() as i64);
+        bitmaps.extend(bitmap);
+        previous = first;
+    }
+    let (json, mut value) = (serde_json::to_vec(record).unwrap_or_default(), Vec::new());
+    put(&mut value, json.len() as i64);
+    value.extend(json);
+    put(&mut value, bitmaps.len() as i64);
+    value.extend(lz4_flex::block::compress(&bitmaps));
+    with_checksum(&value).into()
+}
+
+/// Decodes a value. Without `with_groups`, the record has no groups, which is much faster.
+fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError> {
+    let content = checked("outage", entry)?;
+    let decode = || {
+        let mut reader = Reader::new(content);
+        let length = reader.count("document length", 0..=i64::MAX, 1)?;
+        let offset = reader.offset();
+        let mut record: OutageRecord = serde_json::from_slice(reader.take(length, "document")?)
+            .map_err(|error| invalid(offset, "document", error.to_string()))?;
+        let times = record.timeline.iter().map(|step| step.time_ms);
+        if (times.chain([record.outage.from_ms])).any(|time| time > MAX_PHYSICAL) {
+            return Err(invalid(offset, "document", "a time is out of range"));
+        }
+        if with_groups {
+            record.groups = Arc::new(decode_groups(&mut reader)?);
+        }
+        Ok(record)
+    };
+    decode().map_err(|error| RecordError::invalid("outage", entry.mod_revision, error))
+}
+
+fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
+    let max_length = (reader.rest().len() * MAX_LZ4_RATIO).min(MAX_BYTES) as i64;
+    let length = reader.ranged("bitmap length", 0..=max_length)? as usize;
+    let offset = reader.offset();
+    let bitmaps = lz4_flex::block::decompress(reader.rest(), length)
+        .map_err(|error| invalid(offset, "bitmaps", error.to_string()))?;
+    let (mut reader, mut groups, mut first) = (Reader::new(&bitmaps), GroupSet::default(), 0u64);
+    while !reader.rest().is_empty() {
+        first = first.wrapping_add_signed(reader.varint("first group")?);
+        let length = reader.count("bitmap", 0..=i64::MAX, 1)?;
+        for (byte, index) in reader.take(length, "bitmap")?.iter().zip(0u64..) {
+            for bit in (0..8).filter(|bit| byte >> bit & 1 == 1) {
+                let group = GroupId::from_packed(first.wrapping_add(8 * index + bit));
+                groups.insert(group.ok_or_else(|| invalid(offset, "bitmaps", "invalid group"))?);
+            }
+        }
+    }
+    Ok(groups)
+}
+
+fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
+    let numbers: Vec<_> = checked("last outage", entry)?
+        .as_chunks()
+        .0
+        .iter()
+        .copied()
+        .map(u64::from_be_bytes)
+        .collect();
+    match numbers[..] {
+        [number, end_ms, time_ms, ..] if end_ms.max(time_ms) <= MAX_PHYSICAL => {
+            Ok(OutageProgress {
+                number,
+                end_ms,
+                time_ms,
+            })
+        }
+        _ => Err(RecordError::invalid(
+            "last outage",
+            entry.mod_revision,
+            "expected a number and two times",
+        )),
+    }
+}
+
+/// Checks the value of a key with [`OUTAGE_PREFIX`].
+pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
+    match *entry.key == *LAST_KEY {
+        true => decode_progress(entry).map(drop),
+        false => decode(entry, true).map(drop),
+    }
+}
+
+fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> Vec<Op> {
+    let numbers = [progress.number, progress.end_ms, progress.time_ms];
+    let mut operations = vec![Op::Put(
+        LAST_KEY.into(),
+        with_checksum(&numbers.map(u64::to_be_bytes).concat()).into(),
+    )];
+    for record in records {
+        let [open, ended] = [OPEN_PREFIX, ENDED_PREFIX].map(|it| key(it, record.outage.number));
+        match record.outage.to_ms {
+            None => operations.push(Op::Put(open, encode(record))),
+            Some(_) => operations.extend([Op::Put(ended, encode(record)), Op::Delete(open)]),
+        }
+    }
+    operations
+}
+
+/// Stores the outages of an import.
+pub fn write_all(
+    store: &dyn Metastorage,
+    records: &[Arc<OutageRecord>],
+    progress: OutageProgress,
+) -> Result<(), StoreError> {
+    for records in records.chunks(PAGE_SIZE) {
+        store.invoke(Transaction {
+            success: write_operations(records, progress),
+            ..Transaction::default()
+        })?;
+    }
+    prune(store).map(drop)
+}
+
+/// Stores an outage if the conditions hold. Returns the store's revision, or `None` if they don't. An outage that has ended
+/// is never changed, so a delayed request can't open it again.
+pub fn write(
+    store: &dyn Metastorage,
+    mut conditions: Vec<Condition>,
+    record: Arc<OutageRecord>,
+    progress: OutageProgress,
+) -> Result<Option<u64>, StoreError> {
+    let ended_key = key(ENDED_PREFIX, record.outage.number);
+    conditions.push(Condition::Absent(ended_key.clone()));
+    let outcome = store.invoke(Transaction {
+        conditions,
+        success: write_operations(&[record], progress),
+        failure: vec![Op::Get(ended_key)],
+    })?;
+    let is_stored = outcome.succeeded || outcome.reads.iter().any(Option::is_some);
+    Ok(is_stored.then_some(outcome.revision))
+}
+
+/// Deletes the oldest ended outages above the limits of their number and their size. Returns the store's revision.
+pub(super) fn prune(store: &dyn Metastorage) -> Result<u64, StoreError> {
+    let (mut count, mut bytes, mut surplus) = (0, 0, Vec::new());
+    scan_ended::<StoreError>(store, |entry| {
+        (count, bytes) = (count + 1, bytes + entry.value.len());
+        if count > MAX_OUTAGES || (count > 1 && bytes > MAX_BYTES) {
+            surplus.push(Op::Delete(entry.key.clone()));
+        }
+        Ok(())
+    })?;
+    for operations in surplus.rchunks(PAGE_SIZE) {
+        store.invoke(Transaction {
+            success: operations.to_vec(),
+            ..Transaction::default()
+        })?;
+    }
+    store.revision()
+}
+
+/// Visits the ended outages, newest first.
+fn scan_ended<E: From<StoreError>>(
+    store: &dyn Metastorage,
+    mut visit: impl FnMut(&Entry) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut range = Range::prefix(ENDED_PREFIX);
+    (range.reverse, range.limit) = (true, Some(PAGE_SIZE));
+    loop {
+        let entries = store.range(&range)?;
+        entries.iter().try_for_each(&mut visit)?;
+        match entries.last() {
+            Some(last) if entries.len() == PAGE_SIZE => range.end = Some(last.key.to_vec()),
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// The operations whose results [`decode_stored`] decodes.
+/// They have a result only for keys that exist.
+pub(super) fn read_operations() -> [Op; 2] {
+    [LAST_KEY, OPEN_PREFIX].map(|prefix| Op::GetPrefix(prefix.into()))
+}
+
+/// Decodes what a driver needs of the outages. It skips damaged values: these must not keep it from renewing leases.
+pub(super) fn decode_stored(
+    store: &dyn Metastorage,
+    entries: &[Option<Entry>],
+) -> Result<StoredOutages, StoreError> {
+    let mut stored = StoredOutages::default();
+    for entry in entries.iter().flatten() {
+        match *entry.key == *LAST_KEY {
+            true => {
+                stored.progress = decode_progress(entry).or_else(|_| rebuild_progress(store))?
+            }
+            false => stored.open.extend(decode(entry, true)),
+        }
+    }
+    Ok(stored)
+}
+
+/// The progress according to the last ended outages. An outage with a number that is in use would not be stored.
+fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreError> {
+    let mut range = Range::prefix(ENDED_PREFIX);
+    (range.reverse, range.limit) = (true, Some(PAGE_SIZE));
+    let last = store
+        .range(&range)?
+        .iter()
+        .find_map(|it| decode(it, false).ok());
+    let (number, end_ms) = last.map_or((0, 0), |it| {
+        (it.outage.number, it.outage.to_ms.unwrap_or(0))
+    });
+    Ok(OutageProgress {
+        number,
+        end_ms,
+        time_ms: end_ms,
+    })
+}
+
+/// Reads the open outages, and the highest number. May block.
+///
+/// # Errors
+/// If the store can't be read.
+pub fn read_stored(store: &dyn Metastorage) -> Result<StoredOutages, StoreError> {
+    let outcome = store.invoke(Transaction {
+        success: read_operations().into(),
+        ..Transaction::default()
+    })?;
+    decode_stored(store, &outcome.reads)
+}
+
+/// Selects outages. The default selects all.
+#[derive(Clone, Debug, Default)]
+pub struct OutageFilter {
+    /// Only those that lasted at this time or later, milliseconds since the Unix epoch.
+    pub since: u64,
+    /// Only those that began before this time.
+    pub until: Option<u64>,
+    /// Only those of leases of this node.
+    pub node: Option<NodeName>,
+    /// Only those of this table, zone or partition.
+    pub group: Option<GroupSelection>,
+}
+
+impl OutageFilter {
+    /// Whether it selects an outage.
+    pub fn matches(&self, record: &OutageRecord) -> bool {
+        let outage = &record.outage;
+        let has_group = |it: GroupSelection| {
+            let first = record.groups.iter_from(*it.range().start()).next();
+            first.is_some_and(|group| it.range().contains(&group))
+        };
+        outage.to_ms.is_none_or(|to| to >= self.since)
+            && self.until.is_none_or(|until| outage.from_ms < until)
+            && (self.node.as_ref()).is_none_or(|node| outage.nodes.contains(node))
+            && self.group.is_none_or(has_group)
+    }
+}
+
+/// The selected outages.
+#[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct OutageList {
+    /// The outages, ascending by their begin.
+    pub outages: Vec<Outage>,
+    /// Number of older outages that were deleted or are damaged. At most 10,000 outages or 16 MiB are kept.
+    pub deleted: u64,
+    /// Why the store can't be read. The list then has only the open outages that the instance knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// For an imported cluster: which of its outages the import could not find.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones. May block.
+///
+/// # Errors
+/// If the store can't be read. Damaged outages are left out.
+pub fn list(
+    store: &dyn Metastorage,
+    filter: &OutageFilter,
+    unstored: &[Arc<OutageRecord>],
+) -> Result<OutageList, ReadError> {
+    // Open ones first: an outage that ends in between is then read twice instead of never.
+    let mut found = BTreeMap::new();
+    let mut add = |record: &OutageRecord| {
+        let outage = filter.matches(record).then(|| record.outage.clone());
+        found.insert(record.outage.number, outage);
+    };
+    let with_groups = filter.group.is_some();
+    for entry in store.range(&Range::prefix(OPEN_PREFIX))? {
+        decode(&entry, with_groups).iter().for_each(&mut add);
+    }
+    unstored.iter().for_each(|record| add(record));
+    scan_ended::<ReadError>(store, |entry| {
+        decode(entry, with_groups).iter().for_each(&mut add);
+        Ok(())
+    })?;
+    let last = found.keys().next_back().copied().unwrap_or(0);
+    let deleted = last.saturating_sub(found.len() as u64);
+    let mut outages: Vec<_> = found.into_values().flatten().collect();
+    outages.sort_by_key(|outage| outage.from_ms);
+    Ok(OutageList {
+        outages,
+        deleted,
+        error: None,
+        note: describe_import(store).map(str::to_owned),
+    })
+}
+
+/// Which outages an import can't find. `None` for another cluster, or if its record can't be read.
+fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
+    let catalog = read_catalog(store).ok()??;
+    let record = catalog.record();
+    (record.kind == ClusterKind::Imported).then_some(match record.ignite.has_assumed_holders {
+        true => "Ignite's REST API shows no outages. To find them, import a dump too.",
+        false => "A dump shows no pause of a node that is shorter than the detection, and no wait for an election: \
+             the leases are renewed meanwhile. It shows a crash only after the detection and the rest of the lease.",
+    })
+}
+
+/// Reads one outage. `unstored` is as for [`list`]. May block.
+///
+/// # Errors
+/// If the store can't be read, or the outage is damaged.
+pub fn get(
+    store: &dyn Metastorage,
+    number: u64,
+    unstored: &[Arc<OutageRecord>],
+) -> Result<Option<OutageRecord>, ReadError> {
+    let unstored = unstored.iter().find(|it| it.outage.number == number);
+    if let Some(record) = unstored {
+        return Ok(Some((**record).clone()));
+    }
+    let open = store.get(&key(OPEN_PREFIX, number), None)?;
+    let entry = store.get(&key(ENDED_PREFIX, number), None)?.or(open);
+    Ok(entry.map(|entry| decode(&entry, true)).transpose()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::ids::GroupKind;
+    use leasehold_metastorage::memory::MemoryStore;
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::outages::OutageCause;
+
+    fn record(number: u64, to_ms: Option<u64>, groups: GroupSet) -> OutageRecord {
+        OutageRecord {
+            outage: Outage {
+                number,
+                from_ms: 1_000,
+                to_ms,
+                partitions: groups.len() as u64,
+                nodes: vec!["a".into()],
+                cause: OutageCause::NodeLost,
+                at_least: false,
+                unserved: 0,
+            },
+            timeline: Vec::new(),
+            is_imported: false,
+            is_preview: false,
+            groups: Arc::new(groups),
+        }
+    }
+
+    fn entry(value: Bytes) -> Entry {
+        Entry {
+            key: key(OPEN_PREFIX, 1),
+            value,
+            create_revision: 1,
+            mod_revision: 1,
+            version: 1,
+        }
+    }
+
+    fn group() -> impl Strategy<Value = GroupId> {
+        let kind = prop_oneof![Just(GroupKind::Table), Just(GroupKind::Zone)];
+        let object = prop_oneof![-3..5, any::<i32>()];
+        (kind, object, 0..300i64).prop_map(|(kind, id, it)| GroupId::new(kind, id, it).unwrap())
+    }
+
+    proptest! {
+        #[test]
+        fn records_round_trip_and_damage_does_not_panic(
+            groups in btree_set(group(), 0..40),
+            damage in vec(any::<(prop::sample::Index, u8)>(), 1..4),
+        ) {
+            let record = record(7, None, groups.into_iter().collect());
+            let mut value = encode(&record).to_vec();
+            prop_assert_eq!(decode(&entry(value.clone().into()), true).unwrap(), record);
+            for (index, byte) in damage {
+                *index.get_mut(&mut value) = byte;
+            }
+            let _ = check(&entry(with_checksum(&value[..value.len() - 4]).into()));
+        }
+    }
+
+    #[test]
+    fn delayed_write_does_not_open_an_outage_again() {
+        let store = MemoryStore::new();
+        let [open, ended] = [None, Some(2_000)].map(|to| record(1, to, GroupSet::default()));
+        for record in [&open, &ended, &open] {
+            assert!(
+                write(
+                    &store,
+                    Vec::new(),
+                    Arc::new(record.clone()),
+                    OutageProgress::default()
+                )
+                .unwrap()
+                .is_some()
+            );
+        }
+        assert_eq!(store.range(&Range::prefix(OPEN_PREFIX)).unwrap(), []);
+        let listed = list(&store, &OutageFilter::default(), &[Arc::new(open)]);
+        assert_eq!(listed.unwrap().outages, [ended.outage]);
+    }
+
+    #[test]
+    fn only_the_newest_outages_are_kept() {
+        let (store, count) = (MemoryStore::new(), MAX_OUTAGES as u64 + 200);
+        let records = (1..=count).map(|it| Arc::new(record(it, Some(2_000), GroupSet::default())));
+        write_all(
+            &store,
+            &records.collect::<Vec<_>>(),
+            OutageProgress::default(),
+        )
+        .unwrap();
+        let listed = list(&store, &OutageFilter::default(), &[]).unwrap();
+        assert_eq!((listed.deleted, listed.outages[0].number), (200, 201));
+        assert_eq!(listed.outages.len(), MAX_OUTAGES);
+    }
+}

@@ -1,0 +1,189 @@
+//! [`QuietRenewals`]: the writes of a cluster in which no lease changes, to measure a store.
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::{Format, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::workload::{RENEWAL_INTERVAL_MS, Workload};
+use leasehold_metastorage::store::{Metastorage, Revision};
+
+use crate::records;
+use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
+
+/// Why a renewal was not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum RenewalError {
+    /// The store does not accept this batch, for example because it is too large.
+    #[error("{0}")]
+    Refused(String),
+    /// The store has failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Writes renewals of one batch with the requests of a placement driver.
+pub struct QuietRenewals {
+    format: Format,
+    /// Whether to write deltas after the first snapshot.
+    has_deltas: bool,
+    batch: LeaseBatch,
+    delta_log: DeltaLog,
+    epoch: Epoch,
+    /// Revision of the last batch.
+    revision: Revision,
+    naive_bytes: u64,
+}
+
+impl QuietRenewals {
+    /// Three formats in the layout `full`, and the layout `delta`.
+    pub fn all(batch: &LeaseBatch) -> [Self; 4] {
+        let new = |format, has_deltas| Self {
+            format,
+            has_deltas,
+            batch: batch.clone(),
+            delta_log: DeltaLog::default(),
+            epoch: Epoch::default(),
+            revision: 0,
+            naive_bytes: naive_size(batch) as u64,
+        };
+        [
+            new(Format::Naive, false),
+            new(Format::CompactV2, false),
+            new(Format::Columnar, false),
+            new(Format::Columnar, true),
+        ]
+    }
+
+    /// Its name in JSON, and in tables.
+    pub fn id_and_name(&self) -> (String, String) {
+        let format = self.format;
+        match self.has_deltas {
+            true => ("batch-delta".into(), "one batch, layout delta".into()),
+            false => (format!("batch-{format}"), format!("one batch, {format}")),
+        }
+    }
+
+    /// Whether it has the default format and layout.
+    pub const fn is_default(&self) -> bool {
+        self.has_deltas
+    }
+
+    /// Takes the epoch of an empty store and writes the leases.
+    pub fn write_first(&mut self, store: &dyn Metastorage) -> Result<(), RenewalError> {
+        let time = self.batch.common_expiration();
+        let take_epoch = StoreRequest::TakeEpoch {
+            expected_epoch: 0,
+            heartbeat: Some(0),
+            time,
+        };
+        match records::execute_request(store, take_epoch, None) {
+            StoreReply::Committed(revision) => {
+                self.epoch = Epoch {
+                    revision,
+                    time: Some(time),
+                }
+            }
+            reply => return Err(unexpected_reply(reply)),
+        }
+        self.write_batch(store).map(|_| ())
+    }
+
+    /// Returns the size of the record.
+    pub fn write_renewal(&mut self, store: &dyn Metastorage) -> Result<u64, RenewalError> {
+        advance_expiration(&mut self.batch);
+        self.write_batch(store)
+    }
+
+    /// Compares the stored leases with the last renewal.
+    pub fn read_back(&self, store: &dyn Metastorage) -> Result<(), RenewalError> {
+        let why = match records::read(store, None) {
+            Ok(Some(state)) if *state.delta_log.batch() == self.batch => return Ok(()),
+            Ok(_) => "the stored batch differs from the last renewal".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(RenewalError::Failed(why))
+    }
+
+    fn write_batch(&mut self, store: &dyn Metastorage) -> Result<u64, RenewalError> {
+        let write = BatchWrite {
+            epoch: self.epoch,
+            previous_revision: self.revision,
+            previous_time: None,
+            delta_log: self.delta_log.clone(),
+            batch: self.batch.clone(),
+            changed: Vec::new(),
+            done_until: Default::default(),
+            waits: None,
+            record_kind: match self.has_deltas {
+                false => RecordKind::Full,
+                true if self.revision == 0 => RecordKind::Snapshot,
+                true => RecordKind::Delta,
+            },
+            format: self.format,
+            substitute: self.format,
+            // Advances with each renewal.
+            time: self.batch.common_expiration(),
+            cause: Cause {
+                renewal: true,
+                ..Cause::default()
+            },
+            naive_bytes: self.naive_bytes,
+        };
+        let encoded =
+            records::encode(&write).map_err(|why| RenewalError::Refused(why.to_string()))?;
+        let bytes = encoded.bytes();
+        let request = StoreRequest::Write(Box::new(write));
+        match records::execute_request(store, request, Some(encoded)) {
+            StoreReply::Written {
+                revision,
+                delta_log,
+                ..
+            } => {
+                self.revision = revision;
+                self.batch = delta_log.batch().clone();
+                self.delta_log = delta_log;
+                Ok(bytes)
+            }
+            reply => Err(unexpected_reply(reply)),
+        }
+    }
+}
+
+/// Moves the common expiration forward by one renewal interval.
+pub fn advance_expiration(batch: &mut LeaseBatch) {
+    let expiration = batch.common_expiration();
+    batch.set_common_expiration(expiration.plus_millis(RENEWAL_INTERVAL_MS));
+}
+
+fn unexpected_reply(reply: StoreReply) -> RenewalError {
+    RenewalError::Failed(match reply {
+        StoreReply::Unencodable(why) => return RenewalError::Refused(why),
+        StoreReply::Unavailable(why) | StoreReply::Unreadable(why) => why,
+        StoreReply::Unknown(why) => format!("a write was not confirmed: {why}"),
+        _ => "another process writes to the same keys".to_owned(),
+    })
+}
+
+/// A batch with `count` leases of the workload `steady`.
+pub fn make_batch(count: usize) -> LeaseBatch {
+    let mut batch = Workload::Steady.with_tables(count.div_ceil(25) as u32);
+    let surplus = batch
+        .rows()
+        .iter()
+        .skip(count)
+        .map(|row| (row.group(), None));
+    let surplus = surplus.collect();
+    batch.apply(&surplus);
+    batch
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn make_batch_has_requested_size() {
+        for count in [1, 25, 50, 60, 1000] {
+            assert_eq!(make_batch(count).len(), count);
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The store requests of a driver, and their replies.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::{Format, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_metastorage::store::{Bytes, Revision};
+
+use crate::catalog::Catalog;
+use crate::catalog::storage_policy::StorageFormat;
+use crate::catalog::timings::Waits;
+use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
+
+/// A store request. [`execute_request`](crate::records::execute_request) executes it.
+#[derive(Clone, Debug)]
+pub enum StoreRequest {
+    /// Read epoch, heartbeat and leases at one revision.
+    Read,
+    /// Read the cluster record.
+    ReadRecord,
+    /// Replace the cluster record, if it has this value.
+    SwapRecord(Option<Bytes>, Arc<Catalog>),
+    /// Become the active driver.
+    TakeEpoch {
+        /// The epoch to replace; 0 if there is none yet. It must be unchanged.
+        expected_epoch: Revision,
+        /// Revision of the last heartbeat that this driver has seen. No later one may be stored. `None` to replace a
+        /// driver that sends heartbeats.
+        heartbeat: Option<Revision>,
+        /// Time of the takeover.
+        time: HybridTimestamp,
+    },
+    /// Store a heartbeat.
+    Heartbeat {
+        /// The driver's epoch. It must be unchanged.
+        epoch: Epoch,
+        /// All batches up to this time are stored.
+        time: HybridTimestamp,
+        /// Number of nodes that the driver reaches, if some group has no replica on them that serves. 0 if the store answers
+        /// too late.
+        reached_nodes: Option<u32>,
+    },
+    /// Store a batch of leases.
+    Write(Box<BatchWrite>),
+    /// A write that changes nothing. A standby measures with it how fast the store answers.
+    Probe,
+    /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must be unchanged.
+    DeleteRemains(Epoch),
+    /// Store an outage that has begun, changed or ended.
+    WriteOutage {
+        /// The driver's epoch. It must be unchanged.
+        epoch: Epoch,
+        /// The outage.
+        record: Arc<OutageRecord>,
+        /// What is stored with it.
+        progress: OutageProgress,
+    },
+    /// Delete the oldest outages, if there are too many.
+    PruneOutages,
+    /// Delete the store's history up to a revision.
+    Compact(Revision),
+    /// Find the batch that was stored last before this time, milliseconds since the Unix epoch.
+    FindExpired(u64),
+    /// Merge old size rows into buckets.
+    MergeSizes {
+        /// The driver's epoch. It must be unchanged.
+        epoch: Revision,
+        /// Rows of this time and later are kept, milliseconds since the Unix epoch.
+        before: u64,
+    },
+}
+
+/// The write of the key `lease/epoch` by which a driver became active. A restored store uses revisions again, so
+/// the revision alone does not identify it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Epoch {
+    /// Revision of the write; 0 if the key does not exist.
+    pub revision: Revision,
+    /// Time of the takeover, which is the value of the key. `None` if that is damaged.
+    pub time: Option<HybridTimestamp>,
+}
+
+/// A new batch of leases, committed only if epoch and stored leases are unchanged.
+#[derive(Clone, Debug)]
+pub struct BatchWrite {
+    /// The driver's epoch.
+    pub epoch: Epoch,
+    /// Revision of the previous batch; 0 if there is none.
+    pub previous_revision: Revision,
+    /// Time of the previous batch, if it was written in this epoch. A restore that loses an earlier one loses the epoch too.
+    pub previous_time: Option<HybridTimestamp>,
+    /// The stored leases that the new batch is made of.
+    pub delta_log: DeltaLog,
+    /// The new batch.
+    pub batch: LeaseBatch,
+    /// Groups whose lease changes in more than the common expiration, ascending.
+    pub changed: Vec<GroupId>,
+    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    pub done_until: BTreeMap<NodeId, HybridTimestamp>,
+    /// The waits to store with the batch, if the store may have others.
+    pub waits: Option<Waits>,
+    /// Whether to store the whole batch or a delta.
+    pub record_kind: RecordKind,
+    /// Format of a whole batch.
+    pub format: Format,
+    /// Format of a whole batch if `format` can't represent these leases.
+    pub substitute: Format,
+    /// Time of the write.
+    pub time: HybridTimestamp,
+    /// Reasons for the write.
+    pub cause: Cause,
+    /// Size of the batch in the naive format, bytes.
+    pub naive_bytes: u64,
+}
+
+impl BatchWrite {
+    /// The first batch of a store in which no driver has been active.
+    pub fn first(batch: LeaseBatch, storage: StorageFormat, time: HybridTimestamp) -> Self {
+        Self {
+            epoch: Epoch::default(),
+            previous_revision: 0,
+            previous_time: None,
+            naive_bytes: naive_size(&batch) as u64,
+            delta_log: DeltaLog::default(),
+            batch,
+            changed: Vec::new(),
+            done_until: BTreeMap::new(),
+            waits: None,
+            record_kind: RecordKind::Full,
+            format: storage.format,
+            substitute: storage.substitute(),
+            time,
+            cause: Cause::default(),
+        }
+    }
+}
+
+/// How a batch is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RecordKind {
+    /// As a whole batch, without deltas after it.
+    Full,
+    /// As a whole batch that later deltas are based on.
+    Snapshot,
+    /// As the difference from the previous batch.
+    Delta,
+}
+
+/// Reasons for writing a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Cause {
+    /// Whether the leases are prolonged.
+    pub renewal: bool,
+    /// Number of new leases.
+    pub granted: u32,
+    /// Number of leases that their holders have accepted.
+    pub published: u32,
+    /// Number of new leases that go to prepared successors. They are granted and published at once.
+    pub handed_over: u32,
+    /// Number of leases that are no longer prolonged.
+    pub denied: u32,
+    /// Number of removed leases.
+    pub removed: u32,
+    /// Number of the granted, published and removed leases that belong to new or dropped tables.
+    pub for_tables: u32,
+    /// Whether an administrator requested a snapshot.
+    pub snapshot: bool,
+    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see `lost`.
+    pub confirmation: bool,
+}
+
+impl Cause {
+    /// Names of the reasons. Size rows store them as bits in this order.
+    pub(crate) const NAMES: [&str; 7] = [
+        "renewal",
+        "grant",
+        "publish",
+        "deny",
+        "remove",
+        "snapshot",
+        "confirmation",
+    ];
+
+    /// Number of leases that change other than by being prolonged.
+    pub const fn changed(&self) -> u32 {
+        self.granted + self.published + self.handed_over + self.denied + self.removed
+    }
+
+    /// Joins the [names](Self::NAMES) that apply.
+    pub(crate) fn describe(applies: [bool; 7]) -> String {
+        let names = Self::NAMES.into_iter().zip(applies);
+        let names: Vec<_> = (names.filter_map(|(name, applies)| applies.then_some(name))).collect();
+        match names.is_empty() {
+            true => "none".to_owned(),
+            false => names.join("+"),
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    /// The `cause` of a size row, such as `renewal+grant`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Self::describe([
+            self.renewal,
+            self.granted + self.handed_over > 0,
+            self.published + self.handed_over > 0,
+            self.denied > 0,
+            self.removed > 0,
+            self.snapshot,
+            self.confirmation,
+        ]))
+    }
+}
+
+/// Reply of the store.
+#[derive(Clone, Debug)]
+pub enum StoreReply {
+    /// The change was committed at this revision.
+    Committed(Revision),
+    /// The batch was committed.
+    Written {
+        /// Revision of the change.
+        revision: Revision,
+        /// The stored leases.
+        delta_log: DeltaLog,
+    },
+    /// A condition did not hold, and nothing was changed. Contains the store's contents.
+    Conflict(Box<StoreContents>),
+    /// Result of [`StoreRequest::FindExpired`]: the revision before that batch, if there is one.
+    Expired(Option<Revision>),
+    /// The stored cluster record: the result of reading it, or of a swap that has not changed it.
+    Record(Option<Bytes>),
+    /// Result of a read.
+    Read(Box<StoreContents>),
+    /// The change may or may not have been committed. Contains the reason.
+    Unknown(String),
+    /// Nothing was changed, for a reason that may pass: the store is full or can't be reached.
+    Unavailable(String),
+    /// Nothing was changed, because the stored leases are of another release, or the store can't deliver them intact.
+    Unreadable(String),
+    /// Nothing was changed, because the format can't represent the batch or the batch is too large.
+    Unencodable(String),
+}
+
+/// Contents of the store, as far as a driver needs them.
+#[derive(Clone, Debug, Default)]
+pub struct StoreContents {
+    /// The epoch.
+    pub epoch: Epoch,
+    /// Which key of the leases is missing or damaged, if one is. The other fields are then those of a store without leases.
+    pub loss: Option<String>,
+    /// Which other value is damaged, if one is. It counts as missing.
+    pub damage: Option<String>,
+    /// The waits of the last active driver.
+    pub waits: Option<Waits>,
+    /// The outages. Only the reply to [`StoreRequest::Read`] has them.
+    pub outages: StoredOutages,
+    /// The cluster record. Only that reply has it, so that a driver begins its term with the present one.
+    pub record: Option<Bytes>,
+    /// Revision of the last batch; 0 if there is none yet.
+    pub revision: Revision,
+    /// Time of the last batch, if it was written in this epoch. Only the reply to [`StoreRequest::Write`] has it.
+    pub batch_time: Option<HybridTimestamp>,
+    /// The stored leases, and the position of the next delta.
+    pub delta_log: DeltaLog,
+    /// Format of their snapshot; `None` if no batch is stored.
+    pub snapshot_format: Option<Format>,
+    /// Revision of the last heartbeat; 0 if there is none yet.
+    pub heartbeat: Revision,
+    /// Time of the last heartbeat.
+    pub time: Option<HybridTimestamp>,
+}

@@ -1,0 +1,252 @@
+//! [`SizeReport`]: the sizes of a range of time in buckets, from single and merged rows.
+
+use leasehold_metastorage::store::{Metastorage, Range, StoreError};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, time_range};
+use crate::records::read::ReadError;
+use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start, decode_bucket};
+use crate::records::sizes::read::for_each_entry;
+use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::summary::SizeSummary;
+use crate::records::sizes::sums::SizeSums;
+
+/// Maximum number of buckets in a report. A year has 52,560 of 10 minutes.
+pub const MAX_BUCKETS: u64 = 60_000;
+
+/// Smallest width of a bucket, milliseconds.
+pub const MIN_BUCKET_MS: u64 = 1_000;
+
+/// Round widths in seconds, from 1 s to 28 days. Each is a multiple of the one before, so buckets can be joined.
+const ROUND_WIDTHS: [u64; 16] = [
+    1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 7_200, 21_600, 43_200, 86_400, 172_800, 345_600,
+    2_419_200,
+];
+
+/// How wide the buckets of a report are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BucketWidth {
+    /// This many milliseconds, at least [`MIN_BUCKET_MS`].
+    Millis(u64),
+    /// The smallest round width with which the stored part of the range has at most this many buckets.
+    ForCount(u64),
+}
+
+/// Sizes of the batches of a range of time. Times are milliseconds since the Unix epoch.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct SizeReport {
+    /// Width of the buckets, milliseconds. Where rows are merged, it is rounded up to a multiple of 10 minutes.
+    pub by_ms: u64,
+    /// The buckets that have batches, oldest first.
+    pub buckets: Vec<SizeBucket>,
+    /// Sums of all buckets.
+    pub summary: SizeSummary,
+    /// The batches whose rows are merged. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged: Option<MergedRange>,
+}
+
+/// Sizes of the batches of a range that were written from `from_ms` until before `to_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct SizeBucket {
+    /// Begin, milliseconds since the Unix epoch.
+    pub from_ms: u64,
+    /// End, milliseconds since the Unix epoch.
+    pub to_ms: u64,
+    /// Number of batches.
+    pub batches: u64,
+    /// Largest number of leases.
+    pub leases: u64,
+    /// Size of all records, bytes.
+    pub stored_bytes: u64,
+    /// Size of all batches in the naive format, bytes.
+    pub naive_bytes: u64,
+    /// Size of the largest record, bytes.
+    pub largest_bytes: u64,
+    /// Size of keys, size rows and heartbeats, bytes.
+    pub bookkeeping_bytes: u64,
+}
+
+/// The batches of a report that have no single rows any more. Ten merged minutes can't be divided, so these times can
+/// be outside the requested range. Then all sums include the batches up to them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct MergedRange {
+    /// Time of the first batch, milliseconds since the Unix epoch.
+    pub first_time: u64,
+    /// Time of the last batch, milliseconds since the Unix epoch.
+    pub last_time: u64,
+    /// Number of batches.
+    pub batches: u64,
+}
+
+/// Why there is no report.
+#[derive(Debug, Error)]
+pub enum ReportError {
+    /// The width is below [`MIN_BUCKET_MS`].
+    #[error("a bucket must be at least 1s wide")]
+    TooNarrow,
+    /// The range has more than [`MAX_BUCKETS`] buckets with batches.
+    #[error("the range has more than 60,000 buckets: choose wider buckets or a shorter range")]
+    TooManyBuckets,
+    /// The store can't be read, or a value is not valid.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl From<StoreError> for ReportError {
+    fn from(error: StoreError) -> Self {
+        Self::Read(error.into())
+    }
+}
+
+impl From<RecordError> for ReportError {
+    fn from(error: RecordError) -> Self {
+        Self::Read(error.into())
+    }
+}
+
+impl SizeReport {
+    /// Sums up the batches written at `since` or later and before `until`. Reads in pages at the latest revision, which
+    /// must not be compacted meanwhile. May block.
+    ///
+    /// # Errors
+    /// See [`ReportError`].
+    pub fn read(
+        store: &dyn Metastorage,
+        since: u64,
+        until: Option<u64>,
+        width: BucketWidth,
+    ) -> Result<Self, ReportError> {
+        let mut buckets = Buckets::new(width)?;
+        let at = Some(store.revision()?);
+        let range = |prefix, since| Range {
+            at,
+            ..time_range(prefix, since, until)
+        };
+        let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
+        for_each_entry(store, stored_buckets, |entry| {
+            let Ok(sums) = decode_bucket(entry) else {
+                return Ok(());
+            };
+            let is_in_range =
+                sums.last.time >= since && until.is_none_or(|until| sums.first.time < until);
+            match is_in_range {
+                true => buckets.add(&sums, MERGED_BUCKET_MS),
+                false => Ok(()),
+            }
+        })?;
+        let merged = (buckets.total.batches > 0).then_some(MergedRange {
+            first_time: buckets.total.first.time,
+            last_time: buckets.total.last.time,
+            batches: buckets.total.batches,
+        });
+        for_each_entry(
+            store,
+            range(SIZE_PREFIX, since),
+            |entry| match RecordError::skip_lost(SizeRow::from_entry(entry)) {
+                Some(row) => buckets.add(&(&row?).into(), 1),
+                None => Ok(()),
+            },
+        )?;
+        Ok(Self {
+            by_ms: buckets.by_ms,
+            summary: SizeSummary::from(&buckets.total),
+            buckets: buckets.list.iter().map(SizeBucket::from).collect(),
+            merged,
+        })
+    }
+}
+
+/// The buckets of a report while it is read.
+struct Buckets {
+    by_ms: u64,
+    /// If the width is chosen: the number of buckets above which it grows.
+    max_count: Option<u64>,
+    list: Vec<Bucket>,
+    total: SizeSums,
+}
+
+struct Bucket {
+    from_ms: u64,
+    to_ms: u64,
+    sums: SizeSums,
+}
+
+impl Buckets {
+    fn new(width: BucketWidth) -> Result<Self, ReportError> {
+        let (by_ms, max_count) = match width {
+            BucketWidth::Millis(..MIN_BUCKET_MS) => return Err(ReportError::TooNarrow),
+            BucketWidth::Millis(by_ms) => (by_ms, None),
+            BucketWidth::ForCount(count) => (MIN_BUCKET_MS, Some(count.clamp(1, MAX_BUCKETS))),
+        };
+        Ok(Self {
+            by_ms,
+            max_count,
+            list: Vec::new(),
+            total: SizeSums::default(),
+        })
+    }
+
+    /// Adds later sums, which can be divided only at multiples of `step_ms`.
+    fn add(&mut self, sums: &SizeSums, step_ms: u64) -> Result<(), ReportError> {
+        self.total.append(sums);
+        let (first, last) = (self.total.first.time, self.total.last.time);
+        while let Some(max_count) = self.max_count
+            && (self.by_ms < step_ms
+                || (last / self.by_ms).saturating_sub(first / self.by_ms) >= max_count)
+        {
+            self.widen();
+        }
+        let width = self.by_ms.div_ceil(step_ms).saturating_mul(step_ms);
+        self.push(sums, width);
+        match self.list.len() as u64 > MAX_BUCKETS {
+            true => Err(ReportError::TooManyBuckets),
+            false => Ok(()),
+        }
+    }
+
+    /// Changes to the next round width.
+    fn widen(&mut self) {
+        let mut widths = ROUND_WIDTHS.into_iter().map(|seconds| seconds * 1000);
+        let next = widths.find(|width| *width > self.by_ms);
+        self.by_ms = next.unwrap_or(2 * self.by_ms);
+        for bucket in std::mem::take(&mut self.list) {
+            self.push(&bucket.sums, self.by_ms);
+        }
+    }
+
+    fn push(&mut self, sums: &SizeSums, width: u64) {
+        let time = sums.first.time;
+        let previous_end = match self.list.last_mut() {
+            Some(last) if time < last.to_ms => return last.sums.append(sums),
+            last => last.map_or(0, |last| last.to_ms),
+        };
+        let start = time - time % width;
+        self.list.push(Bucket {
+            // The previous bucket can have another width.
+            from_ms: start.max(previous_end),
+            to_ms: start.saturating_add(width),
+            sums: *sums,
+        });
+    }
+}
+
+impl From<&Bucket> for SizeBucket {
+    fn from(bucket: &Bucket) -> Self {
+        let sums = &bucket.sums;
+        Self {
+            from_ms: bucket.from_ms,
+            to_ms: bucket.to_ms,
+            batches: sums.batches,
+            leases: sums.max_leases,
+            stored_bytes: sums.stored_bytes(),
+            naive_bytes: sums.naive_bytes,
+            largest_bytes: sums.largest_bytes,
+            bookkeeping_bytes: sums.bookkeeping_bytes,
+        }
+    }
+}

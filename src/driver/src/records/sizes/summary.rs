@@ -1,0 +1,212 @@
+//! [`SizeSummary`]: the sums of size rows with their means and rates, as commands and the HTTP API show them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::sums::{Sample, SizeSums};
+
+/// Sums of some size rows. Unknown values are null.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct SizeSummary {
+    /// Number of stored batches, also those whose rows are merged.
+    pub rows: u64,
+    /// Number of batches that prolonged leases.
+    pub renewals: u64,
+    /// Time of the first row, milliseconds since the Unix epoch.
+    pub first_time: Option<u64>,
+    /// Time of the last row, milliseconds since the Unix epoch.
+    pub last_time: Option<u64>,
+    /// Longest time between two successive renewals, milliseconds.
+    pub longest_renewal_gap_ms: Option<u64>,
+    /// Size of all records, bytes.
+    pub stored_bytes: u64,
+    /// Number of whole batches.
+    pub snapshots: u64,
+    /// Size of their records, bytes.
+    pub snapshot_bytes: u64,
+    /// Number of deltas.
+    pub deltas: u64,
+    /// Size of their records, bytes.
+    pub delta_bytes: u64,
+    /// Size of everything stored in addition to the records, bytes: keys, size rows and heartbeats.
+    pub bookkeeping_bytes: u64,
+    /// Size of all batches in the naive format, bytes.
+    pub naive_bytes: u64,
+    /// Average size of the record of a renewal, bytes.
+    pub mean_renewal_bytes: Option<f64>,
+    /// Average size of a record, bytes.
+    pub mean_stored_bytes: Option<f64>,
+    /// `naive_bytes` divided by all that was stored: `stored_bytes` and `bookkeeping_bytes`.
+    pub ratio: Option<f64>,
+    /// Period of the rates per day, milliseconds: the time from the first row to the last. Null if that is less than a
+    /// minute, as are the rates.
+    pub rate_period_ms: Option<u64>,
+    /// Number of batches per day.
+    pub batches_per_day: Option<f64>,
+    /// Size of their records, bytes.
+    pub stored_bytes_per_day: Option<f64>,
+    /// The same in the naive format.
+    pub naive_bytes_per_day: Option<f64>,
+    /// `stored_bytes` and `bookkeeping_bytes`, by what they were written for.
+    pub bytes_by_purpose: BytesByPurpose,
+    /// The leases at the begin.
+    pub first: Option<RangeEnd>,
+    /// The leases at the end.
+    pub last: Option<RangeEnd>,
+}
+
+/// What stored bytes were written for. A record with both kinds of changes is split in proportion to their numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct BytesByPurpose {
+    /// Records that only prolong leases.
+    pub renewals: u64,
+    /// Whole batches of the layout `delta`, and others that neither change nor prolong a lease.
+    pub snapshots: u64,
+    /// Records that end leases of existing tables, or grant the next ones.
+    pub holder_changes: u64,
+    /// Records with the first leases of new tables, or that remove those of dropped tables.
+    pub tables: u64,
+    /// Keys, size rows and heartbeats.
+    pub bookkeeping: u64,
+}
+
+/// The leases at one end of a range of time.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct RangeEnd {
+    /// Number of leases.
+    pub leases: u64,
+    /// Size of a lease in the first or the last whole batch of the range, bytes. Null if the range has only deltas.
+    pub bytes_per_lease: Option<f64>,
+    /// Size of a lease in the naive format, bytes.
+    pub naive_bytes_per_lease: Option<f64>,
+}
+
+const MS_PER_DAY: f64 = 86_400_000.0;
+
+/// Shortest period for the rates per day, milliseconds. A few seconds say nothing about a day.
+const MIN_RATE_PERIOD_MS: u64 = 60_000;
+
+impl SizeSummary {
+    /// Sums up rows in ascending order of time.
+    pub fn of(rows: &[SizeRow]) -> Self {
+        Self::from(&SizeSums::of(rows))
+    }
+}
+
+impl From<&SizeSums> for SizeSummary {
+    fn from(sums: &SizeSums) -> Self {
+        if sums.batches == 0 {
+            return Self::default();
+        }
+        let stored_bytes = sums.stored_bytes();
+        let period = Some(sums.last.time.saturating_sub(sums.first.time));
+        let period = period.filter(|period| *period >= MIN_RATE_PERIOD_MS);
+        // The first row only marks the start: N rows span N - 1 intervals.
+        let per_day =
+            |total: u64, first| Some(divide(total.saturating_sub(first), period?)? * MS_PER_DAY);
+        let end = |sample: Sample, [leases, bytes]: [u64; 2]| RangeEnd {
+            leases: sample.leases,
+            bytes_per_lease: divide(bytes, leases),
+            naive_bytes_per_lease: divide(sample.naive_bytes, sample.leases),
+        };
+        let [renewals, snapshots, holder_changes, tables] = sums.purposes;
+        Self {
+            rows: sums.batches,
+            renewals: sums.renewals.count,
+            first_time: Some(sums.first.time),
+            last_time: Some(sums.last.time),
+            longest_renewal_gap_ms: (sums.renewals.count > 1)
+                .then_some(sums.longest_renewal_gap_ms),
+            stored_bytes,
+            snapshots: sums.whole.count,
+            snapshot_bytes: sums.whole.bytes,
+            deltas: sums.batches.saturating_sub(sums.whole.count),
+            delta_bytes: sums.delta_bytes,
+            bookkeeping_bytes: sums.bookkeeping_bytes,
+            naive_bytes: sums.naive_bytes,
+            mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
+            mean_stored_bytes: divide(stored_bytes, sums.batches),
+            ratio: divide(
+                sums.naive_bytes,
+                stored_bytes.saturating_add(sums.bookkeeping_bytes),
+            ),
+            rate_period_ms: period,
+            batches_per_day: per_day(sums.batches, 1),
+            stored_bytes_per_day: per_day(stored_bytes, sums.first.stored_bytes),
+            naive_bytes_per_day: per_day(sums.naive_bytes, sums.first.naive_bytes),
+            bytes_by_purpose: BytesByPurpose {
+                renewals,
+                snapshots,
+                holder_changes,
+                tables,
+                bookkeeping: sums.bookkeeping_bytes,
+            },
+            first: Some(end(sums.first, sums.whole.first)),
+            last: Some(end(sums.last, sums.whole.last)),
+        }
+    }
+}
+
+/// `None` if `b` is 0.
+fn divide(a: u64, b: u64) -> Option<f64> {
+    (b > 0).then(|| a as f64 / b as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(time: u64, cause: &str, stored_bytes: u64) -> SizeRow {
+        SizeRow {
+            revision: time,
+            time,
+            cause: cause.to_owned(),
+            leases: 3,
+            changed: 0,
+            changed_for_tables: 0,
+            is_snapshot: false,
+            bookkeeping_bytes: stored_bytes,
+            format: "compact-v2".to_owned(),
+            stored_bytes,
+            naive_bytes: stored_bytes.saturating_mul(10),
+        }
+    }
+
+    #[test]
+    fn summary_without_period_has_no_daily_rates() {
+        assert_eq!(SizeSummary::of(&[]), SizeSummary::default());
+        let one = SizeSummary::of(&[row(7, "grant", 100)]);
+        assert_eq!(one.mean_stored_bytes, Some(100.0));
+        assert_eq!(one.stored_bytes_per_day, None);
+    }
+
+    #[test]
+    fn summary_counts_renewals_with_other_causes() {
+        let rows = [
+            row(1_000, "renewal", 100),
+            row(2_000, "grant", 100),
+            row(3_500, "renewal+deny", 100),
+            row(4_000, "publish", 100),
+            row(65_000, "renewal", 200),
+        ];
+        let summary = SizeSummary::of(&rows);
+        assert_eq!((summary.rows, summary.renewals), (5, 3));
+        assert_eq!(summary.longest_renewal_gap_ms, Some(61_500));
+        assert_eq!((summary.stored_bytes, summary.naive_bytes), (600, 6_000));
+        assert_eq!(summary.ratio, Some(5.0));
+        let per_day = summary.stored_bytes_per_day.unwrap();
+        let expected = 500.0 / 64_000.0 * MS_PER_DAY;
+        assert!((per_day - expected).abs() < 1.0, "{per_day}");
+    }
+
+    #[test]
+    fn summary_of_extreme_rows_does_not_overflow() {
+        let rows = [row(9, "renewal", u64::MAX), row(3, "renewal", u64::MAX)];
+        let summary = SizeSummary::of(&rows);
+        assert_eq!(summary.longest_renewal_gap_ms, Some(0));
+        assert_eq!(summary.stored_bytes_per_day, None);
+    }
+}

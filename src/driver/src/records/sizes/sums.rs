@@ -1,0 +1,231 @@
+//! [`SizeSums`]: exact sums of successive size rows.
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::{
+    Reader, invalid, {self},
+};
+
+use crate::records::sizes::row::SizeRow;
+
+/// First byte of stored sums.
+const TAG: u8 = 2;
+
+/// Sums, maxima and the first and last values of successive size rows. The result does not depend on how the rows
+/// were grouped. Sums end at `u64::MAX`. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SizeSums {
+    pub(super) batches: u64,
+    pub(super) first: Sample,
+    pub(super) last: Sample,
+    pub(super) max_leases: u64,
+    pub(super) largest_bytes: u64,
+    pub(super) naive_bytes: u64,
+    pub(super) bookkeeping_bytes: u64,
+    pub(super) delta_bytes: u64,
+    /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and the last.
+    pub(super) whole: Series<[u64; 2]>,
+    /// Batches that prolonged leases, with the times of the first and the last.
+    pub(super) renewals: Series<u64>,
+    pub(super) longest_renewal_gap_ms: u64,
+    /// Bytes of the records for renewals, snapshots, changes of holders, and tables.
+    pub(super) purposes: [u64; 4],
+}
+
+/// The values of one row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Sample {
+    pub time: u64,
+    pub leases: u64,
+    pub stored_bytes: u64,
+    pub naive_bytes: u64,
+}
+
+/// The batches of one kind. All values are 0 if there is none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Series<T> {
+    pub count: u64,
+    pub bytes: u64,
+    pub first: T,
+    pub last: T,
+}
+
+impl<T: Copy + Default> Series<T> {
+    fn of(row: &SizeRow, value: Option<T>) -> Self {
+        value.map_or_else(Self::default, |value| Self {
+            count: 1,
+            bytes: row.stored_bytes,
+            first: value,
+            last: value,
+        })
+    }
+
+    fn append(&mut self, later: &Self) {
+        if self.count == 0 {
+            self.first = later.first;
+        }
+        if later.count > 0 {
+            self.last = later.last;
+        }
+        add(&mut self.count, later.count);
+        add(&mut self.bytes, later.bytes);
+    }
+}
+
+fn add(sum: &mut u64, number: u64) {
+    *sum = sum.saturating_add(number);
+}
+
+impl From<&SizeRow> for SizeSums {
+    fn from(row: &SizeRow) -> Self {
+        let sample = Sample {
+            time: row.time,
+            leases: row.leases,
+            stored_bytes: row.stored_bytes,
+            naive_bytes: row.naive_bytes,
+        };
+        let whole = (!row.is_delta()).then_some([row.leases, row.stored_bytes]);
+        Self {
+            batches: 1,
+            first: sample,
+            last: sample,
+            max_leases: row.leases,
+            largest_bytes: row.stored_bytes,
+            naive_bytes: row.naive_bytes,
+            bookkeeping_bytes: row.bookkeeping_bytes,
+            delta_bytes: if row.is_delta() { row.stored_bytes } else { 0 },
+            whole: Series::of(row, whole),
+            renewals: Series::of(row, row.is_renewal().then_some(row.time)),
+            longest_renewal_gap_ms: 0,
+            purposes: split_by_purpose(row),
+        }
+    }
+}
+
+/// A record with changes is split in proportion to their numbers. The renewal that comes with them is not counted.
+fn split_by_purpose(row: &SizeRow) -> [u64; 4] {
+    let bytes = row.stored_bytes;
+    match row.changed {
+        _ if row.is_snapshot => [0, bytes, 0, 0],
+        0 if row.is_renewal() || row.is_delta() => [bytes, 0, 0, 0],
+        0 => [0, bytes, 0, 0],
+        changed => {
+            let share = u128::from(row.changed_for_tables.min(changed));
+            let tables = (u128::from(bytes) * share / u128::from(changed)) as u64;
+            [0, 0, bytes - tables, tables]
+        }
+    }
+}
+
+impl SizeSums {
+    /// Sums up rows in ascending order of time.
+    pub fn of(rows: &[SizeRow]) -> Self {
+        let mut sums = Self::default();
+        for row in rows {
+            sums.append(&row.into());
+        }
+        sums
+    }
+
+    /// Adds the rows that follow these.
+    pub fn append(&mut self, later: &Self) {
+        if self.batches == 0 {
+            self.first = later.first;
+        }
+        if later.batches > 0 {
+            self.last = later.last;
+        }
+        let gap = match self.renewals.count > 0 && later.renewals.count > 0 {
+            true => later.renewals.first.saturating_sub(self.renewals.last),
+            false => 0,
+        };
+        let gap = gap.max(later.longest_renewal_gap_ms);
+        self.longest_renewal_gap_ms = self.longest_renewal_gap_ms.max(gap);
+        self.max_leases = self.max_leases.max(later.max_leases);
+        self.largest_bytes = self.largest_bytes.max(later.largest_bytes);
+        add(&mut self.batches, later.batches);
+        add(&mut self.naive_bytes, later.naive_bytes);
+        add(&mut self.bookkeeping_bytes, later.bookkeeping_bytes);
+        add(&mut self.delta_bytes, later.delta_bytes);
+        self.whole.append(&later.whole);
+        self.renewals.append(&later.renewals);
+        for (sum, bytes) in self.purposes.iter_mut().zip(later.purposes) {
+            add(sum, bytes);
+        }
+    }
+
+    /// Time of the last row, milliseconds since the Unix epoch; 0 without rows.
+    pub(crate) const fn last_time(&self) -> u64 {
+        self.last.time
+    }
+
+    /// Size of all records, bytes.
+    pub(crate) const fn stored_bytes(&self) -> u64 {
+        self.whole.bytes.saturating_add(self.delta_bytes)
+    }
+
+    /// All numbers, in the order in which they are stored.
+    fn numbers(&mut self) -> impl Iterator<Item = &mut u64> {
+        let (whole, renewals) = (&mut self.whole, &mut self.renewals);
+        let samples = [&mut self.first, &mut self.last]
+            .into_iter()
+            .flat_map(|it| {
+                [
+                    &mut it.time,
+                    &mut it.leases,
+                    &mut it.stored_bytes,
+                    &mut it.naive_bytes,
+                ]
+            });
+        let sums = [
+            &mut self.batches,
+            &mut self.max_leases,
+            &mut self.largest_bytes,
+            &mut self.naive_bytes,
+            &mut self.bookkeeping_bytes,
+            &mut self.delta_bytes,
+            &mut whole.count,
+            &mut whole.bytes,
+            &mut renewals.count,
+            &mut renewals.bytes,
+            &mut renewals.first,
+            &mut renewals.last,
+            &mut self.longest_renewal_gap_ms,
+        ];
+        let sums = sums.into_iter().chain(&mut self.purposes);
+        (sums.chain(samples).chain(&mut whole.first)).chain(&mut whole.last)
+    }
+
+    /// Returns the value of a stored bucket.
+    pub fn encode(mut self) -> Vec<u8> {
+        let mut value = vec![TAG];
+        for number in self.numbers() {
+            reader::put(&mut value, *number as i64);
+        }
+        value
+    }
+
+    /// Decodes the value of a stored bucket.
+    ///
+    /// # Errors
+    /// If the bytes are not valid, or the sums contradict each other.
+    pub fn decode(value: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(value);
+        match reader.u8("tag")? {
+            TAG => {}
+            tag => return Err(invalid(0, "tag", format!("{tag} instead of {TAG}"))),
+        }
+        let mut sums = Self::default();
+        for number in sums.numbers() {
+            *number = reader.varint("sums")? as u64;
+        }
+        reader.finish("sums")?;
+        let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);
+        let is_consistent = purposes == sums.stored_bytes()
+            && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
+            && sums.first.time <= sums.last.time;
+        match is_consistent {
+            true => Ok(sums),
+            false => Err(invalid(1, "sums", "they contradict each other")),
+        }
+    }
+}

@@ -1,0 +1,451 @@
+//! Execution of a driver's store requests, and the encoding of batches.
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::record::encode_record;
+use leasehold_format::codec::{
+    Format, {self},
+};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::{
+    Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
+};
+
+use crate::records::checksum::with_checksum;
+use crate::records::cluster::{RECORD_KEY, swap_record};
+use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
+use crate::records::keys::{
+    BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
+    SIZE_PREFIX, WAITS_KEY, decode_time, decode_waits, delta_key, encode_done, encode_time,
+    encode_waits, find_damage, size_key, timestamp_in_key,
+};
+use crate::records::outages::{
+    OUTAGE_PREFIX, {self},
+};
+use crate::records::read::{ReadError, StoredState, read_entries};
+use crate::records::request::{
+    BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
+};
+use crate::records::sizes::{
+    SizeRow, {self},
+};
+
+/// Executes a driver's request. `encoded` is the
+/// record of a batch write, if the caller has encoded it already to measure the time. May block.
+pub fn execute_request(
+    store: &dyn Metastorage,
+    request: StoreRequest,
+    encoded: Option<EncodedBatch>,
+) -> StoreReply {
+    let unchanged = |key: &[u8], revision| Condition::ModRevision(key.into(), revision);
+    let result = match request {
+        StoreRequest::Read => {
+            let transaction = Transaction {
+                success: [
+                    read_contents(),
+                    outages::read_operations().into(),
+                    vec![Op::Get(RECORD_KEY.into())],
+                ]
+                .concat(),
+                ..Transaction::default()
+            };
+            (store.invoke(transaction)).map(|mut outcome| {
+                let record = outcome.reads.pop().flatten();
+                let mut reply = contents_reply(store, &outcome.reads, StoreReply::Read);
+                if let StoreReply::Read(contents) = &mut reply {
+                    contents.record = record.map(|it| it.value);
+                }
+                reply
+            })
+        }
+        StoreRequest::TakeEpoch {
+            expected_epoch,
+            heartbeat,
+            time,
+        } => {
+            let conditions = takeover_conditions(expected_epoch, heartbeat);
+            commit(
+                store,
+                conditions,
+                vec![Op::Put(EPOCH_KEY.into(), encode_time(time))],
+            )
+        }
+        StoreRequest::Heartbeat {
+            epoch,
+            time,
+            reached_nodes,
+        } => {
+            let mut puts = vec![Op::Put(HEARTBEAT_KEY.into(), encode_time(time))];
+            puts.extend(reached_nodes.map(|nodes| {
+                Op::Put(REACH_KEY.into(), with_checksum(&nodes.to_be_bytes()).into())
+            }));
+            commit(store, epoch_conditions(epoch), puts)
+        }
+        StoreRequest::ReadRecord => store
+            .get(RECORD_KEY, None)
+            .map(|entry| StoreReply::Record(entry.map(|it| it.value))),
+        StoreRequest::SwapRecord(expected, new) => swap_record(store, expected, &new),
+        StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
+        StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
+        StoreRequest::Write(write) => write_batch(store, &write, encoded),
+        StoreRequest::WriteOutage {
+            epoch,
+            record,
+            progress,
+        } => outages::write(store, epoch_conditions(epoch), record, progress).map(|revision| {
+            let refused = || StoreReply::Unavailable("another driver is active".to_owned());
+            revision.map_or_else(refused, StoreReply::Committed)
+        }),
+        StoreRequest::PruneOutages => outages::prune(store).map(StoreReply::Committed),
+        StoreRequest::Compact(revision) => {
+            (store.compact(revision)).map(|()| StoreReply::Committed(revision))
+        }
+        StoreRequest::FindExpired(before) => find_expired(store, before),
+        StoreRequest::MergeSizes { epoch, before } => {
+            merge_sizes(store, unchanged(EPOCH_KEY, epoch), before)
+        }
+    };
+    result.unwrap_or_else(|error| match error {
+        StoreError::UnknownOutcome(reason) => StoreReply::Unknown(reason),
+        StoreError::Damaged(_) => StoreReply::Unreadable(error.to_string()),
+        _ => StoreReply::Unavailable(error.to_string()),
+    })
+}
+
+/// Operations whose results [`contents_reply`] decodes.
+fn read_contents() -> Vec<Op> {
+    vec![
+        Op::Get(EPOCH_KEY.into()),
+        Op::Get(HEARTBEAT_KEY.into()),
+        Op::Get(WAITS_KEY.into()),
+        Op::Get(BATCH_KEY.into()),
+        Op::GetPrefix(DELTA_PREFIX.into()),
+    ]
+}
+
+/// Returns `reply` with the contents, or why the driver can't use them.
+fn contents_reply(
+    store: &dyn Metastorage,
+    entries: &[Option<Entry>],
+    reply: fn(Box<StoreContents>) -> StoreReply,
+) -> StoreReply {
+    match decode_contents(store, entries) {
+        Ok(contents) => reply(contents.into()),
+        Err(ReadError::Store(error)) => StoreReply::Unavailable(error.to_string()),
+        Err(error) => StoreReply::Unreadable(error.to_string()),
+    }
+}
+
+fn decode_contents(
+    store: &dyn Metastorage,
+    entries: &[Option<Entry>],
+) -> Result<StoreContents, ReadError> {
+    let is_outage = |entry: &Option<Entry>| {
+        (entry.as_ref()).is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
+    };
+    let (outages, entries): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_outage);
+    let [epoch, heartbeat, waits, leases @ ..] = &entries[..] else {
+        return Err(RecordError::MissingReads(entries.len()).into());
+    };
+    let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
+    let (state, loss) = match StoredState::from_entries(leases) {
+        // Damage in transit is not the same in a second read.
+        Err(error @ RecordError::Invalid { .. })
+            if StoredState::from_entries(&read_entries(store, None)?)
+                .err()
+                .as_ref()
+                != Some(&error) =>
+        {
+            return Err(error.into());
+        }
+        Err(error) if error.is_loss() && !bug_enabled(Bug::DeletedKeysHalt) => {
+            (None, Some(error.to_string()))
+        }
+        state => (state?, None),
+    };
+    Ok(StoreContents {
+        epoch: Epoch {
+            revision: revision(epoch),
+            time: epoch.as_ref().and_then(|it| decode_time(it).ok()),
+        },
+        loss,
+        damage: entries
+            .iter()
+            .flatten()
+            .find_map(find_damage)
+            .map(|it| it.to_string()),
+        outages: outages::decode_stored(store, &outages)?,
+        record: None,
+        revision: state.as_ref().map_or(0, |state| state.revision),
+        batch_time: None,
+        waits: waits.as_ref().and_then(|it| decode_waits(it).ok()),
+        snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
+        delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
+        heartbeat: revision(heartbeat),
+        time: heartbeat.as_ref().and_then(|it| decode_time(it).ok()),
+    })
+}
+
+/// Runs operations if the conditions hold. Otherwise returns the store's contents.
+fn commit(
+    store: &dyn Metastorage,
+    conditions: Vec<Condition>,
+    success: Vec<Op>,
+) -> Result<StoreReply, StoreError> {
+    let outcome = store.invoke(Transaction {
+        conditions,
+        success,
+        failure: read_contents(),
+    })?;
+    Ok(match outcome.succeeded {
+        true => StoreReply::Committed(outcome.revision),
+        false => contents_reply(store, &outcome.reads, StoreReply::Conflict),
+    })
+}
+
+/// Deletes the snapshot and the deltas if some of them are missing or damaged. A repeated request deletes no new leases.
+fn delete_remains(store: &dyn Metastorage, epoch: Epoch) -> Result<StoreReply, StoreError> {
+    let entries = read_entries(store, None)?;
+    let is_incomplete = StoredState::from_entries(&entries).is_err_and(|error| error.is_loss())
+        && read_entries(store, None)? == entries;
+    let snapshot = entries.first().and_then(Option::as_ref);
+    let mut conditions = epoch_conditions(epoch);
+    conditions.push(Condition::ModRevision(
+        BATCH_KEY.into(),
+        snapshot.map_or(0, |entry| entry.mod_revision),
+    ));
+    let remains = entries.into_iter().flatten().filter(|_| is_incomplete);
+    commit(
+        store,
+        conditions,
+        remains.map(|entry| Op::Delete(entry.key)).collect(),
+    )
+}
+
+fn write_batch(
+    store: &dyn Metastorage,
+    write: &BatchWrite,
+    encoded: Option<EncodedBatch>,
+) -> Result<StoreReply, StoreError> {
+    let encoded = match encoded.map_or_else(|| encode(write), Ok) {
+        Ok(encoded) => encoded,
+        Err(error) => return Ok(StoreReply::Unencodable(error.to_string())),
+    };
+    match store.invoke(write_transaction(write, &encoded)) {
+        Ok(outcome) if outcome.succeeded => Ok(StoreReply::Written {
+            revision: outcome.revision,
+            delta_log: encoded.delta_log(outcome.revision),
+        }),
+        Ok(mut outcome) => {
+            let own_row = outcome.reads.pop().flatten();
+            let mut reply = contents_reply(store, &outcome.reads, StoreReply::Conflict);
+            if let StoreReply::Conflict(stored) = &mut reply
+                && stored.epoch == write.epoch
+            {
+                stored.batch_time = match own_row {
+                    Some(row) if row.mod_revision == stored.revision => Some(write.time),
+                    _ => read_batch_time(store, write, stored.revision)?,
+                };
+            }
+            Ok(reply)
+        }
+        Err(StoreError::TooLarge { limit, hint, .. }) => {
+            let reason = describe_too_large(write, &encoded, limit, hint);
+            Ok(StoreReply::Unencodable(reason))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the transaction that stores a batch, its size row and a heartbeat.
+fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction {
+    let size_row = SizeRow::of(write, encoded.format, encoded.bytes()).encode();
+    let record = encoded.record.as_slice().into();
+    let last_delta = write.delta_log.delta_index();
+    let mut operations = Vec::new();
+    if write.record_kind == RecordKind::Delta {
+        let index = write.delta_log.next_index(&write.changed);
+        operations.push(Op::Put(delta_key(index), record));
+    } else {
+        operations.push(Op::Put(BATCH_KEY.into(), record));
+        if !bug_enabled(Bug::DeltaOnWrongSnapshot) {
+            operations.extend((1..=last_delta).map(|index| Op::Delete(delta_key(index))));
+        }
+    }
+    if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
+        operations.push(Op::Put(DONE_KEY.into(), encode_done(&write.done_until)));
+    }
+    operations.extend((write.waits).map(|it| Op::Put(WAITS_KEY.into(), encode_waits(it))));
+    operations.push(Op::Put(size_key(write.time), size_row.into()));
+    operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
+    Transaction {
+        conditions: batch_conditions(write),
+        success: operations,
+        failure: [read_contents(), vec![Op::Get(size_key(write.time))]].concat(),
+    }
+}
+
+/// The time of the batch that was stored at a revision in place of `write`. `None` if it is older than the epoch, or its size
+/// row is not the last one.
+fn read_batch_time(
+    store: &dyn Metastorage,
+    write: &BatchWrite,
+    revision: Revision,
+) -> Result<Option<HybridTimestamp>, StoreError> {
+    if revision < write.epoch.revision {
+        return Ok(None);
+    }
+    let mut range = Range {
+        limit: Some(1),
+        reverse: true,
+        ..Range::prefix(SIZE_PREFIX)
+    };
+    // etcd sorts a whole range to read it backwards.
+    if let Some(time) = write
+        .previous_time
+        .filter(|_| revision > write.previous_revision)
+    {
+        range.start = size_key(time).to_vec();
+    }
+    let row = store
+        .range(&range)?
+        .pop()
+        .filter(|row| row.mod_revision == revision);
+    Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
+}
+
+fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, StoreError> {
+    let row = match sizes::read_last(store, before) {
+        Ok(row) => row,
+        Err(ReadError::Store(error)) => return Err(error),
+        // The next request finds a later row.
+        Err(_) => None,
+    };
+    let revision = row.map(|row| row.revision.saturating_sub(1));
+    Ok(StoreReply::Expired(revision))
+}
+
+fn merge_sizes(
+    store: &dyn Metastorage,
+    is_own_epoch: Condition,
+    before: u64,
+) -> Result<StoreReply, StoreError> {
+    let Some(mut transaction) = sizes::merge_transaction(store, before)? else {
+        return store.revision().map(StoreReply::Committed);
+    };
+    transaction.conditions.push(is_own_epoch);
+    Ok(StoreReply::Committed(store.invoke(transaction)?.revision))
+}
+
+/// The record of a batch write.
+#[derive(Clone, Debug)]
+pub struct EncodedBatch {
+    record: Vec<u8>,
+    record_kind: RecordKind,
+    format: Format,
+    /// The leases that are stored after the write. The revision of a new snapshot is not known yet.
+    delta_log: DeltaLog,
+}
+
+/// Encodes a batch write. This is the expensive part of [`execute_request`].
+///
+/// # Errors
+/// If the formats can't represent the leases, or a delta would have too many changes.
+pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
+    let mut batch = write.batch.clone();
+    if write.record_kind == RecordKind::Delta {
+        let (delta_log, record) = write
+            .delta_log
+            .make_or_replace_delta(batch, &write.changed)?;
+        return Ok(EncodedBatch {
+            record,
+            record_kind: write.record_kind,
+            format: write.format,
+            delta_log,
+        });
+    }
+    // Readers apply deltas to the normalized form.
+    batch.normalize_expirations();
+    let written = batch.clone();
+    batch.normalize_dictionary();
+    let variant = write.format.variant_for(&batch);
+    let (record, format) = match encode_full(&batch, variant) {
+        Err(_) if write.substitute != write.format => {
+            (encode_full(&batch, write.substitute)?, write.substitute)
+        }
+        record => (record?, variant),
+    };
+    let mut delta_log = DeltaLog::from_normalized(0, batch);
+    if write.record_kind == RecordKind::Snapshot {
+        delta_log = delta_log.continue_with(written, &write.delta_log);
+    }
+    Ok(EncodedBatch {
+        record,
+        record_kind: write.record_kind,
+        format,
+        delta_log,
+    })
+}
+
+fn encode_full(batch: &LeaseBatch, format: Format) -> Result<Vec<u8>, RecordError> {
+    let payload = codec::encode(format, batch)?;
+    Ok(encode_record(format, &payload)?)
+}
+
+impl EncodedBatch {
+    /// Size of the record, bytes.
+    pub fn bytes(&self) -> u64 {
+        self.record.len() as u64
+    }
+
+    /// Format of the record; for a delta, the format of snapshots.
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// Returns the stored leases after the write at this revision.
+    pub fn delta_log(self, revision: Revision) -> DeltaLog {
+        match self.record_kind {
+            RecordKind::Delta => self.delta_log,
+            _ => self.delta_log.at_revision(revision),
+        }
+    }
+}
+
+/// Describes a batch that is too large for the store, and options that make it smaller.
+fn describe_too_large(
+    write: &BatchWrite,
+    encoded: &EncodedBatch,
+    limit: u64,
+    hint: &str,
+) -> String {
+    let row = SizeRow::of(write, encoded.format, encoded.bytes());
+    let mut text = format!(
+        "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
+         transaction{hint}",
+        row.format, row.stored_bytes, row.leases
+    );
+    let is_delta = write.record_kind == RecordKind::Delta;
+    let batch = write.batch.clone().normalized();
+    let others = [Format::Compact, Format::Columnar].into_iter();
+    let sizes = others.filter_map(|format| {
+        let variant = format.variant_for(&batch);
+        if !is_delta && variant == encoded.format {
+            return None;
+        }
+        let bytes = encode_full(&batch, variant).ok()?.len() as u64;
+        let is_below_limit = bytes + row.bookkeeping_bytes <= limit;
+        is_below_limit.then(|| format!("{bytes} bytes in {format} (--format {format})"))
+    });
+    let sizes: Vec<_> = sizes.collect();
+    if sizes.is_empty() {
+        text.push_str(". No other format is small enough");
+        return text;
+    }
+    text.push_str(&format!(". The same leases take {}", sizes.join(" and ")));
+    if write.record_kind == RecordKind::Full {
+        text.push_str(". Renewals are much smaller as deltas (--layout delta)");
+    }
+    text
+}

@@ -1,0 +1,333 @@
+//! The decision about each lease at a tick: renew, grant, publish, deny or remove.
+//!
+//! [`RenewalPlanner::plan`] returns the changes of the next batch. **Whether leases are renewed is
+//! decided in [`RenewalPlanner::is_renewal_due`]**: a lease is due when half of the lease interval
+//! is left, and all prolongable leases are renewed together. This is policy: each change is a request to
+//! the [`Draft`], which can refuse it.
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
+use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::catalog::rules::Rules;
+use crate::catalog::timings::Timings;
+use crate::leases::LeaseTable;
+use crate::ledger::succession::{Changes, Draft};
+use crate::moves::Moves;
+use crate::offers::Offers;
+use crate::offers::negotiation::{Negotiation, Preference, Proposal, Shares, choose_holder};
+use crate::records::request::Cause;
+use crate::roster::{Roster, eligible_holders};
+
+/// State of the driver that a plan is made from.
+#[derive(Debug)]
+pub(crate) struct RenewalPlanner<'a> {
+    pub leases: &'a LeaseTable,
+    pub roster: &'a Roster,
+    pub offers: &'a Offers,
+    pub moves: &'a Moves,
+    pub draft: Draft<'a>,
+    /// Whether new leases go to the nodes that have less than their share.
+    pub has_even_shares: bool,
+    /// Whether nodes could confirm this batch, and so end the wait for lost leases.
+    pub is_confirmable: bool,
+    pub timings: &'a Timings,
+    pub rules: Rules,
+    /// Whether a batch is written even if no lease changes.
+    pub is_write_forced: bool,
+    /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
+    pub are_grants_due: bool,
+    pub time: HybridTimestamp,
+    /// Time of the last tick; equal to `time` during a tick. Prolonged leases last from this time,
+    /// so that they become due, and expire, at ticks.
+    pub last_tick: HybridTimestamp,
+}
+
+/// Changes of the next batch, and what follows once it is stored.
+#[derive(Debug, Default)]
+pub(crate) struct RenewalPlan {
+    pub changes: Changes,
+    /// Negotiations to begin once the batch is stored.
+    pub negotiations: Vec<Negotiation>,
+    /// The groups whose request to stop prolongation this batch fulfils.
+    pub stopped: Vec<GroupId>,
+    /// The shares of the nodes with these changes. They are counted for the first grant.
+    shares: Option<Shares>,
+    /// Reasons for writing the batch.
+    pub cause: Cause,
+    /// Number of assigned groups without a candidate.
+    pub without_candidate: usize,
+    /// Whether a group has to wait for a grant, because too many offers are in flight.
+    pub is_full: bool,
+    /// Whether an accepted lease is not published yet, because the store may have lost leases.
+    pub is_held_back: bool,
+}
+
+impl RenewalPlanner<'_> {
+    /// Decides about all groups. The cost does not depend on the number of steady leases.
+    pub(crate) fn plan(mut self) -> RenewalPlan {
+        let mut plan = RenewalPlan {
+            without_candidate: self.leases.without_candidate.len(),
+            ..RenewalPlan::default()
+        };
+        let is_tick = self.time == self.last_tick;
+        if self.rules.writes_only_at_ticks && !is_tick {
+            self.plan_stops(&mut plan);
+            plan.changes = self.draft.finish();
+            return plan;
+        }
+        let mut prolongable = Vec::new();
+        for group in self.leases.dirty.iter() {
+            match self.leases.batch().get(*group) {
+                Some(row) if self.may_be_prolonged(row) => prolongable.push(row),
+                Some(row) if row.is_accepted() => self.plan_ended(&mut plan, row),
+                Some(row) => self.plan_unaccepted(&mut plan, row),
+                None => {}
+            }
+        }
+        if self.are_grants_due {
+            for group in self.leases.ungranted.iter() {
+                if plan.is_full {
+                    break;
+                }
+                let predecessor = Predecessor {
+                    is_first_lease: !self.leases.removed.contains(group),
+                    ..Predecessor::default()
+                };
+                self.plan_grant(&mut plan, *group, predecessor);
+            }
+        }
+        self.plan_stops(&mut plan);
+        self.plan_moves(&mut plan);
+        plan.cause.confirmation = plan.is_held_back && self.is_confirmable;
+        plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
+        let has_new = plan.cause.published + plan.cause.handed_over > 0;
+        if plan.cause.renewal {
+            self.draft.prolong(&prolongable, &self.leases.dirty);
+        } else if has_new && self.leases.steady_count() == 0 {
+            // The new leases become steady.
+            self.draft.prolong(&[], &self.leases.dirty);
+        }
+        plan.changes = self.draft.finish();
+        plan
+    }
+
+    /// **Decides whether the leases are renewed now.** They are renewed together: all steady ones,
+    /// which are on the common expiration, and the `prolongable` ones among the dirty leases.
+    fn is_renewal_due(&self, plan: &RenewalPlan, prolongable: &[&Row]) -> bool {
+        let common = self.leases.batch().common_expiration();
+        let steady = (self.leases.steady_count() > 0).then_some(common);
+        let dirty = prolongable.iter().map(|row| row.expiration(common));
+        let mut expirations = steady.into_iter().chain(dirty);
+        // A batch that is written for another reason renews the leases as well. The next one has to
+        // wait for the store's reply, and leases must not expire until then.
+        let is_written =
+            self.is_write_forced || plan.cause.confirmation || plan.cause.changed() > 0;
+        let is_early_renewal = is_written && !bug_enabled(Bug::RenewOnlyWhenDue);
+        expirations.any(|expiration| {
+            self.is_due(expiration) || (is_early_renewal && expiration < self.renewed_expiration())
+        })
+    }
+
+    /// Whether at most half of the lease interval is left.
+    fn is_due(&self, expiration: HybridTimestamp) -> bool {
+        expiration.physical() <= self.time.physical() + self.timings.due_within_ms()
+    }
+
+    /// Expiration of the leases that are prolonged or published now.
+    fn renewed_expiration(&self) -> HybridTimestamp {
+        self.last_tick.plus_millis(self.timings.lease_interval_ms)
+    }
+
+    fn may_be_prolonged(&self, row: &Row) -> bool {
+        self.draft.may_prolong(row) && self.leases.is_holder_candidate(row, self.roster)
+    }
+
+    /// Grants the next lease of a group whose accepted lease is not prolonged, once that lease has
+    /// expired on every clock. A prepared successor gets it as soon as the holder is done.
+    fn plan_ended(&mut self, plan: &mut RenewalPlan, row: &Row) {
+        if self.draft.handover_start(row).is_some()
+            && let Some(successor) = self.moves.handovers.ready_successor(row, self.roster)
+        {
+            plan.cause.handed_over += u32::from(self.draft.hand_over(row, successor));
+            return;
+        }
+        if self.draft.next_start(row).is_none() || self.must_wait_for_grant(plan, row) {
+            return;
+        }
+        let lease = self.leases.batch().lease(row);
+        let predecessor = Predecessor {
+            expiration: Some(lease.expiration),
+            proposal: Proposal::after(&lease),
+            declined_by: Vec::new(),
+            is_first_lease: false,
+        };
+        self.plan_grant(plan, lease.group, predecessor);
+    }
+
+    /// Publishes an accepted lease. Replaces one that was declined or is no longer valid.
+    fn plan_unaccepted(&mut self, plan: &mut RenewalPlan, row: &Row) {
+        let (group, holder) = (row.group(), self.leases.holder(row));
+        let negotiation = self.offers.negotiations.get(&group);
+        let negotiation = negotiation.filter(|negotiation| negotiation.offer.start == row.start());
+        let answer = negotiation.and_then(|negotiation| negotiation.answer.as_ref());
+        let is_first_lease = negotiation.is_some_and(|negotiation| negotiation.is_first_lease);
+        let health = &self.roster.health;
+        let is_valid = self.draft.is_publishable(row)
+            && !health.has_wrong_clock(holder)
+            && (self.leases).is_holder_candidate(row, self.roster);
+        let leader = match answer {
+            Some(GrantDecision::Accepted) if is_valid => {
+                let is_published = self.draft.publish(row);
+                plan.is_held_back |= !is_published;
+                plan.cause.published += u32::from(is_published);
+                plan.cause.for_tables += u32::from(is_published && is_first_lease);
+                return;
+            }
+            Some(GrantDecision::Redirect(leader)) => Some(leader.clone()),
+            _ if is_valid => return,
+            _ => None,
+        };
+        let lease = self.leases.batch().lease(row);
+        // The group's previous accepted lease had expired when this one was granted.
+        let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
+            // Most first offers are redirected then. That must not add a wait for a lease that never existed.
+            Some(None) if !self.rules.spreads_offers => None,
+            Some(None) if self.leases.ledger.lost().is_too_early(lease.start) => None,
+            known => known.flatten().or(Some(lease.start)),
+        };
+        let proposed = leader.or(lease.proposed_candidate);
+        let predecessor = Predecessor {
+            expiration,
+            proposal: proposed.map(|name| Proposal {
+                name,
+                is_named_successor: !lease.prolongable,
+            }),
+            declined_by: negotiation.map_or(Vec::new(), |it| it.declined_by.clone()),
+            is_first_lease,
+        };
+        self.plan_grant(plan, group, predecessor);
+    }
+
+    /// Whether the group of an accepted lease has a candidate, but the batch has no room for another grant.
+    fn must_wait_for_grant(&self, plan: &RenewalPlan, row: &Row) -> bool {
+        let (group, roster) = (row.group(), self.roster);
+        let is_holder_eligible = || {
+            !self.leases.ending.contains(&group)
+                && !roster.health.has_wrong_clock(self.leases.holder(row))
+        };
+        let has_candidate = |assignment| eligible_holders(assignment, roster).next().is_some();
+        plan.is_full
+            && (is_holder_eligible() || roster.assignments.get(&group).is_some_and(has_candidate))
+    }
+
+    /// Grants a new lease to the best candidate. Without a candidate, removes the previous lease.
+    fn plan_grant(&mut self, plan: &mut RenewalPlan, group: GroupId, predecessor: Predecessor) {
+        let assignment = self.roster.assignments.get(&group);
+        let previous = self.leases.batch().get(group);
+        let proposal = predecessor.proposal.as_ref();
+        if self.has_even_shares && assignment.is_some() && !plan.is_full {
+            let count = || self.moves.handovers.count_shares(self.leases, self.roster);
+            let counted = previous.and_then(|it| {
+                self.moves
+                    .handovers
+                    .counted_for(it, self.leases, self.roster)
+            });
+            let shares = plan.shares.get_or_insert_with(count);
+            (self.moves.handovers).select_table(shares, group, self.leases, self.roster);
+            shares.transfer(counted, None);
+        }
+        let Some(holder) = self.choose_holder(group, proposal, plan.shares.as_ref()) else {
+            plan.without_candidate += usize::from(assignment.is_some());
+            if previous.is_some_and(|row| self.draft.remove(row)) {
+                plan.cause.removed += 1;
+                plan.cause.for_tables += u32::from(assignment.is_none());
+            }
+            return;
+        };
+        if self.rules.repeats_offers && plan.cause.granted as usize >= self.offers.available() {
+            plan.is_full = true;
+            return;
+        }
+        let Some([start, expiration]) = self.draft.grant(group, &holder) else {
+            return;
+        };
+        let is_named_successor = proposal
+            .is_some_and(|proposal| proposal.is_named_successor && proposal.name == holder.name);
+        if let Some(shares) = &mut plan.shares {
+            shares.transfer(None, Some(holder.id));
+        }
+        let offer = LeaseGranted {
+            group,
+            start,
+            expiration,
+            predecessor_expiration: predecessor.expiration,
+            force: is_named_successor || predecessor.declined_by.contains(&holder.name),
+            sent: self.time,
+        };
+        plan.cause.granted += 1;
+        plan.cause.for_tables += u32::from(predecessor.is_first_lease);
+        plan.negotiations.push(Negotiation {
+            holder,
+            offer,
+            declined_by: predecessor.declined_by,
+            is_first_lease: predecessor.is_first_lease,
+            answer: None,
+        });
+    }
+
+    fn choose_holder(
+        &self,
+        group: GroupId,
+        proposal: Option<&Proposal>,
+        shares: Option<&Shares>,
+    ) -> Option<Incarnation> {
+        let preference = Preference {
+            proposal,
+            resigned: None,
+            shares,
+        };
+        let assignment = self.roster.assignments.get(&group)?;
+        choose_holder(group, assignment, self.roster, preference, self.rules)
+    }
+
+    /// Denies the leases that move and whose successors are ready.
+    fn plan_moves(&mut self, plan: &mut RenewalPlan) {
+        for (lease, successor) in self.moves.handovers.due_denials() {
+            let row = self.leases.batch().get(lease.group);
+            if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable()) {
+                plan.cause.denied += u32::from(self.draft.deny(row, Some(successor.name.clone())));
+            }
+        }
+    }
+
+    /// Denies leases at the request of their holders.
+    fn plan_stops(&mut self, plan: &mut RenewalPlan) {
+        for (group, stop) in self.moves.stops.iter() {
+            if let Some(row) = self.leases.batch().get(*group)
+                && (stop.start.is_none_or(|it| it == row.start())
+                    || bug_enabled(Bug::StopWithoutStart))
+                && self.leases.holder(row) == stop.holder
+                && self.draft.deny(row, stop.candidate.clone())
+            {
+                plan.cause.denied += 1;
+                plan.stopped.push(*group);
+            }
+        }
+    }
+}
+
+/// What a new lease depends on: the group's previous lease, accepted or not.
+#[derive(Debug, Default)]
+struct Predecessor {
+    /// Latest expiration of an accepted lease of the group.
+    expiration: Option<HybridTimestamp>,
+    /// The node that should get the new lease.
+    proposal: Option<Proposal>,
+    /// Nodes that have declined since the last accepted lease.
+    declined_by: Vec<NodeName>,
+    /// Whether the group is new, and has had no accepted lease yet.
+    is_first_lease: bool,
+}

@@ -1,0 +1,412 @@
+//! Health of the nodes that are up: wrong clocks, recent absences, and whether renewals reach them.
+//!
+//! **Wrong clocks.** A node whose clock differs from the driver's by more than the maximum skew
+//! gets no new lease. The leases that it holds depend on the direction:
+//!
+//! * A fast node takes its leases for expired too early and stops serving. They are not prolonged,
+//!   so they expire and other replicas get the next ones. This needs several reports, because a
+//!   driver that was busy for a moment is slow itself. If most nodes are fast, the driver's own
+//!   clock is probably slow, and all leases are prolonged.
+//! * A slow node would serve after the end of its leases, when another node may be the holder
+//!   already. They are prolonged, so that they do not end.
+//!
+//! **Absences.** A node that was away is chosen after the other candidates for 1 minute after its
+//! return. Each further absence doubles this time, up to 16 minutes. If the node is the only
+//! candidate, it gets the lease at once.
+//!
+//! **Planned stops** are no absences. But leases move to a node for even shares only two lease intervals after its return,
+//! twice as long after each further stop. The same holds for a node that did not get ready for such a move.
+//!
+//! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
+//! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
+//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault. Offers
+//! use the same connection as renewals, so a node that gets no offers is stalled too.
+//!
+//! **A node whose service is down** counts as stalled for that time, and afterwards as one that has stopped as planned.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+use leasehold_format::model::lease::{AppliedLeases, NodeReport};
+use leasehold_format::model::topology::Topology;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::catalog::timings::Timings;
+
+/// A clock counts as wrong for this time after the last message that showed it, milliseconds.
+const WRONG_CLOCK_MS: u64 = 5_000;
+
+/// A clock must be fast for this time before leases are not prolonged, milliseconds.
+const FAST_CLOCK_CONFIRMATION_MS: u64 = 1_500;
+
+/// Reports must show expired leases over this time before a node is stalled, milliseconds.
+const STALL_CONFIRMATION_MS: u64 = 1_500;
+
+/// A single absence is remembered for this time after the node's return, milliseconds.
+const ABSENCE_MS: u64 = 60_000;
+
+/// Each further absence doubles that time, at most this often.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// Health of all nodes. Times are milliseconds on the driver's monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct NodeHealth {
+    wrong_clocks: BTreeMap<NodeId, WrongClock>,
+    absences: BTreeMap<NodeName, Absences>,
+    /// Planned stops, and moves for which the node did not get ready.
+    interruptions: BTreeMap<NodeName, Interruptions>,
+    /// All nodes that are up.
+    progress: BTreeMap<NodeId, Progress>,
+    /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
+    /// between two renewals.
+    absent_progress: BTreeMap<NodeId, (Progress, u64)>,
+}
+
+/// Whether a node's reports arrive, and whether they show valid leases.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    /// Number of ticks since the last report.
+    silent_ticks: u64,
+    /// Times of the first and the last of the recent reports with expired leases.
+    expired: Option<(u64, u64)>,
+    /// Whether the last report that could be judged had valid leases.
+    is_valid: bool,
+    is_service_down: bool,
+    state: ProgressState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum ProgressState {
+    #[default]
+    Serving,
+    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over none of a stalled node.
+    Suspected,
+    Stalled,
+}
+
+impl Progress {
+    /// The time of an absence does not count as time without expired leases.
+    fn after_absence(self, absent_ms: u64) -> Self {
+        Self {
+            silent_ticks: 0,
+            expired: self
+                .expired
+                .map(|(first, last)| (first + absent_ms, last + absent_ms)),
+            ..self
+        }
+    }
+
+    /// The state at a tick.
+    fn next_state(&mut self, now: u64, timings: &Timings) -> ProgressState {
+        let silent_ms = self.silent_ticks * timings.tick_ms;
+        // A stalled node stays so until its last leases are replaced. Otherwise it could get the next ones.
+        let remembered_ms = timings.lease_interval_ms
+            + match self.state {
+                ProgressState::Stalled => timings.max_skew_ms + 2 * timings.tick_ms,
+                _ => 0,
+            };
+        self.expired = self.expired.filter(|(_, last)| now < last + remembered_ms);
+        let is_repeated = self
+            .expired
+            .is_some_and(|(first, last)| last >= first + timings.scaled(STALL_CONFIRMATION_MS));
+        let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
+        let has_recovered = self.is_valid && !is_suspected;
+        match self.state {
+            _ if is_repeated || silent_ms > timings.unreachable_after_ms() => {
+                ProgressState::Stalled
+            }
+            ProgressState::Stalled if !has_recovered => ProgressState::Stalled,
+            _ if is_suspected => ProgressState::Suspected,
+            _ => ProgressState::Serving,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct WrongClock {
+    /// Difference from the driver's clock, milliseconds. Negative if the node's clock is slow.
+    ahead_ms: i64,
+    /// All reports since this time have shown the wrong clock.
+    since: u64,
+    /// Time of the last message that has shown it.
+    shown_at: u64,
+}
+
+impl WrongClock {
+    /// Whether the node's leases must not be prolonged.
+    fn is_fast(&self, timings: &Timings) -> bool {
+        self.ahead_ms > 0
+            && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION_MS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Absences {
+    count: u32,
+    forget_at: u64,
+}
+
+impl Absences {
+    /// How long they are remembered after the node's return.
+    fn remembered_ms(self) -> u64 {
+        ABSENCE_MS << self.count.saturating_sub(1).min(MAX_DOUBLINGS)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Interruptions {
+    count: u32,
+    /// When the last one has ended.
+    ended_at: u64,
+}
+
+impl Interruptions {
+    /// Time from the last one until leases move to the node.
+    fn delay_ms(self, timings: &Timings) -> u64 {
+        timings.lease_interval_ms << self.count.min(2 * MAX_DOUBLINGS)
+    }
+}
+
+/// Returns the difference between a node's clock and the driver's, if it is more than
+/// `max_skew_ms`: milliseconds, negative if the node's clock is slow. `physical` is the driver's
+/// physical clock. A delayed report does not make a correct clock look wrong.
+pub(crate) fn clock_error_ms(report: &NodeReport, physical: u64, max_skew_ms: u64) -> Option<i64> {
+    let sent = report.sent.physical();
+    let ahead = sent.saturating_sub(physical);
+    // The node has seen this time on a driver's clock before it sent the report.
+    let seen = report.last_driver_time.map_or(0, HybridTimestamp::physical);
+    let behind = seen.saturating_sub(sent);
+    if ahead > max_skew_ms {
+        i64::try_from(ahead).ok()
+    } else if behind > max_skew_ms {
+        i64::try_from(behind).ok().map(|behind| -behind)
+    } else {
+        None
+    }
+}
+
+/// Stored leases that are renewed in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Renewals {
+    /// Their common expiration.
+    pub expiration: HybridTimestamp,
+    /// When the last batch was stored whose predecessor had no such leases.
+    pub since: HybridTimestamp,
+}
+
+/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could not have valid leases.
+pub(crate) fn has_valid_leases(
+    leases: &AppliedLeases,
+    time: HybridTimestamp,
+    renewals: Option<Renewals>,
+    timings: &Timings,
+) -> Option<bool> {
+    // The first of these batches has as long to arrive as each later one.
+    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= time;
+    let Some(stored) = renewals.filter(is_due) else {
+        return (leases.expiration > Some(time)).then_some(true);
+    };
+    let until = leases.valid_until(stored.expiration, timings.lease_interval_ms);
+    Some(until > Some(time))
+}
+
+impl NodeHealth {
+    /// Records a message that showed a wrong clock. Returns whether this is new.
+    pub(crate) fn record_wrong_clock(&mut self, node: NodeId, ahead_ms: i64, now: u64) -> bool {
+        let known = self.wrong_clocks.get(&node);
+        let known = known.filter(|known| known.ahead_ms.signum() == ahead_ms.signum());
+        let is_new = known.is_none();
+        let clock = WrongClock {
+            ahead_ms,
+            since: known.map_or(now, |known| known.since),
+            shown_at: now,
+        };
+        self.wrong_clocks.insert(node, clock);
+        is_new
+    }
+
+    /// Records a correct clock. Returns whether it still counts as wrong.
+    pub(crate) fn record_correct_clock(&mut self, node: NodeId, now: u64) -> bool {
+        let clock = self.wrong_clocks.get_mut(&node);
+        clock.is_some_and(|clock| {
+            clock.since = now;
+            true
+        })
+    }
+
+    /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
+    pub(crate) fn expire(&mut self, now: u64, timings: &Timings) -> Vec<NodeId> {
+        self.absences.retain(|_, absences| absences.forget_at > now);
+        (self.interruptions).retain(|_, it| now < it.ended_at + it.delay_ms(timings) + ABSENCE_MS);
+        let mut corrected = Vec::new();
+        self.wrong_clocks.retain(|node, clock| {
+            let is_wrong = clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
+            if !is_wrong {
+                corrected.push(*node);
+            }
+            is_wrong
+        });
+        corrected
+    }
+
+    /// Counts an absence for each node that has left without an announcement, or has another id.
+    pub(crate) fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
+        let absent = self
+            .progress
+            .iter()
+            .filter(|(id, it)| it.expired.is_some() && !new.is_alive(**id));
+        self.absent_progress
+            .extend(absent.map(|(id, it)| (*id, (*it, now))));
+        let mut known = |id| match self.absent_progress.remove(&id) {
+            Some((progress, left_at)) => progress.after_absence(now - left_at),
+            None => self.progress.get(&id).copied().unwrap_or_default(),
+        };
+        self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
+
+        for node in old.nodes() {
+            if new.is_leaving(&node) {
+                self.record_interruption(node.name, now);
+            } else if new.id_of(&node.name) != Some(node.id) {
+                let absences = self.absences.entry(node.name).or_default();
+                absences.count = absences.count.saturating_add(1);
+                absences.forget_at = now + (ABSENCE_MS << MAX_DOUBLINGS);
+            }
+        }
+        for (name, absences) in self.absences.iter_mut() {
+            let id = new.id_of(name);
+            if id.is_some() && id != old.id_of(name) {
+                absences.forget_at = now + absences.remembered_ms();
+            }
+        }
+        for (name, interruptions) in self.interruptions.iter_mut() {
+            if new.id_of(name) != old.id_of(name) {
+                interruptions.ended_at = now;
+            }
+        }
+    }
+
+    /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
+    pub(crate) fn record_interruption(&mut self, name: NodeName, now: u64) {
+        let interruptions = self.interruptions.entry(name).or_default();
+        interruptions.count = interruptions.count.saturating_add(1);
+        interruptions.ended_at = now;
+    }
+
+    /// Whether leases may move to a node although their holder could keep them.
+    pub(crate) fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
+        self.can_serve(node.id) && self.trusted_at(&node.name, timings) <= now
+    }
+
+    /// When the absences and interruptions of a node that is up stop counting against it.
+    pub(crate) fn trusted_at(&self, name: &str, timings: &Timings) -> u64 {
+        let absences = (self.absences.get(name)).filter(|_| self.absences(name, false) > 0);
+        let interruptions = self.interruptions.get(name);
+        let after_interruptions = interruptions.map(|it| it.ended_at + it.delay_ms(timings));
+        (absences.map(|it| it.forget_at).max(after_interruptions)).unwrap_or(0)
+    }
+
+    /// Whether a node's clock is wrong, so that the node gets no new lease.
+    pub(crate) fn has_wrong_clock(&self, node: NodeId) -> bool {
+        self.wrong_clocks.contains_key(&node)
+    }
+
+    /// Removes the nodes whose leases must not be prolonged: those with a fast clock, unless most
+    /// nodes have one.
+    pub(crate) fn remove_fast_clocks(&self, topology: &mut Topology, timings: &Timings) {
+        let is_fast =
+            |id: NodeId| (self.wrong_clocks.get(&id)).is_some_and(|it| it.is_fast(timings));
+        let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
+        if 2 * fast <= topology.len() {
+            topology.retain_nodes(|id| !is_fast(id));
+        }
+    }
+
+    /// Number of recent absences; one less for a preferred node.
+    pub(crate) fn absences(&self, name: &str, is_preferred: bool) -> u32 {
+        if bug_enabled(Bug::FlappingNodeIgnored) {
+            return 0;
+        }
+        self.absences.get(name).map_or(0, |absences| {
+            absences.count.saturating_sub(is_preferred.into())
+        })
+    }
+
+    /// Records that a node is heard. `has_valid_leases` is `None` if that can't be judged.
+    pub(crate) fn record_progress(
+        &mut self,
+        node: NodeId,
+        has_valid_leases: Option<bool>,
+        now: u64,
+    ) {
+        let Some(progress) = self.progress.get_mut(&node) else {
+            return;
+        };
+        progress.silent_ticks = 0;
+        progress.is_valid = has_valid_leases.unwrap_or(progress.is_valid);
+        if has_valid_leases == Some(false) {
+            progress.expired = Some((progress.expired.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
+    pub(crate) fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
+        self.absent_progress
+            .retain(|_, (_, left_at)| now < *left_at + timings.lease_interval_ms);
+        let mut changed = Vec::new();
+        for (node, progress) in self.progress.iter_mut() {
+            progress.silent_ticks += 1;
+            let state = progress.next_state(now, timings);
+            if state != progress.state {
+                changed.push((*node, progress.state == ProgressState::Stalled));
+            }
+            progress.state = state;
+        }
+        changed
+    }
+
+    /// Whether a node is up but does not serve.
+    pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
+        self.progress.get(&node).is_some_and(|progress| {
+            progress.state == ProgressState::Stalled || progress.is_service_down
+        }) && !bug_enabled(Bug::StalledHolderKept)
+    }
+
+    pub(crate) fn is_service_down(&self, node: NodeId) -> bool {
+        self.progress
+            .get(&node)
+            .is_some_and(|it| it.is_service_down)
+    }
+
+    pub(crate) fn set_service_down(&mut self, node: NodeId, is_down: bool) {
+        self.progress
+            .entry(node)
+            .and_modify(|it| it.is_service_down = is_down);
+    }
+
+    /// Whether any node is stalled.
+    pub(crate) fn has_stalled_nodes(&self) -> bool {
+        self.progress.keys().any(|node| self.is_stalled(*node))
+    }
+
+    /// Whether a node would serve a new lease, as far as the driver knows.
+    pub(crate) fn can_serve(&self, node: NodeId) -> bool {
+        self.progress.get(&node).is_some_and(|progress| {
+            progress.state == ProgressState::Serving && !progress.is_service_down
+        }) && !self.has_wrong_clock(node)
+    }
+
+    /// Number of nodes whose reports arrive.
+    pub(crate) fn reached_nodes(&self, timings: &Timings) -> u32 {
+        let is_heard = |progress: &&Progress| {
+            progress.silent_ticks * timings.tick_ms <= timings.unreachable_after_ms()
+        };
+        self.progress.values().filter(is_heard).count() as u32
+    }
+
+    /// Begins to count again, because ticks have another length now.
+    pub(crate) fn reset_ticks(&mut self) {
+        let serving = (self.progress.values_mut()).filter(|it| it.state == ProgressState::Serving);
+        serving.for_each(|it| it.silent_ticks = 0);
+    }
+}

@@ -1,0 +1,180 @@
+//! [`Roster`]: the nodes and replicas as a driver sees them, in any role.
+
+pub(crate) mod health;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::lease::NodeReport;
+use leasehold_format::model::topology::{Assignment, Assignments, Replica, Topology};
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::messages::DriverEvent;
+use crate::roster::health::{NodeHealth, clock_error_ms};
+use crate::step::Step;
+
+/// Decides which nodes may hold leases. A method that changes this returns whether all leases must be checked again.
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    /// The nodes that are up.
+    pub up: Topology,
+    /// Those of them that may hold leases, because they have no fast clock.
+    pub topology: Topology,
+    /// The replicas of all groups.
+    pub assignments: Arc<Assignments>,
+    /// Wrong clocks, recent absences and reachability of the nodes.
+    pub health: NodeHealth,
+    /// Nodes that get only the leases that no other node can take.
+    pub draining: BTreeSet<NodeName>,
+}
+
+impl Roster {
+    /// Whether each group has a candidate that is not stalled.
+    pub(crate) fn has_server_for_each_group(&self) -> bool {
+        let serves = |name: &NodeName| {
+            (self.topology.id_of(name)).is_some_and(|id| !self.health.is_stalled(id))
+        };
+        (self.assignments.values()).all(|it| candidates(it, &self.topology).any(serves))
+    }
+
+    pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {
+        let (old, time) = (std::mem::replace(&mut self.up, up), step.time_ms());
+        step.recorder.outages.record_topology(&old, &self.up, time);
+        if step.rules.tracks_node_health {
+            self.health.record_topology_change(&old, &self.up, step.now);
+        }
+        self.update_eligible(step)
+    }
+
+    pub(crate) fn set_service_down(
+        &mut self,
+        id: NodeId,
+        is_down: bool,
+        step: &mut Step<'_>,
+    ) -> bool {
+        let Some(node) = self.up.name_of(id).cloned() else {
+            return false;
+        };
+        self.health.set_service_down(id, is_down);
+        if !is_down {
+            self.health.record_interruption(node.clone(), step.now);
+        }
+        step.recorder
+            .outages
+            .record_service(id, is_down, step.time_ms());
+        step.emit(DriverEvent::ServiceDown(node, is_down));
+        true
+    }
+
+    /// Judges the clock of a node by its report.
+    pub(crate) fn check_clock(&mut self, report: &NodeReport, step: &mut Step<'_>) -> bool {
+        match clock_error_ms(report, step.physical, step.timings.max_skew_ms) {
+            Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms, step),
+            None => {
+                self.health.record_correct_clock(report.node, step.now)
+                    && self.update_eligible(step)
+            }
+        }
+    }
+
+    pub(crate) fn on_wrong_clock(
+        &mut self,
+        id: NodeId,
+        ahead_ms: i64,
+        step: &mut Step<'_>,
+    ) -> bool {
+        let is_tracked = step.rules.tracks_node_health && !bug_enabled(Bug::WrongClockIgnored);
+        let Some(node) = self.up.name_of(id).filter(|_| is_tracked).cloned() else {
+            return false;
+        };
+        (step.recorder.outages).record_wrong_clock(id, step.time_ms());
+        if self.health.record_wrong_clock(id, ahead_ms, step.now) {
+            step.emit(DriverEvent::WrongClock { node, ahead_ms });
+        }
+        self.update_eligible(step)
+    }
+
+    /// Forgets the clocks that have not been wrong for some time.
+    pub(crate) fn expire_wrong_clocks(&mut self, step: &mut Step<'_>) -> bool {
+        let corrected = self.health.expire(step.now, &step.timings);
+        if corrected.is_empty() {
+            return false;
+        }
+        for node in self.up.nodes().filter(|it| corrected.contains(&it.id)) {
+            step.emit(DriverEvent::ClockCorrected(node.name));
+        }
+        self.update_eligible(step) || self.health.has_stalled_nodes()
+    }
+
+    /// Finds the nodes that have stalled or resumed. Only the active driver reports them.
+    pub(crate) fn update_stalled(&mut self, is_active: bool, step: &mut Step<'_>) -> bool {
+        if !step.rules.tracks_node_health {
+            return false;
+        }
+        let changed = self.health.update_progress(step.now, &step.timings);
+        for &(id, was_stalled) in changed
+            .iter()
+            .filter(|(id, _)| is_active && !self.health.is_service_down(*id))
+        {
+            match (self.up.name_of(id), was_stalled, self.health.is_stalled(id)) {
+                (Some(node), false, true) => {
+                    step.recorder.outages.record_stalled(id, step.time_ms());
+                    step.emit(DriverEvent::Stalled(node.clone()));
+                }
+                (Some(node), true, false) => step.emit(DriverEvent::Resumed(node.clone())),
+                _ => {}
+            }
+        }
+        changed.iter().any(|(_, was_stalled)| *was_stalled)
+            || (!changed.is_empty() && self.health.has_stalled_nodes())
+    }
+
+    fn update_eligible(&mut self, step: &Step<'_>) -> bool {
+        let mut eligible = self.up.clone();
+        self.health.remove_fast_clocks(&mut eligible, &step.timings);
+        std::mem::replace(&mut self.topology, eligible) != self.topology
+    }
+}
+
+/// The nodes that may hold the lease of a group: the voters of the stable assignment that are up.
+/// If there are none, those of the pending assignment.
+pub(crate) fn candidates<'a>(
+    assignment: &'a Assignment,
+    topology: &'a Topology,
+) -> impl Iterator<Item = &'a NodeName> {
+    let replicas = candidate_replicas(assignment, topology);
+    replicas
+        .filter(|it| is_voter_up(it, topology))
+        .map(|it| &it.name)
+}
+
+fn candidate_replicas<'a>(
+    assignment: &'a Assignment,
+    topology: &Topology,
+) -> std::slice::Iter<'a, Replica> {
+    let Assignment { stable, pending } = assignment;
+    match pending.is_empty() || stable.iter().any(|it| is_voter_up(it, topology)) {
+        true => stable.iter(),
+        false => pending.iter(),
+    }
+}
+
+fn is_voter_up(replica: &Replica, topology: &Topology) -> bool {
+    replica.is_voter && topology.id_of(&replica.name).is_some()
+}
+
+/// Whether a node that is up is one of the [`candidates`].
+pub(crate) fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
+    candidate_replicas(assignment, topology).any(|it| it.is_voter && *it.name == *name)
+}
+
+/// The [`candidates`] without a wrong clock.
+pub(crate) fn eligible_holders<'a>(
+    assignment: &'a Assignment,
+    roster: &'a Roster,
+) -> impl Iterator<Item = (&'a NodeName, NodeId)> {
+    let voters = candidate_replicas(assignment, &roster.topology).filter(|it| it.is_voter);
+    let up = voters.filter_map(|it| Some((&it.name, roster.topology.id_of(&it.name)?)));
+    up.filter(|(_, id)| !roster.health.has_wrong_clock(*id))
+}

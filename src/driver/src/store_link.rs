@@ -1,0 +1,254 @@
+//! Store requests without a reply, and when they are sent again.
+//!
+//! A request stays pending until the store replies, however long that takes: a reply after a
+//! time-out is still valid. Meanwhile the request is repeated under the same id, because the
+//! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
+//!
+//! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
+
+use std::collections::BTreeMap;
+
+use crate::messages::{DriverEvent, Output, RequestId};
+use crate::records::MAX_READ_ATTEMPTS;
+use crate::records::request::{StoreReply, StoreRequest};
+
+/// The pending store requests of one driver.
+#[derive(Debug, Default)]
+pub(crate) struct StoreLink {
+    last_id: RequestId,
+    pending: BTreeMap<RequestId, PendingRequest>,
+    /// When the newest request that has succeeded was first sent.
+    pub last_success_sent_at: Option<u64>,
+    /// Whether the last reply was a refusal.
+    pub is_refused: bool,
+    /// Number of successive replies with unreadable contents.
+    read_failures: u32,
+}
+
+/// A request that has its final reply.
+#[derive(Debug)]
+pub(crate) struct Finished {
+    pub request: StoreRequest,
+    /// Whether it was sent more than once. The reply is then about one copy only.
+    pub is_repeated: bool,
+    /// When it was first sent, if it has succeeded.
+    pub success_sent_at: Option<u64>,
+}
+
+#[derive(Debug)]
+struct PendingRequest {
+    request: StoreRequest,
+    timer: ResendTimer,
+    is_repeated: bool,
+    /// A failure before this time is repeated only at the next tick.
+    retry_at: u64,
+}
+
+impl PendingRequest {
+    /// Whether later requests of its kind follow anyway.
+    fn is_periodic(&self) -> bool {
+        matches!(
+            self.request,
+            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+        )
+    }
+}
+
+impl StoreLink {
+    /// Returns the id for a request that is sent once and whose reply is ignored.
+    pub(crate) fn next_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Sends a request. [`resend_due`](Self::resend_due) repeats it when `timer` is due.
+    pub(crate) fn send(
+        &mut self,
+        request: StoreRequest,
+        timer: ResendTimer,
+        out: &mut Vec<Output>,
+    ) {
+        let id = self.next_id();
+        out.push(Output::Store(id, request.clone()));
+        self.pending.insert(
+            id,
+            PendingRequest {
+                request,
+                timer,
+                is_repeated: false,
+                retry_at: 0,
+            },
+        );
+    }
+
+    pub(crate) fn get(&self, id: RequestId) -> Option<&StoreRequest> {
+        self.pending.get(&id).map(|pending| &pending.request)
+    }
+
+    /// Since when a request is pending whose reply decides about the driver's role.
+    pub(crate) fn undecided_since(&self) -> Option<u64> {
+        use StoreRequest::{DeleteRemains, Read, TakeEpoch};
+        self.oldest_sent_at(|it| matches!(it, Read | TakeEpoch { .. } | DeleteRemains(_)))
+    }
+
+    /// When the oldest pending request was first sent for which `filter` is true.
+    pub(crate) fn oldest_sent_at(&self, filter: impl Fn(&StoreRequest) -> bool) -> Option<u64> {
+        let mut pending = self.pending.values();
+        Some(pending.find(|it| filter(&it.request))?.timer.started_at)
+    }
+
+    /// Handles a reply. Returns `None` if its request stays pending, and is repeated.
+    pub(crate) fn on_reply(
+        &mut self,
+        id: RequestId,
+        reply: &StoreReply,
+        out: &mut Vec<Output>,
+    ) -> Option<Finished> {
+        let pending = self.pending.get(&id)?;
+        let is_write = matches!(pending.request, StoreRequest::Write(_));
+        if let StoreReply::Unknown(reason) = reply {
+            out.extend(is_write.then(|| Output::Event(DriverEvent::WriteUnknown(reason.clone()))));
+            return None;
+        }
+        self.is_refused = matches!(reply, StoreReply::Unavailable(_));
+        match reply {
+            // The contents may have been damaged in transit.
+            StoreReply::Unreadable(_) if self.read_failures + 1 < MAX_READ_ATTEMPTS => {
+                self.read_failures += 1;
+                out.push(Output::Store(id, pending.request.clone()));
+                return None;
+            }
+            StoreReply::Unavailable(_) if !is_write => return None,
+            StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
+            _ => {}
+        }
+        let is_success = match (&pending.request, reply) {
+            // The reply to a repeated write has overtaken that to the copy which was committed.
+            (StoreRequest::Write(write), StoreReply::Conflict(stored)) => {
+                stored.batch_time == Some(write.time)
+            }
+            (_, reply) => matches!(
+                reply,
+                StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
+            ),
+        };
+        let success_sent_at = is_success.then_some(pending.timer.started_at);
+        self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
+        Some(Finished {
+            is_repeated: pending.is_repeated,
+            success_sent_at,
+            request: self.finish(id)?,
+        })
+    }
+
+    /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
+    pub(crate) fn retry(&mut self, id: RequestId, now: u64, tick_ms: u64, out: &mut Vec<Output>) {
+        let Some(pending) = self.pending.get_mut(&id).filter(|it| !it.is_periodic()) else {
+            return;
+        };
+        if now >= pending.retry_at {
+            (pending.retry_at, pending.is_repeated) = (now + tick_ms, true);
+            out.push(Output::Store(id, pending.request.clone()));
+        } else {
+            pending.timer.due_at = now;
+        }
+    }
+
+    /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
+    pub(crate) fn has_recent_success(&self, now: u64, max_age: u64) -> bool {
+        (self.last_success_sent_at).is_some_and(|sent_at| now < sent_at + max_age)
+    }
+
+    /// Removes a request that has its reply.
+    pub(crate) fn finish(&mut self, id: RequestId) -> Option<StoreRequest> {
+        self.pending.remove(&id).map(|pending| pending.request)
+    }
+
+    /// Drops all requests. Replies to them will be ignored.
+    pub(crate) fn clear(&mut self) {
+        self.pending.clear();
+    }
+
+    /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.
+    /// Heartbeats and probes are dropped instead.
+    pub(crate) fn resend_due(&mut self, now: u64, max_pause: u64, out: &mut Vec<Output>) {
+        self.pending.retain(|id, pending| {
+            let is_due = pending.timer.restart_if_due(now, max_pause);
+            if is_due && !pending.is_periodic() {
+                pending.is_repeated = true;
+                out.push(Output::Store(*id, pending.request.clone()));
+            }
+            !(is_due && pending.is_periodic())
+        });
+    }
+}
+
+/// Back-off timer of an unanswered message. Each pause is twice as long as the one before, so that
+/// a slow receiver is not flooded. Times are monotonic milliseconds.
+#[derive(Debug)]
+pub(crate) struct ResendTimer {
+    started_at: u64,
+    pause: u64,
+    due_at: u64,
+}
+
+impl ResendTimer {
+    /// Due after `pause`.
+    pub(crate) fn new(now: u64, pause: u64) -> Self {
+        Self {
+            started_at: now,
+            pause,
+            due_at: now + pause,
+        }
+    }
+
+    /// Due at the first tick that is at least half a tick interval away.
+    pub(crate) fn next_tick(now: u64, tick_ms: u64) -> Self {
+        Self {
+            started_at: now,
+            pause: tick_ms,
+            due_at: now + tick_ms / 2,
+        }
+    }
+
+    /// Returns whether the timer is due, and restarts it then with up to twice the pause.
+    pub(crate) fn restart_if_due(&mut self, now: u64, max_pause: u64) -> bool {
+        let is_due = now >= self.due_at;
+        if is_due {
+            self.pause = (2 * self.pause).min(max_pause);
+            self.due_at = now + self.pause;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resend_pauses_double_up_to_the_maximum() {
+        let mut requests = StoreLink::default();
+        let mut out = Vec::new();
+        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        let mut sent_at = vec![0];
+        out.clear();
+        for now in (500..=10_000).step_by(500) {
+            requests.resend_due(now, 2_500, &mut out);
+            sent_at.extend(out.drain(..).map(|_| now));
+        }
+        assert_eq!(sent_at, [0, 500, 1_500, 3_500, 6_000, 8_500]);
+    }
+
+    #[test]
+    fn finished_request_is_not_sent_again() {
+        let mut requests = StoreLink::default();
+        let mut out = Vec::new();
+        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        assert!(matches!(requests.finish(1), Some(StoreRequest::Read)));
+        assert!(requests.finish(1).is_none());
+        out.clear();
+        requests.resend_due(1_000, 2_500, &mut out);
+        assert!(out.is_empty());
+    }
+}

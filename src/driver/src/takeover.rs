@@ -1,0 +1,122 @@
+//! [`Takeover`]: when a standby replaces the active driver.
+//!
+//! A standby measures the time without heartbeats on its monotonic clock, so steps of the physical
+//! clock have no influence. It may have missed heartbeats, because it was paused or the store's
+//! watch lags. The store therefore checks again: it commits a takeover only if no heartbeat was
+//! stored since the last one that the standby has seen.
+//!
+//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. It stores 0 if
+//! the store answers it too late to renew leases in time. A standby replaces it if for twice the takeover time it has
+//! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
+//! with equal faults do not replace each other.
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::Revision;
+
+use crate::catalog::timings::Timings;
+use crate::messages::DriverEvent;
+use crate::records::request::StoreRequest;
+use crate::roster::Roster;
+use crate::step::Step;
+
+/// What a standby knows of the active driver. Times are monotonic milliseconds.
+#[derive(Debug, Default)]
+pub(crate) struct Takeover {
+    /// Whether this driver may not become active.
+    pub is_forbidden: bool,
+    /// Added to the logical part of the time of a takeover.
+    pub nonce: u16,
+    /// The other driver's epoch; 0 if no driver was ever active.
+    pub epoch: Revision,
+    /// Revision of the last known heartbeat.
+    pub heartbeat: Revision,
+    /// When another driver's heartbeat was last seen.
+    pub heartbeat_seen_at: u64,
+    /// Number of nodes that the active driver reaches, and when a heartbeat last had that number.
+    pub reached_by_active: Option<(u32, u64)>,
+    /// Time from the reply to a takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
+    /// moment, and must find its epoch doubtful if a restore undoes that.
+    pub activation_delay_ms: u64,
+    /// Since when this standby reaches more nodes.
+    reaches_more_since: Option<u64>,
+}
+
+impl Takeover {
+    /// Begins to observe the driver of this epoch.
+    pub(crate) fn follow(&mut self, epoch: Revision, now: u64) {
+        (self.epoch, self.heartbeat_seen_at, self.reaches_more_since) = (epoch, now, None);
+    }
+
+    /// The number of nodes that the active driver reaches, if these are too few.
+    pub(crate) fn impaired_reach(&self, now: u64, timings: &Timings) -> Option<u32> {
+        let (nodes, seen_at) = self.reached_by_active?;
+        (now < seen_at + timings.takeover_ms).then_some(nodes)
+    }
+
+    fn is_silent(&self, now: u64, timings: &Timings) -> bool {
+        self.epoch == 0 || now >= self.heartbeat_seen_at + timings.takeover_ms
+    }
+
+    /// Requests the epoch if the active driver is silent, or reaches fewer nodes.
+    pub(crate) fn request_if_due(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        let (now, timings) = (step.now, step.timings);
+        // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
+        let max_age = timings.due_within_ms().saturating_sub(timings.tick_ms);
+        let own = match (step.store).has_recent_success(now, max_age.max(2 * timings.tick_ms)) {
+            true => roster.health.reached_nodes(&timings),
+            false => 0,
+        };
+        let fewer = (self.impaired_reach(now, &timings))
+            .filter(|nodes| *nodes < own && !bug_enabled(Bug::IsolatedDriverKept));
+        self.reaches_more_since = fewer.and(self.reaches_more_since.or(Some(now)));
+        // The reports must cover the whole time: the active driver may have recovered since the last one.
+        let reported_until = self
+            .reached_by_active
+            .map_or(0, |(_, at)| now.min(at + timings.tick_ms));
+        let heartbeat = match fewer.zip(self.reaches_more_since) {
+            _ if self.is_forbidden || step.store.undecided_since().is_some() => return,
+            _ if self.is_silent(now, &timings) => Some(self.heartbeat),
+            Some((active, since)) if reported_until >= since + 2 * timings.takeover_ms => {
+                step.emit(DriverEvent::ReachesMoreNodes { own, active });
+                None
+            }
+            _ => return,
+        };
+        self.activation_delay_ms = heartbeat.map_or(timings.takeover_ms, |_| 0);
+        let time = step.next_time();
+        let time =
+            HybridTimestamp::from_packed(time.packed() + u64::from(self.nonce)).unwrap_or(time);
+        step.clock.restore(time);
+        step.send(StoreRequest::TakeEpoch {
+            expected_epoch: self.epoch,
+            heartbeat,
+            time,
+        });
+    }
+
+    /// A takeover was refused. Returns whether this standby knew the last heartbeat, but had an epoch from before a restore.
+    /// Then it need not wait again.
+    pub(crate) fn correct_epoch(&mut self, epoch: Revision, heartbeat: Revision) -> bool {
+        let is_wrong = self.epoch != epoch && heartbeat == self.heartbeat && heartbeat > epoch;
+        if is_wrong {
+            self.epoch = epoch;
+        }
+        is_wrong
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standby_with_an_epoch_from_before_a_restore_does_not_wait_twice() {
+        let (mut standby, timings) = (Takeover::default(), Timings::default());
+        standby.follow(50, 0);
+        standby.heartbeat = 20;
+        assert!(!standby.correct_epoch(7, 21), "it has missed a heartbeat");
+        assert!(standby.correct_epoch(7, 20));
+        assert!(standby.epoch == 7 && standby.is_silent(timings.takeover_ms, &timings));
+    }
+}

@@ -1,0 +1,468 @@
+//! [`Term`]: all state that only the active driver has. Stepping down drops it.
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::lease::{NodeReport, StopProlongation};
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::catalog::timings::Timings;
+use crate::leases::LeaseTable;
+use crate::ledger::Ledger;
+use crate::ledger::lost::Environment;
+use crate::messages::DriverEvent;
+use crate::moves::Moves;
+use crate::moves::balance::Balancer;
+use crate::offers::Offers;
+use crate::outages::{GroupState, Groups, OutageDetector};
+use crate::records::request::{BatchWrite, Cause, Epoch, StoreContents, StoreReply, StoreRequest};
+use crate::renewal::{RenewalPlan, RenewalPlanner};
+use crate::roster::Roster;
+use crate::roster::health::Renewals;
+use crate::step::Step;
+use crate::wait_monitor::WaitMonitor;
+use crate::writer::BatchWriter;
+
+/// The ticks and heartbeats of a driver since it has taken the epoch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tenure {
+    /// `now` and `time` of the last tick.
+    pub last_tick: Option<(u64, HybridTimestamp)>,
+    /// When the driver last sent a heartbeat, or a batch, which carries one.
+    heartbeat_sent_at: Option<u64>,
+}
+
+impl Tenure {
+    /// Sends a heartbeat if one is due. It does not wait for earlier replies, so that a slow store causes no takeover.
+    pub(crate) fn send_heartbeat(
+        &mut self,
+        epoch: Epoch,
+        time: HybridTimestamp,
+        reached_nodes: Option<u32>,
+        step: &mut Step<'_>,
+    ) {
+        let is_stuck = |since| step.now >= since + step.timings.stuck_after_ms();
+        let is_due = |sent_at| step.now >= sent_at + step.heartbeat_interval_ms();
+        if self.heartbeat_sent_at.is_none_or(is_due)
+            && !step.store.undecided_since().is_some_and(is_stuck)
+        {
+            self.heartbeat_sent_at = Some(step.now);
+            step.send_periodic(StoreRequest::Heartbeat {
+                epoch,
+                time,
+                reached_nodes,
+            });
+        }
+    }
+}
+
+/// The state of the active driver. If the ledger begins the [next term](crate::ledger::lost) in the same epoch, that
+/// term continues with this state.
+#[derive(Debug)]
+pub(crate) struct Term {
+    pub tenure: Tenure,
+    pub leases: LeaseTable,
+    pub writer: BatchWriter,
+    pub offers: Offers,
+    pub moves: Moves,
+    /// Number of assigned groups without a candidate at the last tick.
+    pub without_candidate: usize,
+    wait_monitor: WaitMonitor,
+    /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
+    are_grants_due: bool,
+    /// Whether groups without a lease wait until a grant is no longer [too early](WaitMonitor::is_grant_too_early).
+    are_grants_deferred: bool,
+    /// See [`Renewals::since`].
+    renewed_since: HybridTimestamp,
+    /// Whether the store answers too late to renew leases in time.
+    is_store_slow: bool,
+    /// Whether each group has a replica that is up and not stalled, at this value of [`LeaseTable::rechecks`].
+    are_all_groups_reached: Option<(u64, bool)>,
+}
+
+impl Term {
+    /// Begins with the leases that the driver has read in its own epoch.
+    pub(crate) fn open(
+        tenure: Tenure,
+        ledger: Ledger,
+        mut stored: StoreContents,
+        roster: &Roster,
+        step: &mut Step<'_>,
+    ) -> Self {
+        let mut term = Self {
+            tenure,
+            leases: LeaseTable::new(ledger),
+            writer: BatchWriter::default(),
+            offers: Offers::default(),
+            moves: Moves::default(),
+            without_candidate: 0,
+            wait_monitor: WaitMonitor::default(),
+            are_grants_due: false,
+            are_grants_deferred: false,
+            renewed_since: HybridTimestamp::MIN,
+            is_store_slow: false,
+            are_all_groups_reached: None,
+        };
+        term.moves.by_load = Balancer::new(*step.balance);
+        let outages = std::mem::take(&mut stored.outages);
+        let interrupted = outages.open.iter().flat_map(|it| it.groups.iter().copied());
+        let removed = interrupted.filter(|it| stored.delta_log.batch().get(*it).is_none());
+        term.leases.removed.extend(removed);
+        step.recorder.outages.activate(outages, step.time_ms());
+        term.load(&stored, roster, step);
+        term
+    }
+
+    /// Replaces the leases by the stored ones, and offers those that are not accepted yet.
+    fn load(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(true);
+        let time = self.leases.ledger.load(stored, &mut step.environment());
+        self.writer.load(stored);
+        self.leases.recheck_all(roster);
+        (step.recorder.outages).load(self.leases.batch(), time.physical());
+        step.recorder.outages.record_term(time.physical());
+        self.offers.load(self.leases.batch(), time, step);
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.leases.ledger.own().epoch
+    }
+
+    /// Whether no lease may be published, because the store may have lost some.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.leases.ledger.lost().wait.is_some()
+    }
+
+    /// Calls the ledger, and records the begin of a term and the end of its wait.
+    fn with_ledger<T>(
+        &mut self,
+        step: &mut Step<'_>,
+        call: impl FnOnce(&mut Ledger, &mut Environment<'_>) -> T,
+    ) -> T {
+        let term = self.leases.ledger.lost().term;
+        let result = call(&mut self.leases.ledger, &mut step.environment());
+        if self.leases.ledger.lost().term != term {
+            step.recorder.outages.record_term(step.time_ms());
+        }
+        if !self.is_waiting() {
+            self.wait_monitor = WaitMonitor::default();
+        }
+        result
+    }
+
+    /// Calls the detector with the time and with what the driver knows of the groups.
+    pub(crate) fn with_outages(
+        &self,
+        roster: &Roster,
+        step: &mut Step<'_>,
+        call: impl FnOnce(&mut OutageDetector, u64, Groups<'_>),
+    ) {
+        let (time, assignments) = (step.time_ms(), &*roster.assignments);
+        let state = &|group| match self.offers.negotiations.get(&group) {
+            _ if !assignments.contains_key(&group) => GroupState::Dropped,
+            _ if self.leases.without_candidate.contains(&group) => GroupState::WithoutReplica,
+            Some(negotiation) if negotiation.answer.is_none() => GroupState::Offered,
+            _ => GroupState::Other,
+        };
+        let groups = Groups { assignments, state };
+        call(&mut step.recorder.outages, time, groups);
+    }
+
+    // Ticks
+
+    pub(crate) fn on_tick(&mut self, roster: &mut Roster, step: &mut Step<'_>) {
+        let (now, timings, epoch) = (step.now, step.timings, self.epoch());
+        self.check_store_latency(step);
+        let time = self.with_ledger(step, Ledger::tick);
+        let last_tick = self.tenure.last_tick.replace((now, time));
+        let delay = last_tick.map_or(0, |(last, _)| now.saturating_sub(last + timings.tick_ms));
+        self.offers.tick(time, delay, step);
+        self.leases.ledger.forget_done();
+        let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
+        if let Some(sent_at) = self.writer.unstored_since() {
+            self.moves.record_store_call(sent_at, step);
+        }
+        (self.moves).tick(time, is_slow, &self.leases, roster, step);
+        if !self.renew(time, roster, step) && !self.writer.is_stuck(now, &timings) {
+            // Readers conclude from a heartbeat that all batches before its time are stored.
+            let time = self.writer.unstored_batch_time().unwrap_or(time);
+            let reached_nodes = self.reach_to_report(roster, step);
+            self.tenure.send_heartbeat(epoch, time, reached_nodes, step);
+        }
+        for request in step.recorder.expire_history(epoch, time.physical()) {
+            step.send_once(request);
+        }
+    }
+
+    /// Judges the store by the replies to heartbeats and batches.
+    fn check_store_latency(&mut self, step: &mut Step<'_>) {
+        let pause = (step.heartbeat_interval_ms()).saturating_sub(step.timings.tick_ms);
+        let max_age = step.timings.due_within_ms() + pause;
+        let is_slow = !step.store.has_recent_success(step.now, max_age)
+            || self.wait_monitor.is_repeated(&step.timings);
+        if step.members.is_some() && self.is_store_slow != is_slow {
+            self.is_store_slow = is_slow;
+            step.emit(DriverEvent::StoreSlow(is_slow));
+        }
+    }
+
+    /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
+    /// serves, and the cluster has more nodes. With a slow store, renewals reach no node in time.
+    fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
+        let members = step.members.filter(|it| it.has_other_drivers)?;
+        if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
+            return Some(0);
+        }
+        let reached = roster.health.reached_nodes(&step.timings);
+        if reached as usize >= members.nodes.len() {
+            return None;
+        }
+        let (known, rechecks) = (&mut self.are_all_groups_reached, self.leases.rechecks);
+        known.take_if(|(at, _)| *at != rechecks);
+        let (_, are_all_reached) =
+            *known.get_or_insert_with(|| (rechecks, roster.has_server_for_each_group()));
+        (!are_all_reached).then_some(reached)
+    }
+
+    // Batches
+
+    /// Plans the next batch and sends it to the store. Returns false if there is nothing to write,
+    /// or if the previous write is pending or has just failed.
+    fn renew(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) -> bool {
+        let last_tick = self.tenure.last_tick.map_or(time, |(_, last)| last);
+        self.are_grants_due |= last_tick == time;
+        if !self.writer.may_write(step.now) {
+            return false;
+        }
+        self.with_ledger(step, Ledger::check_epoch);
+        // Expired leases are not prolonged, so each of them needs a decision.
+        if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
+            self.leases.mark_all_dirty();
+        }
+        if bug_enabled(Bug::DownAsDone) {
+            let batch = self.leases.batch().clone();
+            for (node, _) in (batch.lease_counts()).filter(|it| !roster.topology.is_alive(it.0.id))
+            {
+                (self.leases.ledger)
+                    .record_done(node.id, time.plus_millis(step.timings.max_skew_ms + 1));
+            }
+        }
+        // Only a stored batch ends the state in which the driver sends no heartbeats.
+        let is_retry = self.writer.is_stuck(step.now, &step.timings)
+            && !bug_enabled(Bug::FailedWriteNotRepeated);
+        let are_waits_due = step.members.is_some() && step.in_force.is_write_due();
+        let are_grants_due = std::mem::take(&mut self.are_grants_due) || self.are_grants_deferred;
+        self.are_grants_deferred = are_grants_due
+            && !self.leases.ungranted.is_empty()
+            && self.is_grant_too_early(time, roster);
+        let ledger = &self.leases.ledger;
+        let mut plan = RenewalPlanner {
+            leases: &self.leases,
+            roster,
+            offers: &self.offers,
+            moves: &self.moves,
+            draft: ledger.draft((time, last_tick), &step.timings, step.rules),
+            has_even_shares: step.has_even_shares,
+            is_confirmable: ledger.lost().wait.as_ref().is_some_and(|wait| {
+                time >= wait.since_on_all_clocks
+                    && wait.batches.last() < Some(&wait.since_on_all_clocks)
+            }),
+            timings: &step.timings,
+            rules: step.rules,
+            are_grants_due: are_grants_due && !self.are_grants_deferred,
+            is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
+            time,
+            last_tick,
+        }
+        .plan();
+        plan.cause.confirmation |= (is_retry || are_waits_due) && plan.cause == Cause::default();
+        plan.cause.snapshot = self.writer.snapshot_requested;
+        if plan.is_held_back || self.are_grants_deferred {
+            self.wait_monitor.warn(ledger.lost(), time, step);
+        }
+        (self.offers.is_full, self.without_candidate) = (plan.is_full, plan.without_candidate);
+        (self.moves.stops).retain(|group, _| plan.stopped.binary_search(group).is_ok());
+        if plan.cause == Cause::default() {
+            return false;
+        }
+        let mut write = self.leases.ledger.write(&plan.changes, time);
+        if are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits {
+            write.waits = step.members.map(|_| step.in_force.to_store());
+        }
+        self.writer.begin(&mut write, plan, *step.format, step.now);
+        self.tenure.heartbeat_sent_at = Some(step.now);
+        step.send(StoreRequest::Write(Box::new(write)));
+        true
+    }
+
+    fn is_grant_too_early(&self, time: HybridTimestamp, roster: &Roster) -> bool {
+        let lost = self.leases.ledger.lost();
+        self.wait_monitor.is_grant_too_early(lost, &roster.up, time)
+    }
+
+    /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
+    pub(crate) fn renew_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        if (self.tenure.last_tick).is_some_and(|(last, _)| step.now < last + step.timings.tick_ms) {
+            self.renew(step.next_time(), roster, step);
+        }
+    }
+
+    /// The same, after the pending write if there is one.
+    pub(crate) fn renew_soon(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        self.writer.is_next_due = self.writer.is_pending();
+        self.renew_between_ticks(roster, step);
+    }
+
+    /// Writes the requested denials before the next tick, if the rules say so.
+    fn write_denials(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        if step.rules.writes_only_at_ticks && !self.moves.stops.is_empty() {
+            self.renew(step.next_time(), roster, step);
+        }
+    }
+
+    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one does that.
+    fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        if !self.is_waiting() && self.offers.are_all_answered() {
+            self.renew_between_ticks(roster, step);
+        }
+    }
+
+    // Replies of the store
+
+    /// Records the success of a request that had the epoch as its condition.
+    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
+        self.moves.record_store_call(sent_at, step);
+        let (was_waiting, term) = (self.is_waiting(), self.leases.ledger.lost().term);
+        self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
+        if was_waiting && self.leases.ledger.lost().term != term {
+            self.wait_monitor.record_restart(step.now);
+        }
+    }
+
+    /// Handles the final reply to a batch write. Returns the store's contents if the driver must step down: they have another
+    /// epoch, or lack committed batches.
+    pub(crate) fn on_write_reply(
+        &mut self,
+        write: &BatchWrite,
+        reply: StoreReply,
+        is_repeated: bool,
+        roster: &Roster,
+        step: &mut Step<'_>,
+    ) -> Option<Box<StoreContents>> {
+        let plan = self.writer.take_pending()?;
+        for group in &plan.stopped {
+            self.moves.stops.remove(group);
+        }
+        let renewals = self.renewals(step.time(), &step.timings);
+        let is_committed = self.with_ledger(step, |ledger, env| {
+            ledger.on_write_reply(write, &reply, is_repeated, env)
+        });
+        if !is_committed {
+            self.writer.on_failed(&plan, step.now, &step.timings);
+        }
+        match reply {
+            _ if is_committed => {
+                self.renewed_since = renewals.map_or(step.time(), |it| it.since);
+                self.on_batch_stored(write, plan, roster, step);
+            }
+            StoreReply::Conflict(stored) if stored.revision < write.previous_revision => {
+                return Some(stored);
+            }
+            StoreReply::Conflict(stored) => {
+                step.emit(DriverEvent::WriteConflict);
+                if stored.epoch != write.epoch {
+                    return Some(stored);
+                }
+                self.load(&stored, roster, step);
+            }
+            StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
+                step.emit(DriverEvent::WriteFailed(reason))
+            }
+            _ => {}
+        }
+        self.write_denials(roster, step);
+        if std::mem::take(&mut self.writer.is_next_due) {
+            self.renew_between_ticks(roster, step);
+        }
+        None
+    }
+
+    /// Offers the new leases of a committed batch.
+    fn on_batch_stored(
+        &mut self,
+        write: &BatchWrite,
+        plan: RenewalPlan,
+        roster: &Roster,
+        step: &mut Step<'_>,
+    ) {
+        if let Some(waits) = write.waits {
+            step.in_force.on_committed(waits, step.now);
+            // New timings take several writes, and the settings can change during one.
+            self.writer.is_next_due |= step.in_force.is_write_due();
+        }
+        self.writer.on_stored(write, self.leases.ledger.stored());
+        self.leases.recheck_written(write, roster);
+        let granted = self.offers.on_stored(&plan.changes, plan.negotiations);
+        self.with_outages(roster, step, |outages, time, groups| {
+            outages.on_batch(self.leases.batch(), write.time.physical(), time, groups);
+        });
+        self.offers.offer(&granted, step.next_time(), step);
+        step.emit(DriverEvent::BatchStored {
+            revision: self.leases.ledger.revision(),
+            cause: write.cause,
+        });
+        // The wait may have ended during this write, when no other could be sent.
+        if plan.is_held_back {
+            self.publish_after_wait(roster, step);
+        }
+    }
+
+    // Messages of nodes
+
+    pub(crate) fn on_stop(&mut self, stop: StopProlongation, roster: &Roster, step: &mut Step<'_>) {
+        if stop.candidate.is_some() && stop.candidate.as_ref() == roster.up.name_of(stop.holder) {
+            (step.recorder.outages).record_stale(stop.group, stop.holder, step.time_ms());
+        }
+        self.moves.stops.insert(stop.group, stop);
+        self.write_denials(roster, step);
+    }
+
+    /// Handles the Done of a report. A handover may have waited for it.
+    pub(crate) fn on_done(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
+        if let Some(until) = report.done_until
+            && self.leases.ledger.record_done(report.node, until)
+            && !self.moves.handovers.is_empty()
+        {
+            self.renew_soon(roster, step);
+        }
+    }
+
+    /// Handles the leases of a report. They may end the wait, or allow deferred grants.
+    pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
+        let leases = &report.leases;
+        if self.is_waiting() && leases.batch_time.is_some() {
+            self.wait_monitor.record_report(report.node);
+        }
+        if self.is_waiting()
+            && let Some(node) = roster.up.name_of(report.node)
+            && self.with_ledger(step, |ledger, env| ledger.on_report(node, leases, env))
+        {
+            if let Some(until) = leases.held_until.filter(|until| *until > report.sent) {
+                let left_ms = until.physical() - report.sent.physical();
+                let text =
+                    format!("{node} holds leases that are not stored, for {left_ms} ms more");
+                step.emit(DriverEvent::StateLost(text));
+            }
+            self.publish_after_wait(roster, step);
+        }
+        if self.are_grants_deferred && !self.is_grant_too_early(step.time(), roster) {
+            self.renew_between_ticks(roster, step);
+        }
+    }
+
+    /// The renewals of the steady leases. `None` if there are none, or if they have expired on some clock.
+    pub(crate) fn renewals(&self, time: HybridTimestamp, timings: &Timings) -> Option<Renewals> {
+        let (expiration, since) = (self.leases.batch().common_expiration(), self.renewed_since);
+        let is_valid = expiration.after(time, timings.max_skew_ms);
+        (is_valid && self.leases.steady_count() > 0).then_some(Renewals { expiration, since })
+    }
+}

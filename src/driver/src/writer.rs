@@ -1,0 +1,150 @@
+//! [`BatchWriter`]: when a driver may write its next batch, and in which form.
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::{Format, naive_row_size, naive_size};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::NodeName;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::catalog::storage_policy::StorageFormat;
+use crate::catalog::timings::Timings;
+use crate::records::request::{BatchWrite, RecordKind, StoreContents};
+use crate::renewal::RenewalPlan;
+
+/// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct BatchWriter {
+    /// Whether the next batch must be a snapshot.
+    pub snapshot_requested: bool,
+    /// Whether a batch has stored the waits since the leases were read. Standbys may have missed the earlier ones.
+    pub has_stored_waits: bool,
+    /// Whether another batch is planned as soon as the pending one is stored.
+    pub is_next_due: bool,
+    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
+    snapshot_format: Option<Format>,
+    /// Number of leases changed by the deltas since the last snapshot.
+    changed_since_snapshot: usize,
+    /// Size of the stored leases in the naive format, bytes.
+    naive_bytes: u64,
+    /// The plan of the batch that is being written.
+    pending: Option<RenewalPlan>,
+    /// Number of successive failed writes. Those within half a lease interval of the first count as one.
+    failures: u32,
+    /// No batch is written before this time.
+    retry_at: u64,
+    /// The first write since the last stored batch: when it was sent, and the time of its batch.
+    first_unstored: Option<(u64, HybridTimestamp)>,
+}
+
+impl BatchWriter {
+    /// Continues from leases that were read from the store.
+    pub(crate) fn load(&mut self, stored: &StoreContents) {
+        (self.snapshot_format, self.changed_since_snapshot) = (stored.snapshot_format, 0);
+        self.has_stored_waits = false;
+        self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    /// Whether no write is pending or has just failed.
+    pub(crate) fn may_write(&self, now: u64) -> bool {
+        !self.is_pending() && now >= self.retry_at
+    }
+
+    /// Whether the last write has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Time of the first write since the last stored batch.
+    pub(crate) fn unstored_since(&self) -> Option<u64> {
+        self.first_unstored.map(|(sent_at, _)| sent_at)
+    }
+
+    /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive later and succeed.
+    pub(crate) fn unstored_batch_time(&self) -> Option<HybridTimestamp> {
+        self.first_unstored.map(|(_, time)| time)
+    }
+
+    /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
+    /// heartbeats, so that another driver takes over, which may reach the store.
+    pub(crate) fn is_stuck(&self, now: u64, timings: &Timings) -> bool {
+        self.unstored_since()
+            .is_some_and(|since| now >= since + timings.stuck_after_ms())
+            && !bug_enabled(Bug::HeartbeatWhenStuck)
+    }
+
+    /// Chooses the encoding of a plan's write, which is pending from now on.
+    pub(crate) fn begin(
+        &mut self,
+        write: &mut BatchWrite,
+        plan: RenewalPlan,
+        storage: StorageFormat,
+        now: u64,
+    ) {
+        let has_format = self.snapshot_format.is_some_and(|stored| {
+            stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
+        });
+        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
+        // there are. Renewals replace each other, so they add to neither.
+        let needs_snapshot = std::mem::take(&mut self.snapshot_requested)
+            || !has_format
+            || write.delta_log.next_index(&write.changed) >= storage.snapshot_every.into()
+            || self.changed_since_snapshot + write.changed.len() > write.batch.len();
+        write.record_kind = match storage.snapshot_every {
+            ..=1 => RecordKind::Full,
+            _ if needs_snapshot => RecordKind::Snapshot,
+            _ => RecordKind::Delta,
+        };
+        (write.format, write.substitute) = (storage.format, storage.substitute());
+        (write.cause, write.naive_bytes) = (plan.cause, self.naive_bytes);
+        let old = write.delta_log.batch();
+        for (group, change) in plan.changes.leases().iter() {
+            if let Some(row) = old.get(*group) {
+                let candidate = row.candidate().map(|it| old.dictionary().name(it));
+                write.naive_bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
+            }
+            if let Some(new) = change {
+                write.naive_bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
+            }
+        }
+        self.pending = Some(plan);
+        self.first_unstored.get_or_insert((now, write.time));
+    }
+
+    /// Returns the plan of the pending write, because its reply has arrived.
+    pub(crate) fn take_pending(&mut self) -> Option<RenewalPlan> {
+        self.pending.take()
+    }
+
+    pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog) {
+        (self.failures, self.first_unstored, self.naive_bytes) = (0, None, write.naive_bytes);
+        self.has_stored_waits |= write.waits.is_some();
+        self.changed_since_snapshot = match stored.delta_index() {
+            0 => 0,
+            _ => self.changed_since_snapshot + write.changed.len(),
+        };
+        if write.record_kind != RecordKind::Delta {
+            self.snapshot_format = Some(write.format);
+        }
+    }
+
+    /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles with each failure, up
+    /// to an eighth of the lease interval.
+    pub(crate) fn on_failed(&mut self, plan: &RenewalPlan, now: u64, timings: &Timings) {
+        self.snapshot_requested |= plan.cause.snapshot;
+        let is_urgent = self
+            .unstored_since()
+            .is_some_and(|since| now < since + timings.due_within_ms());
+        self.failures = if is_urgent { 1 } else { self.failures + 1 };
+        let pause = (timings.tick_ms / 2) << (self.failures - 1).min(4);
+        self.retry_at = now + pause.min(timings.lease_interval_ms / 8);
+    }
+}
+
+/// Size of a lease in the naive format, bytes.
+fn row_size(holder: &NodeName, candidate: Option<&NodeName>) -> u64 {
+    naive_row_size(holder.len(), candidate.map(|name| name.len())) as u64
+}

@@ -1,0 +1,148 @@
+//! The driver's side of a handover: Prepare, Ready and Done.
+
+use leasehold_driver::messages::Input;
+use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport, StopProlongation};
+use leasehold_format::model::topology::Topology;
+
+use crate::harness::{Harness, START, at, group, node};
+
+/// Lets time pass while all nodes report.
+fn advance(harness: &mut Harness, milliseconds: u64) {
+    for _ in 0..milliseconds / 500 {
+        (1..=3).for_each(|number| harness.report(node(number).id, None));
+        harness.advance(500);
+    }
+}
+
+fn resign(harness: &mut Harness, lease: &Lease) {
+    harness.input(Input::StopProlongation(StopProlongation {
+        group: lease.group,
+        start: Some(lease.start),
+        holder: lease.holder_id,
+        candidate: None,
+    }));
+}
+
+/// A denied lease, 500 ms before its expiration on the driver's clock. Its successor was sent Prepare.
+fn denied() -> (Harness, Lease) {
+    let mut harness = Harness::with_leases(1);
+    let lease = harness.lease(0);
+    resign(&mut harness, &lease);
+    let left = lease.expiration.physical() - START - harness.time;
+    advance(&mut harness, left - 500);
+    assert!(!harness.lease(0).prolongable);
+    (harness, lease)
+}
+
+#[test]
+fn done_and_ready_give_the_successor_the_lease_in_one_write_in_either_order() {
+    for is_ready_first in [true, false] {
+        let (mut harness, old) = denied();
+        let (successor, writes) = (harness.prepares[0].0, harness.store.writes.len());
+        assert_ne!(successor, old.holder_id);
+        for is_ready in [is_ready_first, !is_ready_first] {
+            assert_eq!(harness.store.writes.len(), writes);
+            match is_ready {
+                true => harness.get_ready(),
+                // The holder's clock is ahead by the maximum skew.
+                false => harness.report(old.holder_id, Some(old.expiration)),
+            }
+        }
+        let new = harness.lease(0);
+        assert!(new.accepted && new.holder_id == successor && harness.offers.is_empty());
+        assert_eq!(new.start, old.expiration.tick());
+        let [write] = &harness.store.writes[writes..] else {
+            panic!("not one write");
+        };
+        assert!(
+            write
+                .done_until
+                .iter()
+                .eq([(&old.holder_id, &old.expiration)])
+        );
+    }
+}
+
+#[test]
+fn done_for_an_earlier_expiration_or_of_another_node_does_not_shorten_the_wait() {
+    let (mut harness, old) = denied();
+    let successor = harness.prepares[0].0;
+    harness.get_ready();
+    harness.report(old.holder_id, Some(at(harness.time + 499)));
+    harness.report(successor, Some(old.expiration));
+    advance(&mut harness, 500);
+    assert_eq!(harness.lease(0).start, old.start);
+    advance(&mut harness, 500);
+    let new = harness.lease(0);
+    assert!(new.accepted && new.start.after(old.expiration, 500));
+}
+
+#[test]
+fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
+    for has_left in [false, true] {
+        let (mut harness, old) = denied();
+        if has_left {
+            let successor = harness.prepares[0].0;
+            harness.get_ready();
+            let others = (1..=3).map(node).filter(|it| it.id != successor);
+            harness.input(Input::Topology(Box::new(Topology::new(others))));
+        }
+        harness.report(old.holder_id, Some(old.expiration));
+        advance(&mut harness, 500);
+        assert_eq!(harness.lease(0).start, old.start);
+        advance(&mut harness, 500);
+        assert!(!harness.lease(0).accepted && harness.offers.len() == 1);
+    }
+}
+
+/// A slow clock changes neither the leases nor the topology.
+#[test]
+fn a_successor_whose_clock_becomes_slow_is_replaced() {
+    let (mut harness, old) = denied();
+    let first = harness.prepares[0].0;
+    harness.prepares.clear();
+    harness.input(Input::NodeReport(NodeReport {
+        node: first,
+        sent: at(harness.time - 2_000),
+        last_driver_time: Some(at(harness.time)),
+        last_offer_time: None,
+        is_leaving: false,
+        pause: None,
+        done_until: None,
+        leases: AppliedLeases {
+            expiration: Some(old.expiration),
+            ..AppliedLeases::default()
+        },
+    }));
+    harness.advance(500);
+    let successors: Vec<_> = harness.prepares.iter().map(|(node, _)| *node).collect();
+    assert!(matches!(successors[..], [next] if next != first));
+}
+
+#[test]
+fn a_late_request_does_not_deny_the_next_lease_of_the_same_holder() {
+    let mut harness = Harness::with_leases(1);
+    let earlier = Lease {
+        start: at(1),
+        ..harness.lease(0)
+    };
+    resign(&mut harness, &earlier);
+    advance(&mut harness, 500);
+    assert!(harness.lease(0).prolongable);
+}
+
+#[test]
+fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_none() {
+    let mut harness = Harness::with_leases(1);
+    let holder = harness.lease(0).holder_name;
+    harness.input(Input::Draining((1..=3).map(|it| node(it).name).collect()));
+    advance(&mut harness, 10_000);
+    assert_eq!(harness.driver.kept_by(&holder), [group(0)]);
+    harness.input(Input::Draining([holder.clone()].into_iter().collect()));
+    advance(&mut harness, 2_000);
+    assert!(harness.lease(0).prolongable && harness.driver.kept_by(&holder).is_empty());
+    harness.get_ready();
+    assert!(!harness.lease(0).prolongable && !harness.driver.holds_no_lease(&holder));
+    advance(&mut harness, 6_000);
+    assert!(harness.driver.holds_no_lease(&holder));
+}

@@ -1,0 +1,324 @@
+//! A placement driver with a simulated clock, simulated nodes and a store in memory.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use leasehold_driver::catalog::settings::{BalanceConfig, BalancePolicy};
+use leasehold_driver::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
+use leasehold_driver::placement::PlacementDriver;
+use leasehold_driver::records::encode;
+use leasehold_driver::records::request::{
+    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
+};
+use leasehold_format::codec::Format;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
+use leasehold_format::model::lease::{
+    GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
+};
+use leasehold_format::model::topology::{Assignment, Assignments, Topology};
+
+/// Small enough that tests write snapshots and deltas.
+pub(crate) const SNAPSHOT_EVERY: u32 = 3;
+
+/// Maximum number of leases that load balancing moves in a tick.
+pub(crate) const MAX_MOVES: u32 = 2;
+
+/// Time of the clock when a test starts, milliseconds.
+pub(crate) const START: u64 = 1_700_000_000_000;
+
+pub(crate) fn node(number: u64) -> Incarnation {
+    restarted(number, 0)
+}
+
+/// A node after a number of restarts. Each restart gives it a new id.
+pub(crate) fn restarted(number: u64, restarts: u64) -> Incarnation {
+    Incarnation {
+        name: format!("node{number}").into(),
+        id: NodeId::from_halves(number, restarts),
+    }
+}
+
+pub(crate) fn group(partition: i64) -> GroupId {
+    format!("table/1/{partition}").parse().unwrap()
+}
+
+pub(crate) fn on_all_nodes() -> Assignment {
+    Assignment::stable((1..=3).map(|number| node(number).name))
+}
+
+pub(crate) fn at(milliseconds: u64) -> HybridTimestamp {
+    HybridTimestamp::new(START + milliseconds, 0).unwrap()
+}
+
+/// Executes the requests of drivers.
+#[derive(Clone, Default)]
+pub(crate) struct FakeStore {
+    pub stored: StoreContents,
+    pub revision: u64,
+    pub writes: Vec<BatchWrite>,
+}
+
+pub(crate) struct Harness {
+    pub driver: PlacementDriver,
+    pub store: FakeStore,
+    /// Milliseconds since [`START`].
+    pub time: u64,
+    pub offers: Vec<(NodeId, LeaseGranted)>,
+    pub prepares: Vec<(NodeId, Prepare)>,
+    pub events: Vec<DriverEvent>,
+    /// If set, requests to the store are collected here and not executed.
+    pub held_requests: Option<Vec<(RequestId, StoreRequest)>>,
+}
+
+impl Harness {
+    /// Three nodes, `partitions` groups with replicas on all of them, an empty store.
+    pub(crate) fn new(partitions: i64) -> Self {
+        let format = StorageFormat {
+            format: Format::Columnar,
+            snapshot_every: SNAPSHOT_EVERY,
+        };
+        let (timings, retain) = (Timings::default(), RetentionConfig::default());
+        let mut driver = PlacementDriver::new(timings, retain, format);
+        let assignments: Assignments = (0..partitions)
+            .map(|partition| (group(partition), on_all_nodes()))
+            .collect();
+        driver.set_assignments(Arc::new(assignments));
+        let balance = BalanceConfig {
+            by: BalancePolicy::Load,
+            max_moves: MAX_MOVES,
+            ..BalanceConfig::default()
+        };
+        driver.reconfigure(timings, Default::default(), balance, retain);
+        let mut harness = Self {
+            driver,
+            store: FakeStore::default(),
+            time: 0,
+            offers: Vec::new(),
+            prepares: Vec::new(),
+            events: Vec::new(),
+            held_requests: None,
+        };
+        harness.input(Input::Topology(Box::new(Topology::new((1..=3).map(node)))));
+        harness
+    }
+
+    /// One group, and an open offer for its lease.
+    pub(crate) fn with_offer() -> Self {
+        let mut harness = Self::new(1);
+        harness.input(Input::Start);
+        harness.advance(500);
+        harness
+    }
+
+    /// An active driver that has published the leases of `partitions` groups.
+    pub(crate) fn with_leases(partitions: i64) -> Self {
+        let mut harness = Self::new(partitions);
+        harness.input(Input::Start);
+        harness.advance(500);
+        harness.accept_offers();
+        harness.advance(500);
+        assert!(harness.leases().iter().all(|lease| lease.accepted));
+        assert_eq!(harness.leases().len(), partitions as usize);
+        harness
+    }
+
+    /// A second driver with a copy of the store.
+    pub(crate) fn standby(&self) -> Self {
+        let mut standby = Self::new(self.leases().len() as i64);
+        standby.store = self.store.clone();
+        standby.time = self.time;
+        standby.input(Input::Start);
+        standby
+    }
+
+    pub(crate) fn now(&self) -> ClockReadings {
+        ClockReadings {
+            physical: START + self.time,
+            monotonic: self.time,
+        }
+    }
+
+    pub(crate) fn input(&mut self, input: Input) {
+        let mut out = Vec::new();
+        self.driver.step(self.now(), input, &mut out);
+        for output in out {
+            match output {
+                Output::Offers(to, offers) => {
+                    self.offers.extend(offers.into_iter().map(|it| (to, it)))
+                }
+                Output::Prepare(to, prepare) => self.prepares.push((to, prepare)),
+                Output::Event(event) => self.events.push(event),
+                Output::Store(id, request) => match &mut self.held_requests {
+                    Some(held) => held.push((id, request)),
+                    None => self.execute(id, request),
+                },
+            }
+        }
+    }
+
+    /// Executes a request, and gives the driver the reply.
+    pub(crate) fn execute(&mut self, id: RequestId, request: StoreRequest) {
+        let reply = self.store.execute(request);
+        self.input(Input::Reply(id, reply));
+    }
+
+    /// Lets time pass, with a tick every 500 ms. Nodes report that they have received their open offers.
+    pub(crate) fn advance(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / 500 {
+            self.report_offers();
+            self.advance_unreachable(500);
+        }
+    }
+
+    /// Lets time pass while nodes receive no offers.
+    pub(crate) fn advance_unreachable(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / 500 {
+            self.time += 500;
+            self.input(Input::Tick);
+        }
+    }
+
+    fn report_offers(&mut self) {
+        let offers = self.offers.iter().map(|(node, offer)| (*node, offer.sent));
+        let latest: BTreeMap<NodeId, HybridTimestamp> = offers.collect();
+        for (node, sent) in latest {
+            self.input(Input::NodeReport(NodeReport {
+                node,
+                sent: at(self.time),
+                last_driver_time: None,
+                last_offer_time: Some(sent),
+                is_leaving: false,
+                pause: None,
+                done_until: None,
+                leases: Default::default(),
+            }));
+        }
+    }
+
+    /// Sends the driver a node's answer to an offer.
+    pub(crate) fn answer(&mut self, offer: &LeaseGranted, node: NodeId, decision: GrantDecision) {
+        let answer = LeaseGrantedResponse {
+            group: offer.group,
+            start: offer.start,
+            node,
+            decision,
+            sent: at(self.time),
+        };
+        self.input(Input::Answers(vec![answer]));
+    }
+
+    /// All nodes accept their open offers.
+    pub(crate) fn accept_offers(&mut self) {
+        for (node, offer) in std::mem::take(&mut self.offers) {
+            self.answer(&offer, node, GrantDecision::Accepted);
+        }
+    }
+
+    /// All nodes answer their open Prepares.
+    pub(crate) fn get_ready(&mut self) {
+        for (node, Prepare { leases, .. }) in std::mem::take(&mut self.prepares) {
+            self.input(Input::Ready(Ready { node, leases }));
+        }
+    }
+
+    /// Sends the driver a report of a node with valid leases.
+    pub(crate) fn report(&mut self, node: NodeId, done_until: Option<HybridTimestamp>) {
+        let mut report = NodeReport {
+            node,
+            sent: at(self.time),
+            last_driver_time: None,
+            last_offer_time: None,
+            is_leaving: false,
+            pause: None,
+            done_until,
+            leases: Default::default(),
+        };
+        report.leases.expiration = Some(at(self.time + 2_500));
+        self.input(Input::NodeReport(report));
+    }
+
+    /// Creates groups with replicas on all nodes.
+    pub(crate) fn create_groups(&mut self, partitions: Range<i64>) {
+        let changes = partitions.map(|partition| (group(partition), Some(on_all_nodes())));
+        self.input(Input::Assignments(changes.collect()));
+    }
+
+    pub(crate) fn leases(&self) -> Vec<Lease> {
+        self.store.stored.delta_log.batch().leases().collect()
+    }
+
+    pub(crate) fn lease(&self, partition: i64) -> Lease {
+        let batch = self.store.stored.delta_log.batch();
+        batch.lease(batch.get(group(partition)).expect("the group has a lease"))
+    }
+}
+
+impl FakeStore {
+    pub(crate) fn execute(&mut self, request: StoreRequest) -> StoreReply {
+        let (succeeds, time) = match &request {
+            StoreRequest::Read => return StoreReply::Read(self.stored.clone().into()),
+            StoreRequest::DeleteRemains(_)
+            | StoreRequest::Probe
+            | StoreRequest::ReadRecord
+            | StoreRequest::SwapRecord(..)
+            | StoreRequest::WriteOutage { .. }
+            | StoreRequest::PruneOutages
+            | StoreRequest::Compact(_)
+            | StoreRequest::MergeSizes { .. } => {
+                return StoreReply::Committed(self.revision);
+            }
+            StoreRequest::FindExpired(_) => return StoreReply::Expired(None),
+            StoreRequest::TakeEpoch {
+                expected_epoch,
+                heartbeat,
+                time,
+            } => (
+                *expected_epoch == self.stored.epoch.revision
+                    && heartbeat.is_none_or(|it| it == self.stored.heartbeat),
+                *time,
+            ),
+            StoreRequest::Heartbeat { epoch, time, .. } => (*epoch == self.stored.epoch, *time),
+            StoreRequest::Write(write) => (
+                write.epoch == self.stored.epoch
+                    && write.delta_log.snapshot_revision()
+                        == self.stored.delta_log.snapshot_revision()
+                    && write.previous_revision == self.stored.revision,
+                write.time,
+            ),
+        };
+        if !succeeds {
+            return StoreReply::Conflict(self.stored.clone().into());
+        }
+        self.revision += 1;
+        self.stored.time = Some(time);
+        match request {
+            StoreRequest::TakeEpoch { .. } => {
+                self.stored.epoch = Epoch {
+                    revision: self.revision,
+                    time: Some(time),
+                }
+            }
+            StoreRequest::Heartbeat { .. } => self.stored.heartbeat = self.revision,
+            StoreRequest::Write(write) => {
+                let revision = self.revision;
+                let encoded = encode(&write).unwrap();
+                let delta_log = encoded.delta_log(revision);
+                self.stored.snapshot_format = Some(write.format);
+                self.stored.revision = revision;
+                self.stored.heartbeat = revision;
+                self.stored.delta_log = delta_log.clone();
+                self.writes.push(*write);
+                return StoreReply::Written {
+                    revision,
+                    delta_log,
+                };
+            }
+            _ => {}
+        }
+        StoreReply::Committed(self.revision)
+    }
+}

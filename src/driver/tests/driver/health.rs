@@ -1,0 +1,282 @@
+//! Nodes with wrong clocks, flapping nodes and unreachable nodes get no new leases.
+
+use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_format::model::lease::{
+    AppliedLeases, GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport,
+};
+use leasehold_format::model::topology::{Assignment, Topology};
+
+use crate::harness::{Harness, at, group, node};
+
+/// Sends a report of a node whose clock is ahead by `ahead_ms`.
+fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
+    let shown = harness.time.checked_add_signed(ahead_ms).unwrap();
+    harness.input(Input::NodeReport(NodeReport {
+        done_until: None,
+        node: node(number).id,
+        sent: at(shown),
+        last_driver_time: Some(at(harness.time)),
+        last_offer_time: None,
+        is_leaving: false,
+        pause: None,
+        leases: AppliedLeases {
+            expiration: Some(at(shown + 2_500)),
+            ..AppliedLeases::default()
+        },
+    }));
+}
+
+/// Lets time pass. Each second all nodes accept their offers and report their clocks. The clock of node 1
+/// is ahead by `ahead_ms`.
+fn run_seconds(harness: &mut Harness, seconds: u64, ahead_ms: i64) {
+    for _ in 0..seconds {
+        harness.accept_offers();
+        report_clock(harness, 1, ahead_ms);
+        report_clock(harness, 2, 0);
+        report_clock(harness, 3, 0);
+        harness.advance(1_000);
+    }
+}
+
+fn lease_count(harness: &Harness, number: u64) -> usize {
+    let leases = harness.leases();
+    let held = leases.iter().filter(|it| it.holder_id == node(number).id);
+    held.count()
+}
+
+fn set_topology(harness: &mut Harness, numbers: &[u64]) {
+    let nodes = numbers.iter().map(|number| node(*number));
+    harness.input(Input::Topology(Box::new(Topology::new(nodes))));
+}
+
+#[test]
+fn reports_that_cross_the_first_renewal_after_a_gap_stall_no_node() {
+    let is_stalled = |it: &DriverEvent| matches!(it, DriverEvent::Stalled(_));
+    let mut harness = Harness::with_leases(30);
+    // The leases that were just published have 2.5 s to reach the nodes.
+    for (milliseconds, expected) in [(2_000, false), (3_000, true)] {
+        for _ in 0..milliseconds / 500 {
+            harness.input(Input::NodeReport(NodeReport {
+                done_until: None,
+                node: node(1).id,
+                sent: at(harness.time),
+                last_driver_time: None,
+                last_offer_time: None,
+                is_leaving: false,
+                pause: None,
+                leases: AppliedLeases::default(),
+            }));
+            report_clock(&mut harness, 2, 0);
+            report_clock(&mut harness, 3, 0);
+            harness.advance(500);
+        }
+        assert_eq!(harness.events.iter().any(is_stalled), expected);
+    }
+}
+
+#[test]
+fn acceptance_from_a_node_with_a_wrong_clock_counts_as_declined() {
+    let mut harness = Harness::with_offer();
+    let (holder, offer) = harness.offers.remove(0);
+    harness.input(Input::Answers(vec![LeaseGrantedResponse {
+        group: offer.group,
+        start: offer.start,
+        node: holder,
+        decision: GrantDecision::Accepted,
+        sent: at(harness.time + 501),
+    }]));
+    let wrong =
+        |event: &DriverEvent| matches!(event, DriverEvent::WrongClock { ahead_ms: 501, .. });
+    assert!(harness.events.iter().any(wrong));
+    harness.advance(500);
+    let next = harness.lease(0);
+    assert_ne!(next.holder_id, holder);
+    assert!(next.start > offer.start);
+}
+
+#[test]
+fn node_with_a_fast_clock_has_no_leases_until_its_clock_is_correct() {
+    let mut harness = Harness::with_leases(30);
+    let before = lease_count(&harness, 1);
+    assert!(before > 0);
+    run_seconds(&mut harness, 10, 500);
+    assert_eq!(lease_count(&harness, 1), before, "within the skew");
+    run_seconds(&mut harness, 12, 501);
+    assert_eq!(lease_count(&harness, 1), 0);
+    assert!(harness.leases().iter().all(|lease| lease.accepted));
+
+    harness.create_groups(30..60);
+    run_seconds(&mut harness, 5, 501);
+    assert_eq!(lease_count(&harness, 1), 0);
+    run_seconds(&mut harness, 6, 0);
+    let right = DriverEvent::ClockCorrected(node(1).name);
+    assert!(harness.events.contains(&right));
+    harness.create_groups(60..90);
+    run_seconds(&mut harness, 2, 0);
+    assert!(lease_count(&harness, 1) > 0);
+}
+
+#[test]
+fn single_report_of_a_fast_clock_costs_no_lease() {
+    let mut harness = Harness::with_leases(30);
+    let before = harness.leases().iter().map(|it| it.start).max();
+    for _ in 0..4 {
+        // A report looks like this when the driver was busy and read its clock too early.
+        run_seconds(&mut harness, 1, 3_000);
+        run_seconds(&mut harness, 4, 0);
+    }
+    assert_eq!(harness.leases().iter().map(|it| it.start).max(), before);
+}
+
+#[test]
+fn node_with_a_slow_clock_keeps_its_leases_and_gets_no_new_ones() {
+    let mut harness = Harness::with_leases(30);
+    let before = lease_count(&harness, 1);
+    run_seconds(&mut harness, 10, -501);
+    assert_eq!(lease_count(&harness, 1), before);
+    harness.create_groups(30..60);
+    run_seconds(&mut harness, 3, -501);
+    assert_eq!(lease_count(&harness, 1), before);
+    assert_eq!(harness.leases().len(), 60);
+}
+
+#[test]
+fn group_whose_only_replica_has_a_fast_clock_has_no_lease() {
+    let mut harness = Harness::with_leases(3);
+    let only = Assignment::stable([node(1).name]);
+    run_seconds(&mut harness, 2, 1_000);
+    harness.input(Input::Assignments(vec![(group(3), Some(only))]));
+    run_seconds(&mut harness, 2, 1_000);
+    assert_eq!(harness.leases().len(), 3);
+    assert_eq!(harness.driver.groups_without_candidate(), 1);
+    run_seconds(&mut harness, 7, 0);
+    assert_eq!(harness.lease(3).holder_id, node(1).id);
+}
+
+#[test]
+fn no_lease_moves_if_all_clocks_are_ahead_of_the_driver() {
+    let mut harness = Harness::with_leases(30);
+    let before = harness.leases().iter().map(|it| it.start).max();
+    for _ in 0..20 {
+        (1..=3).for_each(|number| report_clock(&mut harness, number, 2_000));
+        harness.advance(1_000);
+    }
+    assert_eq!(harness.leases().iter().map(|it| it.start).max(), before);
+    assert!(
+        harness
+            .leases()
+            .iter()
+            .all(|it| it.expiration > at(harness.time))
+    );
+}
+
+#[test]
+fn node_keeps_its_leases_after_one_short_absence() {
+    let mut harness = Harness::with_leases(30);
+    let before = lease_count(&harness, 1);
+    set_topology(&mut harness, &[2, 3]);
+    run_seconds(&mut harness, 2, 0);
+    set_topology(&mut harness, &[1, 2, 3]);
+    run_seconds(&mut harness, 20, 0);
+    assert_eq!(lease_count(&harness, 1), before);
+}
+
+#[test]
+fn flapping_node_is_the_last_choice_until_it_is_stable() {
+    let mut harness = Harness::with_leases(30);
+    for _ in 0..3 {
+        set_topology(&mut harness, &[2, 3]);
+        run_seconds(&mut harness, 8, 0);
+        set_topology(&mut harness, &[1, 2, 3]);
+        run_seconds(&mut harness, 8, 0);
+        assert_eq!(lease_count(&harness, 1), 0);
+    }
+    harness.create_groups(30..60);
+    run_seconds(&mut harness, 220, 0);
+    assert_eq!(
+        lease_count(&harness, 1),
+        0,
+        "three absences count for 4 minutes"
+    );
+    run_seconds(&mut harness, 20, 0);
+    harness.create_groups(60..90);
+    run_seconds(&mut harness, 2, 0);
+    assert!(lease_count(&harness, 1) > 0);
+
+    let only = Assignment::stable([node(1).name]);
+    set_topology(&mut harness, &[2, 3]);
+    run_seconds(&mut harness, 1, 0);
+    set_topology(&mut harness, &[1, 2, 3]);
+    harness.input(Input::Assignments(vec![(group(90), Some(only))]));
+    harness.advance(500);
+    assert_eq!(
+        harness.lease(90).holder_id,
+        node(1).id,
+        "others are preferred, but it is not excluded"
+    );
+}
+
+#[test]
+fn offer_to_an_unreachable_node_moves_to_another_after_5_seconds() {
+    let mut harness = Harness::with_offer();
+    let before = harness.lease(0);
+    // Only the nodes of these offers send reports.
+    let other = (1..=3).map(node).find(|it| it.id != before.holder_id);
+    harness.offers[0].0 = other.unwrap().id;
+    let mut advance = |ticks| {
+        for _ in 0..ticks {
+            harness.offers.truncate(1);
+            harness.advance(500);
+        }
+        harness.lease(0)
+    };
+    assert_eq!(advance(9), before);
+    assert_ne!(advance(2).holder_id, before.holder_id);
+    assert!(
+        harness
+            .events
+            .contains(&DriverEvent::Stalled(before.holder_name))
+    );
+}
+
+#[test]
+fn unreachable_node_keeps_its_offer_if_it_has_the_only_replica() {
+    let mut harness = Harness::with_offer();
+    let before = harness.lease(0);
+    let only = Assignment::stable([before.holder_name.clone()]);
+    harness.input(Input::Assignments(vec![(group(0), Some(only))]));
+    harness.advance_unreachable(60_000);
+    assert_eq!(harness.lease(0), before);
+    harness.accept_offers();
+    harness.advance(500);
+    assert!(harness.lease(0).accepted);
+}
+
+#[test]
+fn driver_pause_does_not_make_nodes_unreachable() {
+    let mut harness = Harness::with_offer();
+    let before = harness.lease(0);
+    harness.time += 60_000;
+    harness.advance_unreachable(4_500);
+    assert_eq!(harness.lease(0), before);
+}
+
+#[test]
+fn unreachable_node_does_not_delay_other_leases() {
+    let mut harness = Harness::with_offer();
+    let only = Assignment::stable([harness.lease(0).holder_name]);
+    harness.input(Input::Assignments(vec![(group(0), Some(only))]));
+    harness.advance_unreachable(10_000);
+    harness.offers.clear();
+    harness.create_groups(1..2);
+    harness.advance_unreachable(500);
+    let of_new = |(_, offer): &(_, LeaseGranted)| offer.group == group(1);
+    let (holder, offer) = harness
+        .offers
+        .iter()
+        .find(|it| of_new(it))
+        .cloned()
+        .unwrap();
+    harness.answer(&offer, holder, GrantDecision::Accepted);
+    assert!(harness.lease(1).accepted && !harness.lease(0).accepted);
+}

@@ -1,0 +1,174 @@
+//! Exactly one driver is active: takeovers, conflicts and heartbeats.
+
+use leasehold_driver::election::Role;
+use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+
+use crate::harness::{Harness, at};
+
+#[test]
+fn driver_becomes_active_at_once_on_an_empty_store() {
+    let mut harness = Harness::new(1);
+    harness.input(Input::Start);
+    harness.advance(500);
+    assert!(matches!(harness.driver.role(), Role::Active));
+}
+
+#[test]
+fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
+    let mut first = Harness::with_leases(5);
+    first.advance(2000);
+    let mut second = first.standby();
+    for _ in 0..10 {
+        second.advance(500);
+        second.input(Input::Observed {
+            reached_nodes: None,
+            waits: None,
+            epoch: None,
+            heartbeat: Some(second.store.revision),
+        });
+        assert!(matches!(second.driver.role(), Role::Standby));
+    }
+    let mut second = first.standby();
+    let before = second.leases();
+    second.advance(1000);
+    assert!(matches!(second.driver.role(), Role::Standby));
+    second.advance(500);
+    assert!(matches!(second.driver.role(), Role::Active));
+    second.advance(1000);
+    for (old, new) in before.iter().zip(second.leases()) {
+        assert_eq!(new.start, old.start);
+        assert_eq!(new.expiration, at(second.time).plus_millis(5000));
+    }
+}
+
+#[test]
+fn replaced_driver_cannot_write_and_steps_down() {
+    let mut first = Harness::with_leases(1);
+    let mut second = first.standby();
+    second.advance(1500);
+    assert!(matches!(second.driver.role(), Role::Active));
+    first.store = second.store.clone();
+    first.store.writes.clear();
+    first.advance(1000);
+    assert!(
+        first.store.writes.is_empty(),
+        "the epoch belongs to the other driver"
+    );
+    assert!(first.events.contains(&DriverEvent::SteppedDown));
+}
+
+#[test]
+fn new_driver_repeats_the_offers_of_unaccepted_leases() {
+    let mut first = Harness::new(3);
+    first.input(Input::Start);
+    first.advance(500);
+    let mut second = first.standby();
+    second.advance(1500);
+    let starts = |offers: &[(_, leasehold_format::model::lease::LeaseGranted)]| {
+        offers
+            .iter()
+            .map(|(_, offer)| offer.start)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(starts(&second.offers[..3]), starts(&first.offers[..3]));
+    let offer = &second.offers[0].1;
+    assert_eq!(
+        offer.predecessor_expiration,
+        Some(offer.start),
+        "the previous lease is unknown, so the holder waits for the maximum skew"
+    );
+}
+
+#[test]
+fn only_one_of_two_standbys_takes_over() {
+    let first = Harness::with_leases(1);
+    let mut a = first.standby();
+    let mut b = first.standby();
+    a.advance(1500);
+    b.store = a.store.clone();
+    b.advance(1500);
+    assert!(matches!(b.driver.role(), Role::Standby));
+}
+
+#[test]
+fn heartbeats_are_sent_at_ticks_without_a_batch_write() {
+    let mut harness = Harness::with_leases(1);
+    harness.held_requests = Some(Vec::new());
+    let mut counts = (0, 0);
+    for _ in 0..50 {
+        harness.advance(500);
+        for (id, request) in harness.held_requests.replace(Vec::new()).unwrap() {
+            match request {
+                StoreRequest::Heartbeat { .. } => counts.0 += 1,
+                StoreRequest::Write(_) => counts.1 += 1,
+                _ => {}
+            }
+            harness.execute(id, request);
+        }
+    }
+    assert_eq!(counts, (40, 10));
+}
+
+#[test]
+fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
+    let mut standby = Harness::with_leases(1).standby();
+    standby.advance(1000);
+    standby.held_requests = Some(Vec::new());
+    standby.advance(500);
+    let (id, request) = standby.held_requests.take().unwrap().remove(0);
+    assert!(matches!(request, StoreRequest::TakeEpoch { .. }));
+    let committed = standby.store.execute(request);
+    standby.input(Input::Observed {
+        reached_nodes: None,
+        waits: None,
+        epoch: Some(standby.store.stored.epoch.revision),
+        heartbeat: None,
+    });
+    standby.input(Input::Reply(id, committed));
+    assert!(matches!(standby.driver.role(), Role::Active));
+}
+
+#[test]
+fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
+    let mut harness = Harness::new(1);
+    harness.held_requests = Some(Vec::new());
+    harness.input(Input::Start);
+    let (id, read) = harness.held_requests.take().unwrap().remove(0);
+    harness.held_requests = Some(Vec::new());
+    harness.execute(id, read);
+    harness.advance(500);
+    let copies = harness.held_requests.take().unwrap();
+    let replies: Vec<_> = copies
+        .into_iter()
+        .map(|(id, request)| (id, harness.store.execute(request)))
+        .collect();
+    assert!(matches!(replies[0].1, StoreReply::Committed(_)));
+    assert!(matches!(replies[1].1, StoreReply::Conflict(_)));
+    let (id, committed) = replies[0].clone();
+    for (id, reply) in replies.into_iter().rev() {
+        harness.input(Input::Reply(id, reply));
+    }
+    assert!(harness.driver.role().is_active());
+    harness.input(Input::Reply(id, committed));
+    assert!(
+        harness.driver.role().is_active(),
+        "a duplicate reply has no effect"
+    );
+}
+
+#[test]
+fn replaced_driver_reports_no_groups_without_candidate() {
+    let mut harness = Harness::with_leases(1);
+    harness.input(Input::Topology(Box::default()));
+    harness.advance(15_000);
+    assert_eq!(harness.driver.groups_without_candidate(), 1);
+    harness.input(Input::Observed {
+        reached_nodes: None,
+        waits: None,
+        epoch: Some(harness.store.stored.epoch.revision + 1_000),
+        heartbeat: None,
+    });
+    assert!(!harness.driver.role().is_active());
+    assert_eq!(harness.driver.groups_without_candidate(), 0);
+}

@@ -1,0 +1,232 @@
+//! The life of a lease: granted, accepted, published, prolonged, denied, expired, removed.
+
+use leasehold_driver::messages::Input;
+use leasehold_format::model::lease::{GrantDecision, StopProlongation};
+use leasehold_format::model::topology::Topology;
+
+use crate::harness::{Harness, at, group, node, restarted};
+
+#[test]
+fn lease_is_granted_accepted_published_and_prolonged() {
+    let mut harness = Harness::new(1);
+    harness.input(Input::Start);
+    assert!(harness.leases().is_empty());
+
+    harness.advance(500);
+    let granted = harness.lease(0);
+    assert!(!granted.accepted && granted.prolongable);
+    assert_eq!(
+        granted.expiration.physical(),
+        granted.start.physical() + 120_000
+    );
+    let (holder, offer) = harness.offers[0].clone();
+    assert_eq!((holder, offer.start), (granted.holder_id, granted.start));
+    assert!(!offer.force);
+
+    harness.time += 20;
+    harness.answer(&offer, holder, GrantDecision::Accepted);
+    let published = harness.lease(0);
+    assert!(
+        published.accepted,
+        "published at once, because no other offer is open"
+    );
+    assert_eq!(published.start, granted.start);
+    assert_eq!(published.expiration, at(500).plus_millis(5000));
+
+    harness.time -= 20;
+    harness.advance(2000);
+    assert_eq!(harness.lease(0), published, "not due yet");
+    harness.advance(500);
+    let prolonged = harness.lease(0);
+    assert_eq!(prolonged.start, published.start);
+    assert_eq!(prolonged.expiration, at(3000).plus_millis(5000));
+}
+
+#[test]
+fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
+    let mut harness = Harness::new(2);
+    harness.input(Input::Start);
+    harness.advance(500);
+    let (holder, offer) = harness.offers.remove(0);
+    harness.answer(&offer, holder, GrantDecision::Accepted);
+    assert!(!harness.lease(0).accepted);
+    harness.advance(500);
+    assert!(harness.lease(0).accepted && !harness.lease(1).accepted);
+}
+
+#[test]
+fn lease_accepted_after_a_driver_pause_is_published_at_the_next_tick() {
+    let mut harness = Harness::with_offer();
+    harness.time += 20_000;
+    harness.accept_offers();
+    assert!(!harness.lease(0).accepted);
+    harness.advance(500);
+    assert_eq!(
+        harness.lease(0).expiration,
+        at(harness.time).plus_millis(5000)
+    );
+}
+
+#[test]
+fn steady_leases_are_renewed_with_one_write_every_2500_ms_that_shares_the_rows() {
+    let mut harness = Harness::with_leases(100);
+    harness.advance(2500);
+    harness.store.writes.clear();
+    harness.advance(25_000);
+    let writes = &harness.store.writes;
+    assert_eq!(writes.len(), 10);
+    for pair in writes.windows(2) {
+        assert_eq!(pair[1].time.physical() - pair[0].time.physical(), 2500);
+        assert!(pair[1].batch.shares_rows_with(&pair[0].batch));
+        assert_eq!(pair[1].cause.to_string(), "renewal");
+    }
+}
+
+#[test]
+fn leases_accepted_at_different_times_get_a_common_expiration() {
+    let mut harness = Harness::new(2);
+    harness.input(Input::Start);
+    harness.advance(500);
+    let offers = std::mem::take(&mut harness.offers);
+    for (node, offer) in &offers {
+        harness.answer(offer, *node, GrantDecision::Accepted);
+        harness.advance(500);
+    }
+    assert_eq!(harness.lease(0).expiration, harness.lease(1).expiration);
+}
+
+#[test]
+fn denied_lease_expires_unprolonged_and_moves_to_the_proposed_candidate() {
+    let mut harness = Harness::with_leases(2);
+    let before = harness.lease(0);
+    let candidate = (1..=3).map(node).find(|n| n.name != before.holder_name);
+    let candidate = candidate.unwrap();
+    harness.input(Input::StopProlongation(StopProlongation {
+        start: None,
+        group: group(0),
+        holder: before.holder_id,
+        candidate: Some(candidate.name.clone()),
+    }));
+    harness.advance(500);
+    let denied = harness.lease(0);
+    assert!(denied.accepted && !denied.prolongable);
+    assert_eq!(denied.expiration, before.expiration);
+
+    harness.advance(4000);
+    assert_eq!(harness.lease(0), denied, "not prolonged with the others");
+    assert!(harness.lease(1).expiration > denied.expiration);
+    harness.offers.clear();
+    harness.advance(1000);
+    let next = harness.lease(0);
+    assert_eq!(next.holder_name, candidate.name);
+    assert_eq!(next.start, denied.expiration.plus_millis(501));
+    let (_, offer) = harness.offers[0].clone();
+    assert!(offer.force, "the named candidate must accept");
+    assert_eq!(offer.predecessor_expiration, Some(denied.expiration));
+}
+
+#[test]
+fn stop_request_from_another_node_is_rejected() {
+    let mut harness = Harness::with_leases(1);
+    let before = harness.lease(0);
+    let other = (1..=3).map(node).find(|n| n.id != before.holder_id);
+    let holder = other.unwrap().id;
+    harness.input(Input::StopProlongation(StopProlongation {
+        start: None,
+        group: group(0),
+        holder,
+        candidate: None,
+    }));
+    harness.advance(500);
+    assert_eq!(harness.lease(0), before);
+}
+
+#[test]
+fn restarted_holder_gets_a_new_lease_after_its_old_one_expired() {
+    let mut harness = Harness::with_leases(1);
+    let before = harness.lease(0);
+    let number = before
+        .holder_name
+        .trim_start_matches("node")
+        .parse()
+        .unwrap();
+    let again = restarted(number, 1);
+    let nodes = (1..=3).map(|n| if n == number { again.clone() } else { node(n) });
+    harness.input(Input::Topology(Box::new(Topology::new(nodes))));
+    harness.advance(4500);
+    assert_eq!(harness.lease(0), before, "neither prolonged nor replaced");
+    harness.advance(500);
+    let next = harness.lease(0);
+    assert_eq!(next.holder_id, again.id);
+    assert_eq!(next.start, before.expiration.plus_millis(501));
+}
+
+#[test]
+fn lease_of_a_node_that_left_moves_to_another_replica_after_expiration() {
+    let mut harness = Harness::with_leases(1);
+    let before = harness.lease(0);
+    let others = (1..=3).map(node).filter(|n| n.id != before.holder_id);
+    harness.input(Input::Topology(Box::new(Topology::new(others))));
+    harness.advance(6000);
+    let next = harness.lease(0);
+    assert_ne!(next.holder_id, before.holder_id);
+    assert!(next.start.after(before.expiration, 500));
+}
+
+#[test]
+fn lease_of_a_dropped_group_is_removed_when_it_expires() {
+    let mut harness = Harness::with_leases(2);
+    harness.input(Input::Assignments(vec![(group(0), None)]));
+    harness.advance(5000);
+    assert_eq!(harness.leases().len(), 2);
+    harness.advance(500);
+    assert_eq!(harness.leases().len(), 1);
+    assert_eq!(harness.lease(1).group, group(1));
+}
+
+#[test]
+fn groups_without_candidates_are_counted_and_lose_their_leases() {
+    let mut harness = Harness::with_leases(3);
+    harness.input(Input::Topology(Box::default()));
+    harness.advance(6000);
+    assert!(harness.leases().is_empty());
+    harness.advance(500);
+    assert_eq!(harness.driver.groups_without_candidate(), 3);
+}
+
+#[test]
+fn leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders() {
+    let mut harness = Harness::with_leases(3);
+    let before = harness.leases();
+    harness.time += 60_000;
+    harness.offers.clear();
+    harness.advance(500);
+    for (old, new) in before.iter().zip(harness.leases()) {
+        assert!(!new.accepted);
+        assert_eq!(new.holder_id, old.holder_id, "the holder is proposed again");
+        assert!(new.start > old.expiration);
+    }
+}
+
+#[test]
+fn naive_size_is_updated_with_each_write() {
+    let mut harness = Harness::with_leases(40);
+    harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
+    harness.input(Input::Assignments(vec![(group(3), None)]));
+    harness.advance(10_000);
+    for write in &harness.store.writes {
+        let size = leasehold_format::codec::naive_size(&write.batch) as u64;
+        assert_eq!(write.naive_bytes, size);
+    }
+}
+
+#[test]
+fn new_group_is_granted_at_the_next_tick() {
+    let mut harness = Harness::with_offer();
+    harness.create_groups(1..2);
+    harness.accept_offers();
+    assert!(harness.lease(0).accepted);
+    assert_eq!(harness.leases().len(), 1);
+    harness.advance(500);
+    assert_eq!(harness.leases().len(), 2);
+}

@@ -1,0 +1,313 @@
+//! Size rows, their merging into buckets, and reports from both.
+
+use std::sync::Barrier;
+
+use leasehold_driver::records::checksum::with_checksum;
+use leasehold_driver::records::request::{Cause, RecordKind, StoreReply, StoreRequest};
+use leasehold_driver::records::sizes::{
+    BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums, {self},
+};
+use leasehold_driver::records::verify::verify;
+use leasehold_driver::records::{
+    SIZE_BUCKET_PREFIX, SizeRow, execute_request, size_key, size_range,
+};
+use leasehold_format::codec::Format;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use proptest::prelude::*;
+
+/// Midnight.
+const START: u64 = 1_773_964_800_000;
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+
+fn ts(time: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time, 0).unwrap()
+}
+
+fn row(time: u64, cause: Cause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRow {
+    let record = (kind, Format::CompactV2);
+    SizeRow::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
+}
+
+fn renewal(time: u64) -> SizeRow {
+    let cause = Cause {
+        renewal: true,
+        ..Cause::default()
+    };
+    row(time, cause, RecordKind::Delta, 100, 23)
+}
+
+fn put(store: &MemoryStore, key: &[u8], value: Vec<u8>) {
+    store.invoke(Transaction::put(key, value)).unwrap();
+}
+
+fn store_of(rows: impl IntoIterator<Item = SizeRow>) -> MemoryStore {
+    let store = MemoryStore::new();
+    for row in rows {
+        put(&store, &size_key(ts(row.time)), row.encode());
+    }
+    store
+}
+
+/// Renewals from [`START`] on, this far apart.
+fn renewals(count: u64, interval_ms: u64) -> MemoryStore {
+    store_of((0..count).map(|index| renewal(START + index * interval_ms)))
+}
+
+fn merge(store: &MemoryStore, before: u64) {
+    let request = StoreRequest::MergeSizes { epoch: 0, before };
+    let reply = execute_request(store, request, None);
+    assert!(matches!(reply, StoreReply::Committed(_)), "{reply:?}");
+}
+
+fn report(store: &MemoryStore, by_ms: u64) -> SizeReport {
+    SizeReport::read(store, 0, None, BucketWidth::Millis(by_ms)).unwrap()
+}
+
+fn single_rows(store: &MemoryStore) -> Vec<SizeRow> {
+    sizes::read(store, 0, None, None).unwrap()
+}
+
+fn stored_buckets(store: &MemoryStore) -> Vec<Entry> {
+    store.range(&Range::prefix(SIZE_BUCKET_PREFIX)).unwrap()
+}
+
+fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRow>> {
+    let kinds = vec![RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta];
+    let values = (
+        1..7 * MINUTE,
+        (any::<bool>(), 0..3_u32, 0..3_u32),
+        prop::sample::select(kinds),
+        0..1_000_usize,
+        1..100_000_u64,
+    );
+    prop::collection::vec(values, 0..60).prop_map(|values| {
+        let mut time = START;
+        let rows = values.into_iter().map(|(gap, cause, kind, leases, bytes)| {
+            let (renewal, for_tables, denied) = cause;
+            let cause = Cause {
+                renewal,
+                granted: for_tables,
+                for_tables,
+                denied,
+                ..Cause::default()
+            };
+            time += gap;
+            row(time, cause, kind, leases, bytes)
+        });
+        rows.collect()
+    })
+}
+
+proptest! {
+    #[test]
+    fn sums_of_any_split_equal_those_of_the_rows(rows in arbitrary_rows(), part in 1..9_usize) {
+        let mut sums = SizeSums::default();
+        for rows in rows.chunks(part) {
+            sums.append(&SizeSums::decode(&SizeSums::of(rows).encode()).unwrap());
+        }
+        prop_assert_eq!(sums, SizeSums::of(&rows));
+
+        let summary = SizeSummary::from(&sums);
+        let stored: u64 = rows.iter().map(|row| row.stored_bytes).sum();
+        let parts = summary.bytes_by_purpose;
+        prop_assert_eq!(summary.stored_bytes, stored);
+        prop_assert_eq!(parts.renewals + parts.snapshots + parts.holder_changes + parts.tables, stored);
+        let renewals: Vec<_> = rows.iter().filter(|row| row.is_renewal()).collect();
+        let gaps = renewals.windows(2).map(|pair| pair[1].time - pair[0].time);
+        prop_assert_eq!(summary.longest_renewal_gap_ms, gaps.max());
+        let ends = [summary.first, summary.last].map(|end| Some(end?.leases));
+        prop_assert_eq!(ends, [rows.first(), rows.last()].map(|row| Some(row?.leases)));
+    }
+
+    #[test]
+    fn merging_changes_no_report(
+        rows in arbitrary_rows(),
+        times in prop::collection::vec(START..START + 4 * HOUR, 1..4),
+    ) {
+        let store = store_of(rows.clone());
+        let before = report(&store, HOUR);
+        prop_assert_eq!(&before.summary, &SizeSummary::of(&rows));
+        for time in times {
+            merge(&store, time);
+            let after = report(&store, HOUR);
+            let merged = after.merged.map_or(0, |merged| merged.batches);
+            prop_assert_eq!(merged as usize + single_rows(&store).len(), rows.len());
+            prop_assert_eq!(&SizeReport { merged: None, ..after }, &before);
+        }
+        for by_ms in [MINUTE, 7 * MINUTE, 15 * MINUTE] {
+            let buckets = report(&store, by_ms).buckets;
+            prop_assert!(buckets.is_sorted_by(|one, next| one.to_ms <= next.from_ms));
+            for bucket in buckets {
+                let inside = rows.iter().filter(|row| (bucket.from_ms..bucket.to_ms).contains(&row.time));
+                prop_assert_eq!(bucket.batches, inside.clone().count() as u64);
+                prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|row| row.stored_bytes).max());
+            }
+        }
+    }
+
+    #[test]
+    fn chosen_width_gives_the_buckets_of_that_width(rows in arbitrary_rows(), count in 1..40_u64) {
+        let store = store_of(rows);
+        merge(&store, START + count % 2 * HOUR);
+        let chosen = SizeReport::read(&store, 0, None, BucketWidth::ForCount(count)).unwrap();
+        prop_assert!(chosen.buckets.len() as u64 <= count);
+        prop_assert_eq!(&chosen, &report(&store, chosen.by_ms));
+    }
+}
+
+#[test]
+fn stored_row_has_known_bytes() {
+    let cause = Cause {
+        renewal: true,
+        granted: 3,
+        for_tables: 2,
+        ..Cause::default()
+    };
+    let written = row(START, cause, RecordKind::Snapshot, 200, 300);
+    assert_eq!(
+        hex::encode(written.encode()),
+        "020384c9010403ad02c99402eb64140c"
+    );
+    let revision = 1;
+    let read = single_rows(&store_of([written.clone()]));
+    assert_eq!(
+        read,
+        [SizeRow {
+            revision,
+            ..written
+        }]
+    );
+    // Three keys, the row and the heartbeat.
+    assert_eq!(read[0].bookkeeping_bytes, 11 + 22 + 10 + 16 + 12);
+}
+
+#[test]
+fn repeated_and_concurrent_merges_count_each_row_once() {
+    // More rows, and more buckets, than one transaction has.
+    for (count, interval_ms) in [(5_000, 100), (250, MERGED_BUCKET_MS)] {
+        let store = renewals(count, interval_ms);
+        let before = report(&store, HOUR);
+        let barrier = Barrier::new(3);
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    for _ in 0..4 {
+                        barrier.wait();
+                        merge(&store, START + 100 * HOUR);
+                    }
+                });
+            }
+        });
+        assert_eq!(single_rows(&store), []);
+        let after = report(&store, HOUR);
+        assert_eq!(
+            (after.buckets, after.summary),
+            (before.buckets, before.summary)
+        );
+    }
+}
+
+#[test]
+fn range_that_ends_inside_merged_rows_says_what_it_covers() {
+    let store = renewals(60, MINUTE);
+    merge(&store, START + 35 * MINUTE);
+    assert_eq!(single_rows(&store)[0].time, START + 30 * MINUTE);
+    let covered = |since, until| {
+        let (since, until) = (START + since * MINUTE, START + until * MINUTE);
+        let width = BucketWidth::Millis(MINUTE);
+        let report = SizeReport::read(&store, since, Some(until), width).unwrap();
+        let minute = |time| (time - START) / MINUTE;
+        let merged = (report.merged).map(|it| (minute(it.first_time), minute(it.last_time)));
+        (report.summary.rows, merged)
+    };
+    assert_eq!(covered(10, 20), (10, Some((10, 19))));
+    assert_eq!(covered(15, 21), (20, Some((10, 29))));
+    assert_eq!(covered(25, 33), (13, Some((20, 29))));
+    assert_eq!(covered(31, 33), (2, None));
+}
+
+#[test]
+fn too_narrow_and_too_many_buckets_are_refused() {
+    let store = MemoryStore::new();
+    let value = renewal(START).encode();
+    let times: Vec<_> = (0..=sizes::MAX_BUCKETS)
+        .map(|it| START + it * 1_000)
+        .collect();
+    for times in times.chunks(4_000) {
+        let put = |time: &u64| Op::Put(size_key(ts(*time)), value.clone().into());
+        let transaction = Transaction {
+            success: times.iter().map(put).collect(),
+            ..Transaction::default()
+        };
+        store.invoke(transaction).unwrap();
+    }
+    let read = |by_ms| SizeReport::read(&store, 0, None, BucketWidth::Millis(by_ms));
+    assert!(matches!(read(0), Err(ReportError::TooNarrow)));
+    assert!(matches!(read(1_000), Err(ReportError::TooManyBuckets)));
+    assert_eq!(
+        read(u64::MAX).unwrap().buckets[0].batches,
+        times.len() as u64
+    );
+}
+
+#[test]
+fn invalid_values_are_reported_and_do_not_stop_merging() {
+    let store = renewals(30, MINUTE);
+    merge(&store, START + 10 * MINUTE);
+    // Only the rows stay, which have no batches.
+    store.compact(store.revision().unwrap()).unwrap();
+    assert_eq!(verify(&store, 500).unwrap().damage, []);
+    let first = stored_buckets(&store).remove(0);
+    let later_key = [SIZE_BUCKET_PREFIX, &size_key(ts(START + 10 * MINUTE))[6..]].concat();
+    put(&store, &later_key, first.value.to_vec());
+    put(
+        &store,
+        &size_key(ts(START + MINUTE)),
+        renewal(START).encode(),
+    );
+    put(
+        &store,
+        &size_key(ts(START + 15 * MINUTE)),
+        with_checksum(&[2, 0, 9]),
+    );
+    store.compact(store.revision().unwrap()).unwrap();
+
+    let findings = format!("{:?}", verify(&store, 500).unwrap().damage);
+    for expected in [
+        "the key has another time",
+        "may count twice",
+        "unknown code 9",
+    ] {
+        assert!(findings.contains(expected), "{findings}");
+    }
+    let read = || SizeReport::read(&store, 0, None, BucketWidth::ForCount(1));
+    assert_eq!(read().unwrap().summary.rows, 30);
+    put(&store, &size_key(ts(START + 15 * MINUTE)), vec![1, 0, 0]);
+    assert!(read().unwrap_err().to_string().contains("an earlier build"));
+    merge(&store, START + HOUR);
+    assert_eq!(report(&store, HOUR).summary.rows, 30);
+}
+
+#[test]
+fn pages_contain_every_row_once() {
+    let store = MemoryStore::new();
+    // The rows of millisecond 20 are at another position of the page with each limit, or fill it.
+    for (physical, logical) in [(10, 0), (20, 0), (20, 1), (20, 2), (30, 0), (40, 0)] {
+        let time = HybridTimestamp::new(physical, logical).unwrap();
+        put(&store, &size_key(time), renewal(physical).encode());
+    }
+    assert_eq!(store.range(&size_range(None)).unwrap().len(), 6);
+    for limit in 1..8 {
+        let (mut rows, mut next) = (Vec::new(), Some(0));
+        while let Some(since) = next {
+            let page = sizes::read_page(&store, since, None, limit).unwrap();
+            assert!(!page.0.is_empty());
+            rows.extend(page.0);
+            next = page.1;
+        }
+        assert_eq!(rows, single_rows(&store), "limit {limit}");
+    }
+}

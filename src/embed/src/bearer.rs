@@ -1,0 +1,99 @@
+//! [`BearerTokens`]: the tokens that a process sends or accepts in `Authorization: Bearer TOKEN`.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::reload::{CredentialsError, Reloaded};
+
+/// Characters. Shorter tokens can be guessed.
+const MIN_TOKEN_LENGTH: usize = 16;
+
+/// The tokens of a file, or one fixed token. A client sends the first one. A server accepts all.
+#[derive(Clone, Debug)]
+pub struct BearerTokens(Reloaded<Arc<[BearerToken]>>);
+
+/// `Debug` hides the secret.
+pub struct BearerToken {
+    /// The token itself.
+    pub secret: String,
+    /// What the log shows in place of the secret.
+    pub name: String,
+}
+
+impl fmt::Debug for BearerToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl BearerTokens {
+    /// Reads a file with lines of `TOKEN` or `TOKEN NAME`. Lines that begin with `#` are comments. Valid changes of the
+    /// file take effect within about a second.
+    ///
+    /// # Errors
+    /// If the file can't be read, has no token, or has one of fewer than 16 characters.
+    pub fn load(file: impl AsRef<Path>) -> Result<Self, CredentialsError> {
+        let file = file.as_ref().to_owned();
+        let paths = vec![file.clone()];
+        let parse = move |contents: &[Vec<u8>]| {
+            parse(&String::from_utf8_lossy(&contents.concat()))
+                .map_err(|reason| CredentialsError::new(&file, reason))
+        };
+        Reloaded::load(paths, parse, |_| ()).map(Self)
+    }
+
+    /// One token that never changes.
+    pub fn fixed(token: &str) -> Self {
+        let (secret, name) = (token.to_owned(), "without a name".to_owned());
+        Self(Reloaded::fixed(Arc::new([BearerToken { secret, name }])))
+    }
+
+    #[doc(hidden)]
+    pub fn current(&self) -> Arc<[BearerToken]> {
+        self.0.get()
+    }
+}
+
+fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
+    let mut tokens = Vec::new();
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let (secret, name) = match line.split_once(char::is_whitespace) {
+            Some((secret, name)) => (secret, name.trim().to_owned()),
+            None => (line, format!("of line {number}")),
+        };
+        if secret.len() < MIN_TOKEN_LENGTH || !secret.chars().all(|c| c.is_ascii_graphic()) {
+            return Err(format!(
+                "line {number} does not begin with a token: expected at least {MIN_TOKEN_LENGTH} letters, digits or \
+                 punctuation characters without spaces"
+            ));
+        }
+        tokens.push(BearerToken {
+            secret: secret.to_owned(),
+            name,
+        });
+    }
+    match tokens.is_empty() {
+        true => Err("it does not contain a token: `openssl rand -hex 32` creates one".to_owned()),
+        false => Ok(tokens.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_have_names_and_are_never_shown() {
+        let tokens =
+            parse("#0123456789abcdef\n\n aaaaaaaaaaaaaaaa \r\nbbbbbbbbbbbbbbbb  Ada L").unwrap();
+        assert_eq!(format!("{tokens:?}"), "[of line 3, Ada L]");
+        assert_eq!(tokens[1].secret, "b".repeat(16));
+        let error = parse("aaaaaaaaaaaaaaaa\nxyzzy").unwrap_err();
+        assert!(error.starts_with("line 2") && !error.contains("xyzzy"));
+        assert!(parse("\n").is_err());
+    }
+}

@@ -1,0 +1,368 @@
+//! [`EmbeddedNode`]: a node in a program of one's own.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use leasehold_exchange::config::BatchingConfig;
+use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::lease::LeaseId;
+use leasehold_node::NodeConfig;
+use leasehold_node::service::{Readiness, ServiceConfig};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::bearer::BearerTokens;
+use crate::clock::{monotonic, uptime, wall_clock};
+use crate::events::LeaseEvents;
+use crate::handle::NodeHandle;
+use crate::http_client::{HttpClient, HttpError, ServerUrl, read_body};
+use crate::runtime::{NodeError, NodeRuntime};
+use crate::sockets::host_name;
+use crate::tls::Tls;
+
+/// Time-out for a connection to a driver. A connection with a longer round trip would be of no use.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time-out of a look-up at one driver.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum size of the answer to a look-up, bytes.
+const MAX_ROUTE_BYTES: usize = 4096;
+
+/// What an [`EmbeddedNode`] needs to join a cluster.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// Name of the node: 1 to 255 bytes. A new name joins the cluster; a second process with a name replaces the first.
+    pub name: String,
+    /// The URL of each `leasehold driver` of the cluster, such as `http://10.0.0.1:7117`.
+    pub drivers: Vec<String>,
+    /// The id of the cluster. Without it, the node stays with the cluster that it finds at its start.
+    pub cluster_id: Option<ClusterId>,
+    /// A token with the role `node`, if the drivers require one.
+    pub token: Option<BearerTokens>,
+    /// The certificates for `https` URLs.
+    pub tls: Tls,
+    /// Where clients reach this program, in any form: 1 to 255 bytes. [`EmbeddedNode::find_holder`] returns it.
+    pub advertise: Option<String>,
+    /// Whether a new lease waits until the program has answered [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
+    /// Otherwise the node is ready at once.
+    pub confirms_readiness: bool,
+    #[doc(hidden)]
+    pub has_health_checks: bool,
+    #[doc(hidden)]
+    pub host: String,
+    #[doc(hidden)]
+    pub versions: VersionRange,
+    /// Address of the HTTP server of `leasehold node`.
+    #[doc(hidden)]
+    pub listen_address: Option<SocketAddr>,
+}
+
+impl NodeOptions {
+    /// Options without a token and without TLS.
+    pub fn new(
+        name: impl Into<String>,
+        drivers: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            drivers: drivers.into_iter().map(Into::into).collect(),
+            cluster_id: None,
+            token: None,
+            tls: Tls::default(),
+            advertise: None,
+            confirms_readiness: false,
+            has_health_checks: false,
+            host: host_name(),
+            versions: SUPPORTED_VERSIONS,
+            listen_address: None,
+        }
+    }
+}
+
+/// A node of a cluster, in this process. Clones share it.
+///
+/// It runs on a thread of its own, so a busy runtime does not cost it its leases. It reconnects by itself. If all clones are
+/// dropped it leaves in the background; [`leave`](Self::leave) waits for that.
+///
+/// ```no_run
+/// # use leasehold_embed as leasehold;
+/// use leasehold::{EmbeddedNode, NodeOptions};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let options = NodeOptions::new("a", ["http://127.0.0.1:7117"]);
+/// let (node, _events) = EmbeddedNode::join(options).await?;
+/// let group = "table/1/0".parse()?;
+/// match node.begin_request(group) {
+///     Some(request) => println!("write with token {}", request.token()),
+///     None => println!("try {:?}", node.find_holder(group).await?),
+/// }
+/// node.leave().await?;
+/// # Ok(()) }
+/// ```
+///
+/// docs/examples/counter.rs is a whole service.
+#[derive(Clone, Debug)]
+pub struct EmbeddedNode(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    handle: NodeHandle,
+    drivers: Vec<ServerUrl>,
+    client: HttpClient,
+    /// `None` until the node has ended.
+    result: watch::Receiver<Option<Result<(), NodeError>>>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.handle.call(|node, now| node.leave(now));
+    }
+}
+
+impl EmbeddedNode {
+    /// Starts a node, and waits until a driver has accepted it. That has no time limit: a driver may start later.
+    ///
+    /// # Errors
+    /// If the options are not valid, or all drivers refuse the node.
+    pub async fn join(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
+        let (node, events) = Self::start(options)?;
+        let mut summaries = node.handle().summaries().subscribe();
+        tokio::select! {
+            _ = summaries.wait_for(|summary| summary.totals.connections > 0) => {}
+            result = node.ended() => result?,
+        }
+        Ok((node, events))
+    }
+
+    /// Starts a node without waiting for a driver.
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
+    #[doc(hidden)]
+    pub fn start(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
+        let invalid = |reason: &str| Err(NodeError::InvalidOptions(reason.to_owned()));
+        let mut drivers: Vec<ServerUrl> = Vec::new();
+        for text in &options.drivers {
+            match text.parse() {
+                Ok(url) if drivers.contains(&url) => {
+                    return invalid(&format!("the driver {url} is given twice: remove one"));
+                }
+                Ok(url) => drivers.push(url),
+                Err(error) => return invalid(&error.to_string()),
+            }
+        }
+        if drivers.is_empty() {
+            return invalid("a node needs the URL of at least one driver");
+        }
+        if !is_name(&options.name) {
+            return invalid(NAME_RULES);
+        }
+        if !options.advertise.as_deref().is_none_or(is_name) {
+            return invalid(
+                "an advertised address must have 1 to 255 bytes and no control characters",
+            );
+        }
+        let config = NodeConfig {
+            service: ServiceConfig {
+                address: options.advertise,
+                is_checked: options.has_health_checks,
+                readiness: if options.confirms_readiness {
+                    Readiness::Confirmed
+                } else {
+                    Readiness::Immediate
+                },
+            },
+            batching: BatchingConfig::default(),
+            sample_every: 1,
+            drivers: drivers.len(),
+            cluster: options
+                .cluster_id
+                .map(|id| ClusterIdentity { id, generation: 0 }),
+            host: options.host,
+            versions: options.versions,
+        };
+        let client = |timeout| HttpClient::new(options.token.as_ref(), &options.tls, timeout);
+        let (name, address) = (options.name.as_str().into(), options.listen_address);
+        let (node, handle) = NodeRuntime::new(
+            name,
+            config,
+            drivers.clone(),
+            client(CONNECT_TIMEOUT),
+            address,
+        );
+        let events = handle.subscribe();
+        let (ended, result) = watch::channel(None);
+        let run = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            let runtime = runtime.map_err(|error| NodeError::Thread(error.to_string()));
+            ended.send_replace(Some(runtime.and_then(|it| it.block_on(node.run()))));
+        };
+        let thread = thread::Builder::new().name("node".to_owned()).spawn(run);
+        thread.map_err(|error| NodeError::Thread(error.to_string()))?;
+        let client = client(LOOK_UP_TIMEOUT);
+        Ok((
+            Self(Arc::new(Inner {
+                handle,
+                drivers,
+                client,
+                result,
+            })),
+            events,
+        ))
+    }
+
+    #[doc(hidden)]
+    pub fn handle(&self) -> &NodeHandle {
+        &self.0.handle
+    }
+
+    /// Begins a request to a group. `None` if the node may not serve the group now.
+    pub fn begin_request(&self, group: GroupId) -> Option<RequestGuard> {
+        let (begun_at, wall_clock) = (uptime(), wall_clock());
+        let (lease, expires_at) =
+            (self.0.handle).call(|node, now| node.begin_request(now, group))?;
+        Some(RequestGuard {
+            handle: self.0.handle.clone(),
+            node: lease.holder_id,
+            lease: LeaseId {
+                group,
+                start: lease.start,
+            },
+            expires_at,
+            expires_on_wall_clock: wall_clock.saturating_add(expires_at.saturating_sub(begun_at)),
+        })
+    }
+
+    /// Says that the program is ready for the leases of these groups, after a [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
+    ///
+    /// A move for balance waits about 5 s for that, and is tried again later. If the previous lease has ended, the group is not served
+    /// until this call, or until the driver chooses again after its `acceptance-limit`.
+    pub fn ready(&self, groups: &[GroupId]) {
+        self.0.handle.call(|node, now| node.on_ready(now, groups));
+    }
+
+    /// Asks a driver which node serves a group, or will serve it next. `None` if the group has no lease or does not exist.
+    ///
+    /// A client sends its request there, and asks again if that node does not serve.
+    ///
+    /// # Errors
+    /// If no driver answers.
+    pub async fn find_holder(&self, group: GroupId) -> Result<Option<Route>, NodeError> {
+        let followed = self.0.handle.call(|node, _| node.followed_driver());
+        let drivers = self.0.drivers.iter().cycle().skip(followed.unwrap_or(0));
+        let (path, mut reason) = (format!("/v1/route/{group}"), String::new());
+        for driver in drivers.take(self.0.drivers.len()) {
+            let body =
+                async { read_body(self.0.client.get(driver, &path).await?, MAX_ROUTE_BYTES).await };
+            reason = match body.await.map(|body| serde_json::from_slice(&body)) {
+                Ok(Ok(route)) => return Ok(Some(route)),
+                Err(HttpError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
+                Ok(Err(error)) => format!("{driver}: {error}"),
+                Err(error) => format!("{driver}: {error}"),
+            };
+        }
+        Err(NodeError::NoDriver(reason))
+    }
+
+    /// Hands all leases over, and ends the node. It serves until they expire, which takes up to one lease interval, and waits
+    /// for all [`RequestGuard`]s.
+    ///
+    /// # Errors
+    /// Those of [`ended`](Self::ended).
+    pub async fn leave(&self) -> Result<(), NodeError> {
+        self.0.handle.call(|node, now| node.leave(now));
+        self.ended().await
+    }
+
+    /// Waits until the node has ended. It serves nothing from then on.
+    ///
+    /// # Errors
+    /// If it has not ended by [`leave`](Self::leave) or by `leasehold nodes remove`: for example, another process has its name.
+    pub async fn ended(&self) -> Result<(), NodeError> {
+        let mut result = self.0.result.clone();
+        let result = result.wait_for(Option::is_some).await;
+        let result = result.ok().and_then(|result| result.clone());
+        result.unwrap_or_else(|| Err(NodeError::Thread("it has panicked".to_owned())))
+    }
+}
+
+/// Where to send the requests of a partition.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Route {
+    /// The holder until its lease expires, then the next holder as far as it is known.
+    pub node: NodeName,
+    /// The address that this node advertises, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+}
+
+impl Route {
+    /// A route to a node.
+    #[doc(hidden)]
+    pub fn new(node: NodeName, address: Option<String>) -> Self {
+        Self { node, address }
+    }
+}
+
+/// A request that runs under a lease. Drop the guard when the request has ended.
+///
+/// While a guard exists, the node does not report that it is done with the lease. So the next holder does not begin early,
+/// but it does begin after the [deadline](Self::deadline) and the maximum clock skew. A process can be stopped for longer than
+/// that at any instruction: **only the [token](Self::token) makes a write safe**.
+#[derive(Debug)]
+#[must_use = "the request ends when the guard is dropped"]
+pub struct RequestGuard {
+    handle: NodeHandle,
+    node: NodeId,
+    lease: LeaseId,
+    /// As [`uptime`].
+    expires_at: u64,
+    /// As [`wall_clock`], which also advances while a virtual machine is frozen.
+    expires_on_wall_clock: u64,
+}
+
+impl RequestGuard {
+    /// The lease.
+    pub fn lease(&self) -> LeaseId {
+        self.lease
+    }
+
+    /// The fencing token: the lease's start. Each later lease of the group has a greater one. Storage must refuse a write whose
+    /// token is below one that it has seen for the group.
+    pub fn token(&self) -> u64 {
+        self.lease.start.packed()
+    }
+
+    /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
+    pub fn deadline(&self) -> Instant {
+        let now = monotonic();
+        let until = |end: u64, time: u64| end.wrapping_sub(time).cast_signed();
+        let left =
+            until(self.expires_at, uptime()).min(until(self.expires_on_wall_clock, wall_clock()));
+        let distance = Duration::from_micros(left.unsigned_abs());
+        // A deadline that has passed must also be before an instant that the caller has read just before this call.
+        match left {
+            0.. => now + distance,
+            _ => now.checked_sub(distance).unwrap_or(now),
+        }
+    }
+}
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.handle.call(|node, now| {
+            if node.incarnation().id == self.node {
+                node.end_request(now, self.lease.group);
+            }
+        });
+    }
+}

@@ -1,0 +1,28 @@
+//! A node of a real cluster on tokio: it connects the state machine of `leasehold-node` to its drivers by sockets, with the
+//! clocks of this machine. `leasehold node` runs it, and so can any other program.
+//!
+//! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the task that runs the node.
+//! [`handle`] gives other threads access to it, and [`statistics`] has the JSON of its HTTP API.
+//!
+//! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`] and [`bearer`] tokens,
+//! whose files [`reload`] follows.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod address;
+pub mod bearer;
+pub mod clock;
+pub mod embedded;
+pub mod events;
+pub mod handle;
+pub mod health_check;
+pub mod http_client;
+pub mod reload;
+mod runtime;
+pub mod sockets;
+pub mod statistics;
+pub mod tls;
+
+pub use crate::embedded::{EmbeddedNode, NodeOptions};
+pub use crate::runtime::{NodeError, random_seed};

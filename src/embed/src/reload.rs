@@ -1,0 +1,168 @@
+//! `Reloaded`: a value that follows the files from which it is made.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::thread;
+use std::time::Duration;
+
+use leasehold_format::bom::strip_bom;
+use thiserror::Error;
+use tracing::{info, warn};
+
+/// Time between two reads of the files.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Maximum size of a file. A system's list of all public authorities has about 200 kB.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A file with tokens or certificates is missing or invalid.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{}: {reason}", path.display())]
+pub struct CredentialsError {
+    /// The file.
+    pub path: PathBuf,
+    /// What is wrong. It has no part of the file's contents.
+    pub reason: String,
+}
+
+impl CredentialsError {
+    pub(crate) fn new(path: &Path, reason: impl ToString) -> Self {
+        Self {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// The contents of some files, in the order of their paths.
+type Contents = Result<Vec<Vec<u8>>, CredentialsError>;
+
+/// The last valid value of some files, and the number of its changes. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct Reloaded<T>(Arc<RwLock<(T, u64)>>);
+
+impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
+    /// A value without files.
+    pub(crate) fn fixed(value: T) -> Self {
+        Self(Arc::new(RwLock::new((value, 0))))
+    }
+
+    /// Reads the files, and then polls them until all clones are dropped. That has its own thread, so a file system that
+    /// hangs delays no request. `on_poll` gets the value in use at each poll.
+    #[allow(clippy::disallowed_methods, reason = "files change in real time")]
+    pub(crate) fn load(
+        paths: Vec<PathBuf>,
+        parse: impl Fn(&[Vec<u8>]) -> Result<T, CredentialsError> + Send + 'static,
+        mut on_poll: impl FnMut(&T) + Send + 'static,
+    ) -> Result<Self, CredentialsError> {
+        let contents = read(&paths)?;
+        let value = Self::fixed(parse(&contents)?);
+        let (shared, mut changes) = (Arc::downgrade(&value.0), ChangeDetector::new(Ok(contents)));
+        // A pipe can be read only once.
+        let are_files = paths.iter().all(|path| path.is_file());
+        let poll = move || {
+            while let Some(value) = shared.upgrade().map(Self) {
+                on_poll(&value.get());
+                thread::sleep(POLL_INTERVAL);
+                if are_files && let Some(contents) = changes.observe(read(&paths)) {
+                    match contents.and_then(|contents| parse(&contents)) {
+                        Ok(new) => {
+                            value.set(new);
+                            info!(files = ?paths, "changed credentials are in use");
+                        }
+                        Err(error) => warn!(
+                            "changed credentials are not valid, the previous ones stay in use: {error}"
+                        ),
+                    }
+                }
+            }
+        };
+        if let Err(error) = thread::Builder::new().name("reload".to_owned()).spawn(poll) {
+            warn!("can't start a thread, so changed credentials need a restart: {error}");
+        }
+        Ok(value)
+    }
+
+    fn set(&self, value: T) {
+        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        *current = (value, current.1 + 1);
+    }
+
+    pub(crate) fn get(&self) -> T {
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
+            .clone()
+    }
+
+    #[cfg(feature = "tls")]
+    pub(crate) fn reloads(&self) -> u64 {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).1
+    }
+}
+
+fn read(paths: &[PathBuf]) -> Contents {
+    let read = |path: &PathBuf| {
+        let mut bytes = Vec::new();
+        let result =
+            File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+        match result {
+            Ok(length) if length as u64 <= MAX_FILE_BYTES => Ok(strip_bom(&bytes).to_vec()),
+            Ok(_) => Err(CredentialsError::new(
+                path,
+                format!("more than {MAX_FILE_BYTES} bytes, the limit of this command"),
+            )),
+            Err(error) => Err(CredentialsError::new(path, error)),
+        }
+    };
+    paths.iter().map(read).collect()
+}
+
+/// Reports new contents when two successive reads agree. The first part of a file that is being written can be valid.
+struct ChangeDetector {
+    last_read: Contents,
+    reported: Contents,
+}
+
+impl ChangeDetector {
+    fn new(contents: Contents) -> Self {
+        Self {
+            last_read: contents.clone(),
+            reported: contents,
+        }
+    }
+
+    fn observe(&mut self, contents: Contents) -> Option<Contents> {
+        let previous = std::mem::replace(&mut self.last_read, contents);
+        (previous == self.last_read && previous != self.reported).then(|| {
+            self.reported.clone_from(&previous);
+            previous
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_and_certificates_are_read_without_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}secret").unwrap();
+        assert_eq!(read(&[file.path().to_owned()]).unwrap(), [b"secret"]);
+    }
+
+    #[test]
+    fn only_stable_contents_are_reported_and_only_once() {
+        let contents = |text: &str| Ok(vec![text.into()]);
+        let mut changes = ChangeDetector::new(contents("old"));
+        let reads = ["old", "", "old", "old", "ne", "new", "new", "new"];
+        let reported = reads
+            .iter()
+            .filter_map(|text| changes.observe(contents(text)));
+        assert_eq!(reported.collect::<Vec<_>>(), [contents("new")]);
+    }
+}

@@ -1,0 +1,498 @@
+//! `NodeRuntime`: runs a node with its sockets, its timers and its log.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use leasehold_exchange::connection::CloseReason;
+use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+use leasehold_format::model::lease::GrantDecision;
+use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};
+use rand::TryRng;
+use rand::rngs::SysRng;
+use thiserror::Error;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::address::reachable_address;
+use crate::clock::{uptime, wall_clock};
+use crate::events::{LeaseEvent, LeaseEventSender};
+use crate::handle::{NodeHandle, NodeSummary, Totals};
+use crate::http_client::{HttpClient, HttpError, ServerUrl};
+use crate::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, SocketEvent};
+
+/// Maximum time between two turns of the loop, microseconds.
+const POLL_INTERVAL: u64 = 100_000;
+
+/// Minimum time between two log lines about the number of served groups, microseconds.
+const LOG_INTERVAL: u64 = 1_000_000;
+
+/// Time after which a connection without the driver's time is reported, microseconds.
+const TIME_TIMEOUT: u64 = 5_000_000;
+
+/// Why a node can't start, has ended, or has no answer.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// The options are not valid.
+    #[error("{0}")]
+    InvalidOptions(String),
+    /// The system refuses a thread, or the thread has failed.
+    #[error("the node's thread does not run: {0}")]
+    Thread(String),
+    /// No driver answers a look-up. Contains the last error.
+    #[error("no driver answers: {0}")]
+    NoDriver(String),
+    /// A driver refuses the node.
+    #[error("the driver at {0} refuses this node: {1}")]
+    Refused(String, String),
+    /// The drivers are of two clusters, and the options name none.
+    #[error(
+        "the drivers are of two clusters, {0} and {1}: check their --store, or choose one with --cluster-id"
+    )]
+    TwoClusters(ClusterId, ClusterId),
+}
+
+/// A node that is connected to its drivers, or tries to connect.
+pub(crate) struct NodeRuntime {
+    handle: NodeHandle,
+    config: NodeConfig,
+    links: Vec<Link>,
+    client: HttpClient,
+    /// Address of the node's server.
+    listen_address: Option<SocketAddr>,
+    subscribers: Vec<LeaseEventSender>,
+    tasks: JoinSet<()>,
+    /// The events of the links, each with the index of the driver and the number of the attempt.
+    sender: UnboundedSender<(usize, u64, LinkEvent)>,
+    events: UnboundedReceiver<(usize, u64, LinkEvent)>,
+    totals: Totals,
+    /// When the number of served groups was logged, and its value.
+    last_logged: (u64, u64),
+    alternation: Alternation,
+}
+
+/// Detects drivers that send new leases in turns. In one cluster, only one driver does.
+#[derive(Default)]
+struct Alternation {
+    driver: usize,
+    /// Number of consecutive updates from that driver.
+    updates: u32,
+    /// Number of changes of the driver that have followed each other closely.
+    changes: u32,
+}
+
+impl Alternation {
+    const MAX_UPDATES_PER_TURN: u32 = 4;
+    const REPORTED_CHANGES: u32 = 6;
+
+    /// Records an update. Returns the other driver, once for each series of turns.
+    fn record(&mut self, driver: usize) -> Option<usize> {
+        let previous = std::mem::replace(&mut self.driver, driver);
+        if previous == driver {
+            self.updates = self.updates.saturating_add(1);
+            return None;
+        }
+        let is_close = std::mem::replace(&mut self.updates, 1) <= Self::MAX_UPDATES_PER_TURN;
+        self.changes = if is_close {
+            self.changes.saturating_add(1)
+        } else {
+            1
+        };
+        (self.changes == Self::REPORTED_CHANGES).then_some(previous)
+    }
+}
+
+/// The connection to one driver.
+struct Link {
+    url: ServerUrl,
+    /// Number of attempts to connect. Events of earlier attempts are dropped.
+    attempt: u64,
+    /// The address of the driver at the last connection.
+    peer: Option<SocketAddr>,
+    socket: Option<Socket>,
+    /// While the driver has accepted the node: when the node last had its time, or when it was accepted.
+    had_time_at: Option<u64>,
+    /// Whether the driver has refused the last attempt.
+    is_refused: bool,
+    /// Errors since the node last had the driver's time. Each is logged once.
+    logged_errors: BTreeSet<String>,
+}
+
+enum LinkEvent {
+    /// With the local and the driver's address.
+    Connected(Socket, SocketAddr, SocketAddr),
+    Failed(HttpError),
+    Socket(SocketEvent),
+}
+
+impl NodeRuntime {
+    /// A node whose server, if it has one, listens at `listen_address`.
+    pub(crate) fn new(
+        name: NodeName,
+        config: NodeConfig,
+        drivers: Vec<ServerUrl>,
+        client: HttpClient,
+        listen_address: Option<SocketAddr>,
+    ) -> (Self, NodeHandle) {
+        let link = |url| Link {
+            url,
+            attempt: 0,
+            peer: None,
+            socket: None,
+            had_time_at: None,
+            is_refused: false,
+            logged_errors: BTreeSet::new(),
+        };
+        let handle = NodeHandle::new(new_incarnation(name, &config));
+        let (sender, events) = unbounded_channel();
+        let runtime = Self {
+            handle: handle.clone(),
+            config,
+            links: drivers.into_iter().map(link).collect(),
+            client,
+            listen_address,
+            subscribers: Vec::new(),
+            alternation: Alternation::default(),
+            tasks: JoinSet::new(),
+            sender,
+            events,
+            totals: Totals::default(),
+            last_logged: (0, 0),
+        };
+        (runtime, handle)
+    }
+
+    /// Runs until the node has left the cluster. It serves nothing afterwards.
+    ///
+    /// # Errors
+    /// If all drivers refuse the node before one has accepted it, if another process replaces it, or if it was removed
+    /// before its start.
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
+    pub(crate) async fn run(mut self) -> Result<(), NodeError> {
+        let (result, handle) = (self.run_until_left().await, self.handle.clone());
+        handle.lock().close("the node has ended");
+        let _ = self.turn(&mut handle.lock());
+        self.links.clear();
+        self.events.close();
+        let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
+        result
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
+    async fn run_until_left(&mut self) -> Result<(), NodeError> {
+        let handle = self.handle.clone();
+        loop {
+            let wait = {
+                let node = &mut *handle.lock();
+                match node.end().cloned() {
+                    Some(NodeEnd::Removed) => {
+                        info!("this node was removed from the cluster");
+                        return Ok(());
+                    }
+                    Some(NodeEnd::Refused(driver, why)) => {
+                        return Err(NodeError::Refused(self.links[driver].url.to_string(), why));
+                    }
+                    Some(NodeEnd::TwoClusters(one, other)) => {
+                        return Err(NodeError::TwoClusters(one, other));
+                    }
+                    None => {}
+                }
+                let wait = self.turn(node)?;
+                if node.has_left(uptime()) {
+                    return Ok(());
+                }
+                wait
+            };
+            tokio::select! {
+                Some((driver, attempt, event)) = self.events.recv() => self.on_event(&mut handle.lock(), driver, attempt, event)?,
+                () = handle.changed() => {}
+                Some(_) = self.tasks.join_next() => {}
+                () = sleep(wait) => {}
+            }
+        }
+    }
+
+    /// Does what is due. Returns how long to wait until the next call.
+    fn turn(&mut self, node: &mut Node) -> Result<Duration, NodeError> {
+        let now = uptime();
+        node.tick(now);
+        if let Some(why) = node.failure().filter(|_| !node.is_leaving()) {
+            warn!("{why}: the node restarts without leases");
+            (0..self.links.len()).for_each(|driver| self.close(node, driver));
+            self.config.cluster = node.cluster();
+            *node = new_incarnation(node.incarnation().name.clone(), &self.config);
+        }
+        let mut next_at = now + POLL_INTERVAL;
+        for driver in 0..self.links.len() {
+            next_at = next_at.min(self.transmit(node, driver)?);
+            self.log_link(node, now, driver);
+        }
+        while let Some(driver) = node.poll_connect(now) {
+            self.connect(driver);
+        }
+        self.subscribers.append(&mut self.handle.new_subscribers());
+        self.subscribers.retain(|it| !it.is_closed());
+        let mut has_changes = false;
+        for output in node.take_outputs() {
+            match output {
+                NodeOutput::Answered(answer) => {
+                    self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted)
+                }
+                NodeOutput::Preparing(groups) => (self.subscribers.iter())
+                    .for_each(|it| it.send(LeaseEvent::Preparing(groups.clone()))),
+                NodeOutput::Window(snapshot) => self.handle.add_window(*snapshot),
+                NodeOutput::Applied(_, changes) => {
+                    has_changes |= !changes.is_empty();
+                    if let Some(driver) = node.followed_driver()
+                        && let Some(other) = self.alternation.record(driver)
+                    {
+                        warn!(
+                            "the drivers at {} and {} send leases in turns: check that they use the same store",
+                            self.links[other].url, self.links[driver].url
+                        );
+                    }
+                }
+                NodeOutput::Offered(_)
+                | NodeOutput::Ready(_)
+                | NodeOutput::Done(_)
+                | NodeOutput::Stop(_) => {}
+            }
+        }
+        (self.subscribers.iter_mut()).for_each(|it| it.update(node, now, has_changes));
+        let summary = summary(node, &self.links, self.totals);
+        let (logged_at, logged) = self.last_logged;
+        if summary.serving != logged && (now >= logged_at + LOG_INTERVAL || summary.serving == 0) {
+            self.last_logged = (now, summary.serving);
+            info!(groups = summary.serving, "serving");
+        }
+        self.handle.summaries().send_replace(summary);
+        let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
+        Ok(Duration::from_micros(next_at.saturating_sub(uptime())))
+    }
+
+    /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
+    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<u64, NodeError> {
+        let Some(socket) = &mut self.links[driver].socket else {
+            return Ok(u64::MAX);
+        };
+        let (now, wall_clock) = (uptime(), wall_clock());
+        let has_room = socket.fill(self.config.batching.queue_bytes, || {
+            node.poll_transmit(now, wall_clock, driver)
+        });
+        if let Some(reason) = node.close_reason(driver).cloned() {
+            self.on_closed(node, driver, reason)?;
+        }
+        Ok(node
+            .next_transmit_at(driver)
+            .filter(|_| has_room)
+            .unwrap_or(u64::MAX))
+    }
+
+    fn connect(&mut self, driver: usize) {
+        let link = &mut self.links[driver];
+        link.attempt += 1;
+        let (client, url, attempt, sender) = (
+            self.client.clone(),
+            link.url.clone(),
+            link.attempt,
+            self.sender.clone(),
+        );
+        // The receiver is gone when the node has ended.
+        let post = move |event| drop(sender.send((driver, attempt, event)));
+        self.tasks.spawn(async move {
+            match client.upgrade(&url, CONNECT_PATH, PROTOCOL).await {
+                Ok((stream, addresses)) => {
+                    let (socket, transfer) = Socket::new();
+                    post(LinkEvent::Connected(
+                        socket,
+                        addresses.local_addr(),
+                        addresses.remote_addr(),
+                    ));
+                    transfer
+                        .run(stream, &|event| post(LinkEvent::Socket(event)))
+                        .await;
+                }
+                Err(error) => post(LinkEvent::Failed(error.with_token_hint())),
+            }
+        });
+    }
+
+    fn on_event(
+        &mut self,
+        node: &mut Node,
+        driver: usize,
+        attempt: u64,
+        event: LinkEvent,
+    ) -> Result<(), NodeError> {
+        let link = &mut self.links[driver];
+        match event {
+            _ if attempt != link.attempt => {}
+            LinkEvent::Connected(socket, local, peer) => {
+                let address =
+                    (self.listen_address).and_then(|listen| reachable_address(local, peer, listen));
+                if let Some(listen) = self.listen_address.filter(|_| address.is_none())
+                    && link.logged_errors.insert(listen.to_string())
+                {
+                    warn!(
+                        "the driver is on another machine and can't reach {listen} to fetch the load of this node: \
+                         choose an address with --listen"
+                    );
+                }
+                link.socket = Some(socket);
+                if link.peer.replace(peer) != Some(peer)
+                    && self
+                        .links
+                        .iter()
+                        .filter(|link| link.peer == Some(peer))
+                        .count()
+                        > 1
+                {
+                    warn!("two URLs of --driver lead to {peer}: give each driver only once");
+                }
+                node.on_connected(uptime(), driver, address.map(|address| address.to_string()));
+            }
+            LinkEvent::Failed(error) if error.is_temporary() => {
+                self.on_closed(node, driver, CloseReason::ProtocolError(error.to_string()))?
+            }
+            LinkEvent::Failed(error) => {
+                self.on_closed(node, driver, CloseReason::ByPeer(error.to_string()))?
+            }
+            LinkEvent::Socket(SocketEvent::Received(bytes, _permit)) => {
+                self.totals.received += bytes.len() as u64;
+                node.on_received(uptime(), driver, &bytes);
+            }
+            LinkEvent::Socket(SocketEvent::Sent(bytes)) => {
+                self.totals.sent += bytes as u64;
+                link.socket
+                    .iter_mut()
+                    .for_each(|socket| socket.on_sent(bytes));
+            }
+            LinkEvent::Socket(SocketEvent::Closed) => {
+                self.on_closed(node, driver, CloseReason::Lost)?
+            }
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, node: &mut Node, driver: usize) {
+        let link = &mut self.links[driver];
+        link.attempt += 1;
+        (link.socket, link.had_time_at) = (None, None);
+        node.on_closed(uptime(), driver);
+    }
+
+    /// Logs why a connection was closed. A node that a driver has accepted before tries again, because drivers change.
+    fn on_closed(
+        &mut self,
+        node: &mut Node,
+        driver: usize,
+        reason: CloseReason,
+    ) -> Result<(), NodeError> {
+        self.close(node, driver);
+        self.links[driver].is_refused =
+            matches!(reason, CloseReason::ByPeer(_) | CloseReason::Refused(_));
+        let is_refused_by_all =
+            self.totals.connections == 0 && self.links.iter().all(|link| link.is_refused);
+        let link = &mut self.links[driver];
+        let why = match reason {
+            CloseReason::Done => return Ok(()),
+            CloseReason::ByPeer(why) | CloseReason::Refused(why) if is_refused_by_all => {
+                return Err(NodeError::Refused(link.url.to_string(), why));
+            }
+            CloseReason::ByPeer(why) => format!("it refuses this node: {why}"),
+            CloseReason::Refused(why) => why,
+            reason => reason.to_string(),
+        };
+        // The numbers in a reason differ each time.
+        if link.logged_errors.insert(why.replace(char::is_numeric, "")) {
+            warn!("no connection to the driver at {}: {why}", link.url);
+        }
+        Ok(())
+    }
+
+    /// Logs a new connection, and one on which the node does not get the driver's time.
+    fn log_link(&mut self, node: &mut Node, now: u64, driver: usize) {
+        let (link, Some(version)) = (&mut self.links[driver], node.version(driver)) else {
+            return;
+        };
+        let had_time_at = link.had_time_at.get_or_insert_with(|| {
+            let cluster = node.cluster().unwrap_or_default().id;
+            info!(driver = %link.url, version, id = %node.incarnation().id, %cluster, "connected");
+            self.totals.connections += 1;
+            now
+        });
+        if node.has_time_of(now, driver) {
+            *had_time_at = now;
+            link.logged_errors.clear();
+        } else if now > *had_time_at + TIME_TIMEOUT && link.logged_errors.insert(String::new()) {
+            warn!(
+                "the round trip to the driver at {} takes more than half a lease interval: this node gets no leases from it",
+                link.url
+            );
+        }
+    }
+}
+
+fn new_incarnation(name: NodeName, config: &NodeConfig) -> Node {
+    let id = NodeId::from_halves(random_seed(), random_seed());
+    Node::new(
+        uptime(),
+        Incarnation { name, id },
+        config.clone(),
+        random_seed(),
+    )
+}
+
+fn summary(node: &mut Node, links: &[Link], totals: Totals) -> NodeSummary {
+    let now = uptime();
+    let drivers: Vec<_> = links
+        .iter()
+        .enumerate()
+        .map(|(driver, link)| (link.url.to_string(), node.version(driver)))
+        .collect();
+    let error = match &drivers[..] {
+        _ if (0..links.len()).any(|driver| node.has_time_of(now, driver)) => None,
+        _ if drivers.iter().any(|(_, version)| version.is_some()) => {
+            Some("no driver answers in time".to_owned())
+        }
+        [(url, _)] => Some(format!("no connection to the driver at {url}")),
+        _ => Some("no connection to any driver".to_owned()),
+    };
+    let Incarnation { name, id } = node.incarnation().clone();
+    NodeSummary {
+        name,
+        id,
+        drivers,
+        error,
+        serving: node.served_count(now),
+        is_service_down: node.is_service_down(),
+        is_leaving: node.is_leaving(),
+        totals,
+        updated_at: now,
+    }
+}
+
+/// A random number from the system, different in each process.
+pub fn random_seed() -> u64 {
+    SysRng.try_next_u64().unwrap_or_else(|_| uptime())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_are_reported_once_and_takeovers_never() {
+        let reports = |updates_per_turn: usize| {
+            let mut alternation = Alternation::default();
+            (0..200)
+                .filter_map(|update| alternation.record(update / updates_per_turn % 2))
+                .count()
+        };
+        assert_eq!((reports(1), reports(3), reports(5)), (1, 1, 0));
+    }
+}

@@ -1,0 +1,110 @@
+//! JSON types of the HTTP API of nodes, for both sides. docs/HTTP.md describes the API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_format::model::ids::{Incarnation, ObjectId};
+use leasehold_format::model::lease::Lease;
+use leasehold_sketch::statistics::KeySnapshot;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Path of the list of windows with key statistics. The statistics of a window are at `{KEY_STATISTICS}/{window}`.
+pub const KEY_STATISTICS: &str = "/v1/key-statistics";
+
+/// Path for client requests.
+pub const REQUESTS: &str = "/v1/requests";
+
+/// Path of the leases under which a node serves.
+pub const LEASES: &str = "/v1/leases";
+
+/// Estimated bytes of the cost of a group in a snapshot.
+const COST_BYTES: u64 = 16;
+
+/// Estimated bytes of a table in a snapshot, without its keys.
+const TABLE_BYTES: u64 = 64;
+
+/// The windows for which a node has key statistics.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Windows {
+    /// The node. Null before the first window has ended.
+    pub node: Option<Incarnation>,
+    /// The windows, oldest first.
+    pub windows: Vec<WindowSummary>,
+}
+
+/// Summary of a window.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct WindowSummary {
+    /// Its number. It ends at `(window + 1) * 10,000` milliseconds since the Unix epoch.
+    pub window: u64,
+    /// Number of the snapshot since the node started, from 1.
+    pub sequence: u64,
+    /// Cost of all requests.
+    pub cost: u64,
+    /// Size of the snapshot in bytes, rounded up.
+    pub bytes: u64,
+    /// The tables that had requests.
+    pub tables: Vec<TableSummary>,
+}
+
+/// Summary of a table in a window.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TableSummary {
+    /// The table.
+    pub table: ObjectId,
+    /// Cost of its requests.
+    pub cost: u64,
+    /// Its part of the size of the snapshot in bytes, rounded up.
+    pub bytes: u64,
+}
+
+impl Windows {
+    /// The summary of snapshots of one node.
+    pub fn of(snapshots: &[Arc<KeySnapshot>]) -> Self {
+        let latest = snapshots.last();
+        Self {
+            node: latest.map(|snapshot| snapshot.load.node.clone()),
+            windows: snapshots
+                .iter()
+                .map(|it| WindowSummary::from(&**it))
+                .collect(),
+        }
+    }
+}
+
+impl From<&KeySnapshot> for WindowSummary {
+    fn from(snapshot: &KeySnapshot) -> Self {
+        let mut tables: BTreeMap<ObjectId, (u64, u64)> = BTreeMap::new();
+        for (group, cost) in snapshot.load.costs.iter() {
+            let (sum, bytes) = tables.entry((*group).into()).or_default();
+            *sum = sum.saturating_add(*cost);
+            *bytes += COST_BYTES;
+        }
+        for (table, keys) in snapshot.keys.tables() {
+            tables.entry(*table).or_default().1 += TABLE_BYTES + keys.memory_size() as u64;
+        }
+        Self {
+            window: snapshot.load.window,
+            sequence: snapshot.load.sequence,
+            cost: snapshot.load.total(),
+            bytes: tables.values().map(|(_, bytes)| bytes).sum(),
+            tables: (tables.into_iter())
+                .map(|(table, (cost, bytes))| TableSummary { table, cost, bytes })
+                .collect(),
+        }
+    }
+}
+
+/// The leases under which a node serves.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ServedLeases {
+    /// The node.
+    pub node: Incarnation,
+    /// Cluster time on the node's clock, milliseconds since the Unix epoch. Null if it has got no leases yet.
+    pub time: Option<u64>,
+    /// The leases, ascending by group. The start of a lease is its fencing token.
+    pub leases: Vec<Lease>,
+    /// The value of `after` for the next page. Null on the last page.
+    pub next: Option<String>,
+}

@@ -1,0 +1,356 @@
+//! [`Tls`] with rustls.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper_rustls::{
+    DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName,
+};
+use hyper_util::client::legacy::connect::HttpConnector;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::client::WantsClientCert;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::{
+    ClientConfig, ConfigBuilder, ConfigSide, Error, RootCertStore, ServerConfig, WantsVerifier,
+    WantsVersions,
+};
+use tracing::warn;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
+
+use crate::clock::wall_clock;
+use crate::reload::{CredentialsError, Reloaded};
+use crate::tls::types::{CertificateValidity, ClientCertificate, Stream, TlsError, TlsFiles};
+
+/// The log warns in the last fifth of a certificate's lifetime, but at most for this number of seconds.
+const MAX_WARNING_PERIOD: u64 = 30 * 24 * 3600;
+
+/// Seconds between two warnings about the same certificate.
+const WARNING_INTERVAL: u64 = 3600;
+
+/// Opens the connections of an HTTP client.
+pub type Connector = HttpsConnector<HttpConnector>;
+
+/// The TLS settings of a process. The default serves plain text and trusts no server.
+#[derive(Clone, Debug, Default)]
+pub struct Tls {
+    configs: Option<Reloaded<Arc<Configs>>>,
+    verifies_clients: bool,
+    /// The name that the certificates of servers must have, instead of the host in their URL.
+    server_name: Option<ServerName<'static>>,
+}
+
+impl Tls {
+    /// Reads the files. Valid changes of them apply to new connections within about a second.
+    /// With `client_cert_auth` the server requires certificates of a trusted authority.
+    ///
+    /// # Errors
+    /// If a file is missing or invalid, or the key is not that of the certificate.
+    pub fn load(files: &TlsFiles, client_cert_auth: bool) -> Result<Self, TlsError> {
+        let mut paths = vec![files.trusted_ca.clone()];
+        paths.extend(files.identity.clone().into_iter().flat_map(<[_; 2]>::from));
+        let (files, mut warnings) = (files.clone(), ExpiryWarnings::default());
+        let configs = Reloaded::load(
+            paths,
+            move |contents| Configs::parse(&files, contents, client_cert_auth).map(Arc::new),
+            move |configs| warnings.update(&configs.validities, wall_clock() / 1_000_000),
+        );
+        Ok(Self {
+            configs: Some(configs.map_err(|error| TlsError::File(error.path, error.reason))?),
+            verifies_clients: client_cert_auth,
+            server_name: None,
+        })
+    }
+
+    fn configs(&self) -> Option<Arc<Configs>> {
+        self.configs.as_ref().map(Reloaded::get)
+    }
+
+    /// Whether each client of the server needs a certificate.
+    pub const fn verifies_clients(&self) -> bool {
+        self.verifies_clients
+    }
+
+    /// How often the files have changed. A [`connector`](Self::connector) keeps the certificates that it began with.
+    pub(crate) fn reloads(&self) -> u64 {
+        self.configs.as_ref().map_or(0, Reloaded::reloads)
+    }
+
+    /// Those of the certificates in use.
+    #[doc(hidden)]
+    pub fn validities(&self) -> Vec<CertificateValidity> {
+        self.configs()
+            .map_or(Vec::new(), |it| it.validities.clone())
+    }
+
+    /// For a client of the server that has the same files. It works at any address, also at a loopback address
+    /// that the certificate does not name.
+    pub fn for_own_server(mut self) -> Self {
+        self.server_name = self.configs().and_then(|it| it.own_name.clone());
+        self
+    }
+
+    /// Whether files were loaded.
+    pub const fn is_enabled(&self) -> bool {
+        self.configs.is_some()
+    }
+
+    /// Adds TLS to the connections of `tcp`. If files were loaded, it refuses `http://` URLs.
+    pub fn connector(&self, mut tcp: HttpConnector) -> Connector {
+        tcp.enforce_http(false);
+        let config = self
+            .configs()
+            .map(|it| it.client.clone())
+            .unwrap_or_else(|| {
+                Arc::new(client_builder(Arc::new(RootCertStore::empty())).with_no_client_auth())
+            });
+        let names: Arc<dyn ResolveServerName + Send + Sync> = match self.server_name.clone() {
+            Some(name) => Arc::new(FixedServerNameResolver::new(name)),
+            None => Arc::new(DefaultServerNameResolver::default()),
+        };
+        HttpsConnector::new(tcp, config, self.is_enabled(), names)
+    }
+
+    /// Runs the server's side of the handshake, if this process has a certificate. The caller sets a time-out.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub async fn accept(
+        &self,
+        stream: impl Stream,
+    ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
+        let Some(config) = self.configs().and_then(|it| it.server.clone()) else {
+            return Ok((Box::new(stream), None));
+        };
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        let names = chain.and_then(<[_]>::first).map(client_certificate);
+        Ok((Box::new(stream), names))
+    }
+}
+
+/// What is made of one version of the files.
+#[derive(Debug)]
+struct Configs {
+    client: Arc<ClientConfig>,
+    server: Option<Arc<ServerConfig>>,
+    /// A name in the certificate of this process.
+    own_name: Option<ServerName<'static>>,
+    validities: Vec<CertificateValidity>,
+}
+
+impl Configs {
+    /// `contents` are those of the authorities, the certificate and the key.
+    fn parse(
+        files: &TlsFiles,
+        contents: &[Vec<u8>],
+        client_cert_auth: bool,
+    ) -> Result<Self, CredentialsError> {
+        let ca_file = &files.trusted_ca;
+        let mut roots = RootCertStore::empty();
+        let authorities = parse_pem(ca_file, contents.first(), "certificate")?;
+        // During a rotation the file also has the old authority.
+        let newest = authorities
+            .iter()
+            .filter_map(|it| validity(ca_file, it))
+            .max_by_key(|it| it.until);
+        let mut validities = Vec::from_iter(newest);
+        for certificate in authorities {
+            roots
+                .add(certificate)
+                .map_err(|_| invalid_certificate(ca_file))?;
+        }
+        let roots = Arc::new(roots);
+        let client = client_builder(Arc::clone(&roots));
+        let Some((cert_file, key_file)) = &files.identity else {
+            return Ok(Self {
+                client: Arc::new(client.with_no_client_auth()),
+                server: None,
+                own_name: None,
+                validities,
+            });
+        };
+        let chain: Vec<CertificateDer> = parse_pem(cert_file, contents.get(1), "certificate")?;
+        validities.extend(
+            chain
+                .iter()
+                .filter_map(|it| validity(cert_file, it))
+                .min_by_key(|it| it.until),
+        );
+        ParsedCertificate::try_from(&chain[0]).map_err(|_| invalid_certificate(cert_file))?;
+        let key: &PrivateKeyDer =
+            &parse_pem(key_file, contents.get(2), "unencrypted private key")?[0];
+        let key_error = |error| match error {
+            Error::InconsistentKeys(_) => CredentialsError::new(
+                key_file,
+                format!("it is not the key of {}", cert_file.display()),
+            ),
+            error => CredentialsError::new(key_file, error),
+        };
+        let verifier = match client_cert_auth {
+            true => WebPkiClientVerifier::builder_with_provider(roots, provider()).build(),
+            false => Ok(WebPkiClientVerifier::no_client_auth()),
+        };
+        let verifier = verifier.map_err(|error| CredentialsError::new(ca_file, error))?;
+        let server = with_versions(ServerConfig::builder_with_provider(provider()));
+        let server = server.with_client_cert_verifier(verifier);
+        let server = server.with_single_cert(chain.clone(), key.clone_key());
+        let own_name = server_name(&chain[0]);
+        let client = client.with_client_auth_cert(chain, key.clone_key());
+        Ok(Self {
+            client: Arc::new(client.map_err(key_error)?),
+            server: Some(Arc::new(server.map_err(key_error)?)),
+            own_name,
+            validities,
+        })
+    }
+}
+
+/// The last warning about each file: the expiry, whether it had passed, and the time of the warning.
+#[derive(Default)]
+struct ExpiryWarnings(BTreeMap<PathBuf, ((u64, bool), u64)>);
+
+impl ExpiryWarnings {
+    /// Logs the warnings that are due at `now`, seconds since the Unix epoch.
+    fn update(&mut self, validities: &[CertificateValidity], now: u64) {
+        for CertificateValidity { file, from, until } in validities {
+            let period = (until.saturating_sub(*from) / 5).min(MAX_WARNING_PERIOD);
+            let state = (*until, now > *until);
+            let is_logged = self
+                .0
+                .get(file)
+                .is_some_and(|(logged, at)| *logged == state && now < at + WARNING_INTERVAL);
+            if now + period < *until || is_logged {
+                continue;
+            }
+            self.0.insert(file.clone(), (state, now));
+            let file = file.display();
+            match until
+                .checked_sub(now)
+                .map(Duration::from_secs)
+                .map(humantime::format_duration)
+            {
+                Some(left) => warn!(%file, "a certificate expires in {left}: replace the file"),
+                None => {
+                    warn!(%file, "a certificate has expired: replace the file, or new connections fail")
+                }
+            }
+        }
+    }
+}
+
+fn validity(file: &Path, certificate: &CertificateDer) -> Option<CertificateValidity> {
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let validity = certificate.tbs_certificate().validity();
+    let [from, until] =
+        [validity.not_before, validity.not_after].map(|it| it.to_unix_duration().as_secs());
+    Some(CertificateValidity {
+        file: file.to_owned(),
+        from,
+        until,
+    })
+}
+
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the client of etcd uses it too"
+)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+#[allow(clippy::expect_used, reason = "depends on no input")]
+fn with_versions<S: ConfigSide>(
+    builder: ConfigBuilder<S, WantsVersions>,
+) -> ConfigBuilder<S, WantsVerifier> {
+    let builder = builder.with_safe_default_protocol_versions();
+    builder.expect("ring supports TLS 1.2 and 1.3")
+}
+
+fn client_builder(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    with_versions(ClientConfig::builder_with_provider(provider())).with_root_certificates(roots)
+}
+
+/// The sections of one kind in a PEM file. Never empty.
+fn parse_pem<T: PemObject>(
+    path: &Path,
+    contents: Option<&Vec<u8>>,
+    kind: &str,
+) -> Result<Vec<T>, CredentialsError> {
+    let sections: Result<Vec<T>, _> = contents
+        .into_iter()
+        .flat_map(|it| T::pem_slice_iter(it))
+        .collect();
+    match sections {
+        Ok(sections) if !sections.is_empty() => Ok(sections),
+        _ => Err(CredentialsError::new(
+            path,
+            format!("it has no {kind} in PEM format"),
+        )),
+    }
+}
+
+fn invalid_certificate(path: &Path) -> CredentialsError {
+    CredentialsError::new(
+        path,
+        "it has a certificate that is not valid X.509 version 3",
+    )
+}
+
+/// The common name and the subject alternative names. `None` if the certificate can't be parsed.
+fn parse_names(certificate: &CertificateDer) -> Option<(Option<String>, Vec<GeneralName>)> {
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let certificate = certificate.tbs_certificate();
+    let common = certificate.subject().common_name().ok()?;
+    let alternatives = certificate.get_extension::<SubjectAltName>().ok()?;
+    let alternatives = alternatives.map(|(_, names)| names.0).unwrap_or_default();
+    Some((common.map(|name| name.value().into_owned()), alternatives))
+}
+
+fn client_certificate(certificate: &CertificateDer) -> ClientCertificate {
+    let (common, alternatives) = parse_names(certificate).unwrap_or_default();
+    let dns_names = alternatives.iter().filter_map(|name| match name {
+        GeneralName::DnsName(name) => Some(name.to_string()),
+        _ => None,
+    });
+    let mut names: Vec<_> = dns_names.collect();
+    names.extend(common.filter(|common| !names.contains(common)));
+    ClientCertificate {
+        names,
+        organizations: organizations(certificate).unwrap_or_default(),
+    }
+}
+
+fn organizations(certificate: &CertificateDer) -> Option<Vec<String>> {
+    const ORGANIZATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.10");
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let subject = certificate.tbs_certificate().subject().iter();
+    let values = subject
+        .filter(|it| it.oid == ORGANIZATION)
+        .filter_map(|it| DirectoryString::try_from(&it.value).ok());
+    Some(values.map(|it| it.value().into_owned()).collect())
+}
+
+/// A name for which a server with this certificate is valid.
+fn server_name(certificate: &CertificateDer) -> Option<ServerName<'static>> {
+    let (_, alternatives) = parse_names(certificate)?;
+    alternatives.iter().find_map(|name| match name {
+        GeneralName::DnsName(name) => name.as_str().replace('*', "any").try_into().ok(),
+        GeneralName::IpAddress(address) => {
+            let v4 = <[u8; 4]>::try_from(address.as_bytes()).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(address.as_bytes()).map(IpAddr::from);
+            v4.or(v6).ok().map(ServerName::from)
+        }
+        _ => None,
+    })
+}

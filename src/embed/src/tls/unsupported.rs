@@ -1,0 +1,63 @@
+//! [`Tls`] in a build without the Cargo feature `tls`: always plain text.
+
+use std::io;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+
+use crate::tls::types::{CertificateValidity, ClientCertificate, Stream, TlsError, TlsFiles};
+
+/// Opens the connections of an HTTP client.
+pub type Connector = HttpConnector;
+
+/// Plain text: this build has no TLS.
+#[derive(Clone, Debug, Default)]
+pub struct Tls(());
+
+impl Tls {
+    /// Would read the files.
+    ///
+    /// # Errors
+    /// Always, because this build does not have the feature `tls`.
+    pub const fn load(_: &TlsFiles, _client_cert_auth: bool) -> Result<Self, TlsError> {
+        Err(TlsError::Unsupported)
+    }
+
+    /// Changes nothing.
+    pub const fn for_own_server(self) -> Self {
+        self
+    }
+
+    /// Always false.
+    pub const fn is_enabled(&self) -> bool {
+        false
+    }
+
+    /// Always false.
+    pub const fn verifies_clients(&self) -> bool {
+        false
+    }
+
+    pub(crate) const fn reloads(&self) -> u64 {
+        0
+    }
+
+    pub(crate) const fn validities(&self) -> Vec<CertificateValidity> {
+        Vec::new()
+    }
+
+    /// Returns `tcp`.
+    pub const fn connector(&self, tcp: HttpConnector) -> Connector {
+        tcp
+    }
+
+    /// Returns `stream`.
+    ///
+    /// # Errors
+    /// None.
+    pub async fn accept(
+        &self,
+        stream: impl Stream,
+    ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
+        Ok((Box::new(stream), None))
+    }
+}

@@ -1,0 +1,109 @@
+//! Settings of connections: protocol versions, time limits and batching.
+
+use leasehold_format::model::identity::ClusterIdentity;
+
+use crate::compression::CompressionLevel;
+use crate::packet::VersionRange;
+
+/// Rows that fill a packet if `min_rows` is −1.
+pub const DEFAULT_PACKET_ROWS: u64 = 8192;
+
+/// Bytes that fill a packet if `min_bytes` is −1: 1 MiB.
+const DEFAULT_PACKET_BYTES: u64 = 1 << 20;
+
+/// Estimated size of an offer or a reply in a packet, bytes.
+const ROW_BYTES: u64 = 64;
+
+/// Maximum of `flush_ms`.
+const MAX_FLUSH_MS: u64 = 500;
+
+/// Minimum of `queue_bytes`.
+pub const MIN_QUEUE_BYTES: u64 = 4096;
+
+/// Settings of a driver for connections from its nodes.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ConnectionConfig {
+    /// The driver's cluster.
+    pub cluster: ClusterIdentity,
+    /// Number of the cluster's nodes.
+    pub node_count: u64,
+    /// Name of the driver's machine. Packets to nodes on the same machine are not compressed.
+    pub host: String,
+    /// Protocol versions that the driver supports.
+    pub versions: VersionRange,
+    /// Batching and compression.
+    pub batching: BatchingConfig,
+    /// Maximum difference between two clocks of the cluster, milliseconds.
+    pub max_skew_ms: u64,
+    /// Duration of a lease, milliseconds.
+    pub lease_interval_ms: u64,
+    /// Maximum time that a replica takes to catch up before it accepts a lease, milliseconds.
+    pub catch_up_ms: u64,
+    /// Interval between heartbeats of each side, milliseconds.
+    pub heartbeat_ms: u64,
+}
+
+/// Settings for batching, compression and queueing. A batch of rows is sent as soon as it reaches
+/// `min_rows`, `min_bytes` or `flush_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BatchingConfig {
+    /// Compression of packets to other machines.
+    pub compression: CompressionLevel,
+    /// Number of rows at which a batch is sent; −1: 8192.
+    pub min_rows: i64,
+    /// Size at which a batch is sent, bytes; −1: 1 MiB.
+    pub min_bytes: i64,
+    /// Age at which a batch is sent, milliseconds; at most 500.
+    pub flush_ms: u64,
+    /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of the
+    /// connections applies it.
+    pub queue_bytes: u64,
+}
+
+impl Default for BatchingConfig {
+    fn default() -> Self {
+        Self {
+            compression: CompressionLevel::default(),
+            min_rows: -1,
+            min_bytes: -1,
+            flush_ms: 5,
+            queue_bytes: 4 << 20,
+        }
+    }
+}
+
+impl BatchingConfig {
+    /// Number of rows at which a batch is sent.
+    pub(crate) fn rows_per_packet(&self) -> u64 {
+        let rows = u64::try_from(self.min_rows).unwrap_or(DEFAULT_PACKET_ROWS);
+        let bytes = u64::try_from(self.min_bytes).unwrap_or(DEFAULT_PACKET_BYTES);
+        rows.min(bytes / ROW_BYTES).max(1)
+    }
+
+    /// Checks the ranges.
+    ///
+    /// # Errors
+    /// If a value is out of range; the text names it.
+    pub fn validate(&self) -> Result<(), String> {
+        for (name, value) in [("min-rows", self.min_rows), ("min-bytes", self.min_bytes)] {
+            if value < -1 {
+                return Err(format!(
+                    "{name} = {value}: expected at least 0, or -1 for the default"
+                ));
+            }
+        }
+        if self.flush_ms > MAX_FLUSH_MS {
+            let value = self.flush_ms;
+            return Err(format!(
+                "flush = {value}ms: expected at most {MAX_FLUSH_MS}ms, because it delays leases"
+            ));
+        }
+        if self.queue_bytes < MIN_QUEUE_BYTES {
+            let value = self.queue_bytes;
+            return Err(format!(
+                "queue = {value}: expected at least {MIN_QUEUE_BYTES} bytes"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,365 @@
+//! What both sides of a connection share: packets, heartbeats, time-outs and batching.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use crate::compression::{Compression, CompressionLevel, Locality};
+use crate::config::BatchingConfig;
+use crate::message::{Body, Dismissal, Encoding, Heartbeat, MAX_ROWS_PER_PACKET, write_close};
+use crate::packet::{
+    HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
+};
+use crate::stats::{Direction, PacketStats};
+
+/// Bytes that a new body has room for. A heartbeat, the most frequent packet, fits.
+const INITIAL_BODY_CAPACITY: usize = 128;
+
+/// A connection is closed after this number of heartbeat intervals without data.
+const IDLE_TIMEOUT_HEARTBEATS: u64 = 20;
+
+/// Maximum interval between heartbeats, milliseconds.
+const MAX_HEARTBEAT_INTERVAL: u64 = 60_000;
+
+/// Maximum size of a body before a version is negotiated, bytes.
+const MAX_HANDSHAKE_SIZE: usize = 256 * 1024;
+
+/// One side of a connection. Times are microseconds of a clock that never goes back.
+///
+/// ```text
+/// open ──close──► draining ──last packet taken──► closed
+///   └───────┴─────────────cancel────────────────► closed
+/// ```
+#[derive(Debug)]
+pub(crate) struct Connection {
+    packet_reader: PacketReader,
+    /// Packets to send. Usually few: packets are produced only when the socket accepts more bytes.
+    packets: VecDeque<Bytes>,
+    /// Set once the connection accepts no more packets.
+    close_reason: Option<CloseReason>,
+    /// The negotiated version.
+    pub version: Option<Version>,
+    pub locality: Locality,
+    pub compression_level: CompressionLevel,
+    heartbeat_interval: u64,
+    next_heartbeat_at: u64,
+    pub last_received_at: u64,
+    /// The latest timestamp that the peer has confirmed to have read, and when this was received.
+    peer_read: (u64, u64),
+    pub traffic: BTreeMap<(Direction, PacketKind, Compression), PacketStats>,
+}
+
+impl Connection {
+    /// The state of a connection that has just been opened.
+    pub(crate) fn new(
+        now: u64,
+        versions: VersionRange,
+        batching: &BatchingConfig,
+        heartbeat_ms: u64,
+    ) -> Self {
+        // Packets of the handshake have version 0.
+        let mut packet_reader = PacketReader::new(VersionRange { min: 0, ..versions });
+        packet_reader.set_max_body(MAX_HANDSHAKE_SIZE);
+        Self {
+            packet_reader,
+            packets: VecDeque::new(),
+            close_reason: None,
+            version: None,
+            locality: Locality::Remote,
+            compression_level: batching.compression,
+            heartbeat_interval: heartbeat_ms * 1_000,
+            next_heartbeat_at: now,
+            last_received_at: now,
+            peer_read: (0, now),
+            traffic: BTreeMap::new(),
+        }
+    }
+
+    /// Completes the handshake.
+    pub(crate) fn set_version(&mut self, version: Version) {
+        self.version = Some(version);
+        self.packet_reader.set_max_body(MAX_BODY);
+    }
+
+    /// The time-outs count from `now`, because they may become shorter.
+    pub(crate) fn set_heartbeat_interval(&mut self, now: u64, milliseconds: u64) {
+        self.heartbeat_interval = milliseconds.clamp(1, MAX_HEARTBEAT_INTERVAL) * 1_000;
+        (self.last_received_at, self.peer_read.1) = (now, now);
+        self.next_heartbeat_at = self.next_heartbeat_at.min(now);
+    }
+
+    /// Queues a packet whose uncompressed body is what `write` appends. Does nothing if the connection is closed
+    /// or draining. Closes it if the body is too large.
+    pub(crate) fn send(&mut self, kind: PacketKind, write: impl FnOnce(&mut Vec<u8>)) {
+        if !self.is_open() {
+            return;
+        }
+        let mut body = Vec::with_capacity(INITIAL_BODY_CAPACITY);
+        write(&mut body);
+        let version = self.version.filter(|_| !kind.has_fixed_layout());
+        let encoding = Encoding {
+            version: version.unwrap_or(0),
+            level: self.compression_level,
+            locality: self.locality,
+        };
+        match encoding.packet(kind, body) {
+            Ok(packet) => {
+                self.count(Direction::Sent, kind, packet.compression, &packet.stats);
+                self.packets.push_back(packet.bytes.into());
+            }
+            Err(error) => self.cancel(CloseReason::ProtocolError(error.to_string())),
+        }
+    }
+
+    fn count(
+        &mut self,
+        direction: Direction,
+        kind: PacketKind,
+        compression: Compression,
+        stats: &PacketStats,
+    ) {
+        let label = (direction, kind, compression);
+        self.traffic.entry(label).or_default().add(stats);
+    }
+
+    /// Removes the next packet to send.
+    pub(crate) fn next_packet(&mut self) -> Option<Bytes> {
+        self.packets.pop_front()
+    }
+
+    /// Size of the packets that are still to be sent.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.packets.iter().map(Bytes::len).sum()
+    }
+
+    /// Whether packets are accepted.
+    pub(crate) fn is_open(&self) -> bool {
+        self.close_reason.is_none()
+    }
+
+    /// Why the connection is closed; `None` while it is open or draining.
+    pub(crate) fn close_reason(&self) -> Option<&CloseReason> {
+        let reason = self.close_reason.as_ref();
+        reason.filter(|_| self.packets.is_empty())
+    }
+
+    /// Sends `message` to the peer, and closes the connection once all queued packets are sent.
+    pub(crate) fn close(&mut self, message: &str, reason: CloseReason) {
+        self.close_with(message, None, reason);
+    }
+
+    /// The same, with the reason why the peer must not connect again.
+    pub(crate) fn close_with(
+        &mut self,
+        message: &str,
+        dismissal: Option<Dismissal>,
+        reason: CloseReason,
+    ) {
+        self.send(PacketKind::Close, |out| {
+            write_close(message, dismissal, out)
+        });
+        self.close_reason.get_or_insert(reason);
+    }
+
+    /// Closes the connection without sending the queued packets.
+    pub(crate) fn cancel(&mut self, reason: CloseReason) {
+        if self.close_reason().is_none() {
+            self.close_reason = Some(reason);
+            self.packets.clear();
+        }
+    }
+
+    /// Processes received bytes: calls `handle` for each packet. Any error closes the connection, because
+    /// the rest of the stream cannot be trusted.
+    pub(crate) fn receive(
+        &mut self,
+        now: u64,
+        bytes: &[u8],
+        mut handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
+    ) {
+        self.last_received_at = now;
+        self.packet_reader.feed(bytes);
+        while self.is_open() {
+            let handled = match self.packet_reader.next_packet() {
+                Ok(None) => return,
+                Ok(Some(packet)) => Body::decode(&packet, MAX_BODY).and_then(|body| {
+                    let stats = PacketStats::one(body.bytes.len(), HEADER_SIZE + packet.body.len());
+                    self.count(Direction::Received, packet.kind, body.compression, &stats);
+                    handle(self, &body)
+                }),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = handled {
+                let error = error.to_string();
+                let reason = CloseReason::ProtocolError(error.clone());
+                match self.version {
+                    None => self.close(&error, reason),
+                    Some(_) => self.cancel(reason),
+                }
+            }
+        }
+    }
+
+    /// Records that the peer has read everything that was sent until `time`.
+    pub(crate) fn record_peer_read(&mut self, now: u64, time: u64) {
+        if time > self.peer_read.0 {
+            self.peer_read = (time, now);
+        }
+    }
+
+    /// Closes the connection if the peer sends data but has not read any for too long.
+    pub(crate) fn check_read_timeout(&mut self, now: u64) {
+        let elapsed = now.saturating_sub(self.peer_read.1);
+        if self.version.is_some() && elapsed >= IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval {
+            self.cancel(CloseReason::ReadTimeout(elapsed / 1_000));
+        }
+    }
+
+    /// Closes the connection if nothing was received for too long.
+    pub(crate) fn check_idle_timeout(&mut self, now: u64) {
+        if now >= self.idle_timeout_at() {
+            let elapsed = now - self.last_received_at;
+            self.cancel(CloseReason::IdleTimeout(elapsed / 1_000));
+        }
+    }
+
+    fn idle_timeout_at(&self) -> u64 {
+        self.last_received_at + IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval
+    }
+
+    /// Makes the next heartbeat due.
+    pub(crate) fn request_heartbeat(&mut self, now: u64) {
+        self.next_heartbeat_at = now;
+    }
+
+    pub(crate) fn heartbeat_due(&self, now: u64) -> bool {
+        now >= self.next_heartbeat_at && self.is_open()
+    }
+
+    /// Sends a heartbeat. The next one is due after `intervals` heartbeat intervals.
+    pub(crate) fn send_heartbeat(&mut self, now: u64, heartbeat: Heartbeat, intervals: u64) {
+        self.next_heartbeat_at = now + intervals * self.heartbeat_interval;
+        self.send(PacketKind::Heartbeat, |out| heartbeat.write(out));
+    }
+
+    /// When the next heartbeat or the idle time-out is due. Heartbeats begin after the handshake.
+    pub(crate) fn next_at(&self) -> u64 {
+        let heartbeat_at = self.version.map_or(u64::MAX, |_| self.next_heartbeat_at);
+        heartbeat_at.min(self.idle_timeout_at())
+    }
+}
+
+/// Why a connection was closed.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+pub enum CloseReason {
+    /// This side has sent everything and closed the connection.
+    #[error("all data was sent")]
+    Done,
+    /// This side rejected the peer.
+    #[error("rejected: {0}")]
+    Refused(String),
+    /// The peer closed the connection with this message.
+    #[error("closed by the peer: {0}")]
+    ByPeer(String),
+    /// The transport connection was lost.
+    #[error("connection lost")]
+    Lost,
+    /// Nothing was received for this number of milliseconds.
+    #[error("no data received for {0} ms")]
+    IdleTimeout(u64),
+    /// The peer has not read anything for this number of milliseconds.
+    #[error("the peer has not read any data for {0} ms")]
+    ReadTimeout(u64),
+    /// A packet could not be read or queued.
+    #[error("{0}")]
+    ProtocolError(String),
+    /// The same node has opened another connection.
+    #[error("replaced by a newer connection of the node")]
+    Replaced,
+}
+
+/// Collects rows for one receiver until they fill a packet or the oldest has waited for `flush_ms`.
+#[derive(Debug)]
+pub(crate) struct Batcher<T> {
+    rows: Vec<T>,
+    /// When the oldest row was added, microseconds.
+    since: u64,
+    rows_per_packet: u64,
+    /// Microseconds.
+    max_delay: u64,
+}
+
+impl<T> Batcher<T> {
+    pub(crate) fn new(config: &BatchingConfig) -> Self {
+        Self {
+            rows: Vec::new(),
+            since: 0,
+            rows_per_packet: config.rows_per_packet(),
+            max_delay: config.flush_ms * 1_000,
+        }
+    }
+
+    pub(crate) fn push(&mut self, now: u64, row: T) {
+        if self.rows.is_empty() {
+            self.since = now;
+        }
+        self.rows.push(row);
+    }
+
+    /// When the rows must be sent; `u64::MAX` if there are none.
+    pub(crate) fn due_at(&self) -> u64 {
+        match self.rows.len() as u64 {
+            0 => u64::MAX,
+            rows if rows >= self.rows_per_packet => self.since,
+            _ => self.since + self.max_delay,
+        }
+    }
+
+    /// Removes the rows of the next packet if they are due.
+    pub(crate) fn take_due(&mut self, now: u64) -> Vec<T> {
+        if self.due_at() > now {
+            return Vec::new();
+        }
+        let rest = self
+            .rows
+            .split_off(self.rows.len().min(MAX_ROWS_PER_PACKET));
+        std::mem::replace(&mut self.rows, rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn connection() -> Connection {
+        let versions = VersionRange { min: 0, max: 1 };
+        let mut connection = Connection::new(0, versions, &BatchingConfig::default(), 1_000);
+        connection.send(PacketKind::Leaving, |_| {});
+        connection
+    }
+
+    #[test]
+    fn cancelled_connection_discards_packets_and_keeps_its_reason() {
+        let mut connection = connection();
+        connection.cancel(CloseReason::Lost);
+        assert_eq!(connection.next_packet(), None);
+        connection.cancel(CloseReason::Replaced);
+        connection.close("the end", CloseReason::Done);
+        assert_eq!(connection.close_reason(), Some(&CloseReason::Lost));
+        assert_eq!(connection.next_packet(), None);
+    }
+
+    #[test]
+    fn closed_connection_sends_its_last_packets() {
+        let mut connection = connection();
+        connection.close("the end", CloseReason::Done);
+        connection.send(PacketKind::Leaving, |_| {});
+        for _ in 0..2 {
+            assert_eq!(connection.close_reason(), None);
+            assert!(connection.next_packet().is_some());
+        }
+        assert_eq!(connection.next_packet(), None);
+        assert_eq!(connection.close_reason(), Some(&CloseReason::Done));
+    }
+}

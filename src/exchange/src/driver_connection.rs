@@ -1,0 +1,377 @@
+//! The driver's side of a connection to one node.
+//!
+//! Leases are encoded only when the connection can take them, as the changes from the state that was sent last
+//! to the latest stored state. So a slow node never has more than one update in its queue, and later gets a
+//! single update with everything that it has missed.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::vec;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::{differing_rows, to_changes};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::lease::{Lease, Prepare};
+use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::compression::Locality;
+use crate::config::ConnectionConfig;
+use crate::connection::{Batcher, CloseReason, Connection};
+use crate::message::{
+    Heartbeat, Hello, LeasesMessage, MAX_ROWS_PER_PACKET, NodeMessage, Offer, Welcome,
+    write_offers, write_prepare,
+};
+use crate::packet::{HANDOVER_VERSION, PacketKind, Version, negotiate};
+use crate::stats::{Peer, PeerState};
+
+/// The driver's side of a connection.
+#[derive(Debug)]
+pub(crate) struct DriverConnection {
+    pub inner: Connection,
+    /// The node, once it has sent a valid `Hello`.
+    pub peer: Option<Hello>,
+    /// When the connection was opened.
+    pub opened_at: u64,
+    /// The generation of the driver's cluster that the node follows.
+    pub generation: u64,
+    /// The names in the node's client certificate, if it must have one.
+    pub certified_names: Option<Vec<String>>,
+    /// The leases that were sent last.
+    pub last_sent: Option<StoredLeases>,
+    /// The update that is being sent: its latest message, and the changes that are still to be sent.
+    unsent: Option<(LeasesMessage, vec::IntoIter<HeldLeaseChange>)>,
+    offers: Batcher<Offer>,
+    /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
+    prepare: Option<Prepare>,
+    /// `requested_at` of a heartbeat that needs a reply, or 0.
+    pending_time_request: u64,
+}
+
+impl DriverConnection {
+    pub(crate) fn new(now: u64, config: &ConnectionConfig) -> Self {
+        let (versions, batching) = (config.versions, &config.batching);
+        Self {
+            inner: Connection::new(now, versions, batching, config.heartbeat_ms),
+            peer: None,
+            opened_at: now,
+            generation: 0,
+            certified_names: None,
+            last_sent: None,
+            unsent: None,
+            offers: Batcher::new(batching),
+            prepare: None,
+            pending_time_request: 0,
+        }
+    }
+
+    /// Processes received bytes, and appends the node's messages to `messages`.
+    pub(crate) fn receive(
+        &mut self,
+        now: u64,
+        bytes: &[u8],
+        config: &ConnectionConfig,
+        messages: &mut Vec<NodeMessage>,
+    ) {
+        let (peer, pending_time_request) = (&mut self.peer, &mut self.pending_time_request);
+        self.inner.receive(now, bytes, |connection, body| {
+            let node = peer.as_ref().map(|hello| hello.node.id);
+            let message = NodeMessage::read(body, node.unwrap_or(NodeId::from_halves(0, 0)))?;
+            match &message {
+                NodeMessage::Hello(hello) if node.is_none() => {
+                    match accept(connection, hello, config, self.certified_names.as_deref()) {
+                        Ok(()) => {
+                            self.generation = hello.cluster.map_or(0, |it| it.generation);
+                            *peer = Some(hello.clone());
+                        }
+                        Err(reason) => {
+                            reject(connection, &reason);
+                            return Ok(());
+                        }
+                    }
+                }
+                NodeMessage::Close(reason) => {
+                    let reason = CloseReason::ByPeer(reason.clone());
+                    connection.cancel(reason);
+                    return Ok(());
+                }
+                _ if node.is_none() => {
+                    reject(connection, "expected a `hello` packet first");
+                    return Ok(());
+                }
+                NodeMessage::Hello(_) => {
+                    reject(connection, "unexpected second `hello` packet");
+                    return Ok(());
+                }
+                NodeMessage::Heartbeat(heartbeat) => {
+                    *pending_time_request = heartbeat.requested_at;
+                    connection.record_peer_read(now, heartbeat.time);
+                }
+                _ => {}
+            }
+            messages.push(message);
+            Ok(())
+        });
+    }
+
+    /// Sends the node changed settings.
+    pub(crate) fn reconfigure(&mut self, now: u64, config: &ConnectionConfig) {
+        self.inner.set_heartbeat_interval(now, config.heartbeat_ms);
+        if let Some(version) = self.inner.version {
+            send_welcome(&mut self.inner, version, config);
+        }
+    }
+
+    /// Name of the node, once it is known.
+    pub(crate) fn name(&self) -> Option<&NodeName> {
+        self.peer.as_ref().map(|hello| &hello.node.name)
+    }
+
+    /// Whether the peer is this incarnation of a node.
+    pub(crate) fn is_node(&self, node: NodeId) -> bool {
+        (self.peer.as_ref()).is_some_and(|hello| hello.node.id == node)
+    }
+
+    /// Describes the node for reports, once it is known. `now` is cluster time, microseconds.
+    pub(crate) fn to_peer(&self, now: u64) -> Option<Peer> {
+        let hello = self.peer.as_ref()?;
+        Some(Peer {
+            name: hello.node.name.clone(),
+            id: hello.node.id,
+            host: hello.host.clone(),
+            address: hello.address.clone(),
+            service_address: hello.service_address.clone(),
+            locality: self.inner.locality,
+            version: self.inner.version,
+            supported_versions: hello.versions,
+            state: PeerState::Connected(now / 1_000),
+            queued_bytes: 0,
+            sent_revision: 0,
+            connections: 0,
+        })
+    }
+
+    /// Queues an offer for the next batch.
+    pub(crate) fn offer(&mut self, now: u64, offer: Offer) {
+        self.offers.push(now, offer);
+    }
+
+    /// Queues a Prepare, unless the node is of a release without handovers.
+    pub(crate) fn prepare(&mut self, prepare: Prepare) {
+        self.prepare = Some(prepare).filter(|_| self.inner.version >= Some(HANDOVER_VERSION));
+    }
+
+    /// If the send queue is empty, fills it with everything that is due. `time` is cluster time, and `latest` has
+    /// the leases to publish.
+    pub(crate) fn fill_queue(
+        &mut self,
+        now: u64,
+        time: u64,
+        node_count: u64,
+        latest: Option<&PublishedLeases>,
+    ) {
+        self.inner.check_idle_timeout(now);
+        if self.inner.queued_bytes() > 0 || !self.inner.is_open() {
+            return;
+        }
+        let (Some(hello), Some(version)) = (&self.peer, self.inner.version) else {
+            return;
+        };
+        let requested_at = std::mem::take(&mut self.pending_time_request);
+        if requested_at > 0 || self.inner.heartbeat_due(now) {
+            // After a reply, the node's next request comes before a heartbeat of the driver is due.
+            let intervals = if requested_at > 0 { 2 } else { 1 };
+            let heartbeat = Heartbeat {
+                requested_at,
+                time,
+                node_count,
+                status: None,
+            };
+            self.inner.send_heartbeat(now, heartbeat, intervals);
+        }
+        let offers = self.offers.take_due(now);
+        if !offers.is_empty() {
+            (self.inner).send(PacketKind::Offers, |out| {
+                write_offers(version, &offers, out)
+            });
+        }
+        if let Some(Prepare { leases, sent }) = self.prepare.take() {
+            for leases in leases.chunks(MAX_ROWS_PER_PACKET) {
+                (self.inner).send(PacketKind::Prepare, |out| write_prepare(sent, leases, out));
+            }
+        }
+        let last_sent = self.last_sent.as_ref();
+        if self.unsent.is_none()
+            && let Some(latest) = latest.filter(|latest| latest.stored.is_newer_than(last_sent))
+        {
+            // Messages of version 0 always have all leases.
+            let previous = last_sent.filter(|_| version > 0);
+            let message = latest.stored.to_message(previous);
+            let changes = latest.changes_for(hello.node.id, previous);
+            self.unsent = Some((message, changes.into_iter()));
+            self.last_sent = Some(latest.stored.clone());
+        }
+        if let Some((message, changes)) = &mut self.unsent {
+            message.changes = changes.take(MAX_ROWS_PER_PACKET).collect();
+            message.more = changes.len() > 0;
+            let write = |out: &mut Vec<u8>| message.write(version, out);
+            self.inner.send(PacketKind::Leases, write);
+            if !message.more {
+                self.unsent = None;
+            }
+        }
+    }
+
+    /// When [`fill_queue`](Self::fill_queue) must be called again if nothing else happens.
+    pub(crate) fn next_at(&self) -> u64 {
+        self.inner.next_at().min(self.offers.due_at())
+    }
+}
+
+/// Completes the handshake with a node, or returns the reason for rejecting it.
+fn accept(
+    connection: &mut Connection,
+    hello: &Hello,
+    config: &ConnectionConfig,
+    certified_names: Option<&[String]>,
+) -> Result<(), String> {
+    let name = &hello.node.name;
+    if let Some(names) = certified_names.filter(|names| !names.iter().any(|it| **it == **name)) {
+        return Err(format!(
+            "the client certificate is for {}, not for `{name}`",
+            names.join(", ")
+        ));
+    }
+    let version = negotiate("driver", config.versions, hello.versions)
+        .map_err(|incompatible| incompatible.to_string())?;
+    if hello.host == config.host {
+        connection.locality = Locality::Local;
+    }
+    send_welcome(connection, version, config);
+    connection.set_version(version);
+    // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a later generation.
+    hello
+        .cluster
+        .filter(|it| it.id != config.cluster.id)
+        .map_or(Ok(()), |it| it.check_driver(config.cluster))
+}
+
+fn reject(connection: &mut Connection, reason: &str) {
+    connection.close(reason, CloseReason::Refused(reason.to_owned()));
+}
+
+/// Leases that are stored, and may therefore be sent to nodes.
+#[derive(Clone, Debug)]
+pub struct StoredLeases {
+    /// The driver's term. It changes whenever the store may have lost writes.
+    pub term: u64,
+    /// Revision at which the leases were stored.
+    pub revision: u64,
+    /// When the leases were stored, by the driver's clock.
+    pub time: HybridTimestamp,
+    /// The leases.
+    pub batch: LeaseBatch,
+}
+
+impl StoredLeases {
+    /// The time decides, because a restored store uses revisions again.
+    pub(crate) fn is_newer_than(&self, other: Option<&Self>) -> bool {
+        other.is_none_or(|other| (self.time, self.revision) > (other.time, other.revision))
+    }
+
+    /// An update whose `changes` are still empty. They start from `previous`; without it they are all leases.
+    fn to_message(&self, previous: Option<&Self>) -> LeasesMessage {
+        LeasesMessage {
+            term: self.term,
+            revision: self.revision,
+            previous: previous.map(|previous| previous.revision),
+            more: false,
+            time: self.time,
+            common_expiration: self.batch.common_expiration(),
+            changes: Vec::new(),
+        }
+    }
+}
+
+/// A group, and its new lease, or `None` if the node no longer holds it.
+type HeldLeaseChange = (GroupId, Option<Lease>);
+
+/// The latest stored leases, and their changes since the previous ones. Most nodes have received the previous
+/// leases, so the changes are computed once for all nodes.
+#[derive(Debug)]
+pub(crate) struct PublishedLeases {
+    pub stored: StoredLeases,
+    previous: Option<LeaseBatch>,
+    /// Changes since `previous` by node, ascending by group. Computed when the first node needs them.
+    changes: OnceLock<BTreeMap<NodeId, Vec<HeldLeaseChange>>>,
+}
+
+impl PublishedLeases {
+    pub(crate) fn new(stored: StoredLeases, previous: Option<LeaseBatch>) -> Self {
+        Self {
+            stored,
+            previous,
+            changes: OnceLock::new(),
+        }
+    }
+
+    /// The changes of a node's leases since `last_sent`, or all its leases.
+    fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<HeldLeaseChange> {
+        let nothing = LeaseBatch::default();
+        let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
+        let new = &self.stored.batch;
+        if sent.shares_rows_with(new) {
+            return Vec::new();
+        }
+        if (self.previous.as_ref()).is_some_and(|previous| previous.shares_rows_with(sent)) {
+            let by_node = self.changes.get_or_init(|| {
+                let mut by_node = BTreeMap::<_, Vec<_>>::new();
+                for (node, group, row) in changed_rows(sent, new) {
+                    let lease = row.map(|row| new.lease(row));
+                    by_node.entry(node).or_default().push((group, lease));
+                }
+                by_node
+            });
+            return by_node.get(&node).cloned().unwrap_or_default();
+        }
+        let changes = changed_rows(sent, new).filter(|(holder, ..)| *holder == node);
+        let changes = changes.map(|(_, group, row)| (group, row.map(|row| new.lease(row))));
+        changes.collect()
+    }
+}
+
+/// Returns the leases that differ between two batches, ascending by group: the holder, the group, and the new row,
+/// or `None` for a node that no longer holds the lease. A lease that has the common expiration in both batches has
+/// not changed.
+fn changed_rows<'a>(
+    old: &'a LeaseBatch,
+    new: &'a LeaseBatch,
+) -> impl Iterator<Item = (NodeId, GroupId, Option<&'a Row>)> {
+    let is_sent = move |pair: &(Option<&Row>, Option<&Row>)| {
+        !bug_enabled(Bug::ExpirationNotSent)
+            || !to_changes(old, new, [*pair].into_iter()).is_empty()
+    };
+    let changed = differing_rows(old, new).filter(is_sent);
+    changed.flat_map(move |(old_row, new_row)| {
+        let added = new_row.map(|row| (new.holder_id(row), row.group(), Some(row)));
+        let removed = old_row.map(|row| (old.holder_id(row), row.group(), None));
+        let new_holder = added.map(|(holder, ..)| holder);
+        let removed = removed.filter(|(holder, ..)| Some(*holder) != new_holder);
+        removed.into_iter().chain(added)
+    })
+}
+
+fn send_welcome(connection: &mut Connection, version: Version, config: &ConnectionConfig) {
+    let welcome = Welcome {
+        version,
+        local: connection.locality == Locality::Local,
+        max_skew_ms: config.max_skew_ms,
+        catch_up_ms: config.catch_up_ms,
+        heartbeat_ms: config.heartbeat_ms,
+        lease_interval_ms: config.lease_interval_ms,
+        compression: config.batching.compression,
+        cluster: config.cluster,
+    };
+    connection.send(PacketKind::Welcome, |out| welcome.write(out));
+}

@@ -1,0 +1,381 @@
+//! Messages that open, keep alive and close a connection.
+//!
+//! Their layout is the same in all protocol versions. Newer releases may append fields, which older ones
+//! ignore.
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::Reader;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::lease::{AppliedLeases, NodeReport, Pause};
+
+use crate::compression::CompressionLevel;
+use crate::message::fields::{
+    put_id, put_optional_timestamp, put_text, put_u64, read_id, read_optional_timestamp,
+    read_plain_name, read_text,
+};
+use crate::packet::{Version, VersionRange};
+
+/// Maximum length of the reason in a `Close` message; the rest is ignored.
+const MAX_REASON_CHARS: usize = 500;
+
+/// Stands for an offset between clocks that is not known.
+const NO_OFFSET: i64 = i64::MIN;
+
+/// Size of a [`NodeStatus`] up to its `done_until`.
+const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
+
+/// Flag of a [`NodeStatus`].
+const SERVICE_DOWN: u64 = 1;
+
+/// The first message of a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Hello {
+    /// Name and id of the node.
+    pub node: Incarnation,
+    /// Name of the machine on which it runs.
+    pub host: String,
+    /// Protocol versions that it supports.
+    pub versions: VersionRange,
+    /// The cluster that it follows, if it has one yet.
+    pub cluster: Option<ClusterIdentity>,
+    /// Time since its start, microseconds.
+    pub age: u64,
+    /// `HOST:PORT` of its HTTP server, if it has one.
+    pub address: Option<String>,
+    /// Where clients reach its service.
+    pub service_address: Option<String>,
+}
+
+impl Hello {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[self.versions.min, self.versions.max]);
+        put_id(out, self.node.id);
+        put_text(out, &self.node.name);
+        put_text(out, &self.host);
+        put_u64(out, self.age);
+        out.push(self.cluster.is_some().into());
+        if let Some(cluster) = self.cluster {
+            put_cluster(out, cluster);
+        }
+        let texts = [&self.address, &self.service_address];
+        let count = texts
+            .iter()
+            .rposition(|it| it.is_some())
+            .map_or(0, |last| last + 1);
+        for text in texts.into_iter().take(count) {
+            put_text(out, text.as_deref().unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        let [min, max] = reader.array("versions")?;
+        Ok(Self {
+            versions: VersionRange { min, max },
+            node: Incarnation {
+                id: read_id(reader)?,
+                name: read_plain_name(reader, "name")?.into(),
+            },
+            host: read_plain_name(reader, "host")?.to_owned(),
+            age: reader.u64("age")?,
+            cluster: match reader.u8("cluster")? {
+                0 => None,
+                _ => Some(read_cluster(reader)?),
+            },
+            address: read_address(reader)?,
+            service_address: read_address(reader)?,
+        })
+    }
+}
+
+/// Reads an appended address. An empty one is none.
+fn read_address(reader: &mut Reader<'_>) -> Result<Option<String>, DecodeError> {
+    match reader.rest() {
+        [] => Ok(None),
+        [0, 0, ..] => read_text(reader, "address").map(|_| None),
+        _ => Ok(Some(read_plain_name(reader, "address")?.to_owned())),
+    }
+}
+
+/// The driver's reply to [`Hello`]. It is sent again when the driver's settings change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Welcome {
+    /// Protocol version to use from now on.
+    pub version: Version,
+    /// Whether the driver and the node run on the same machine.
+    pub local: bool,
+    /// Maximum difference between two clocks of the cluster, milliseconds.
+    pub max_skew_ms: u64,
+    /// Maximum time that a simulated replica takes to catch up before it accepts a lease, milliseconds.
+    pub catch_up_ms: u64,
+    /// Interval between heartbeats of each side, milliseconds.
+    pub heartbeat_ms: u64,
+    /// Duration of a lease, milliseconds.
+    pub lease_interval_ms: u64,
+    /// Compression that the node is to use.
+    pub compression: CompressionLevel,
+    /// The driver's cluster.
+    pub cluster: ClusterIdentity,
+}
+
+impl Welcome {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[self.version, self.local.into()]);
+        for number in [self.max_skew_ms, self.catch_up_ms, self.heartbeat_ms] {
+            put_u64(out, number);
+        }
+        put_u64(out, self.lease_interval_ms);
+        out.push(self.compression as u8);
+        put_cluster(out, self.cluster);
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        Ok(Self {
+            version: reader.u8("version")?,
+            local: reader.u8("local")? != 0,
+            max_skew_ms: reader.u64("maximum skew")?,
+            catch_up_ms: reader.u64("catch-up time")?,
+            heartbeat_ms: reader.u64("heartbeat interval")?,
+            lease_interval_ms: reader.u64("lease interval")?,
+            // A newer release may name a level that this one does not have.
+            compression: (CompressionLevel::ALL.get(usize::from(reader.u8("compression")?)))
+                .copied()
+                .unwrap_or_default(),
+            cluster: read_cluster(reader)?,
+        })
+    }
+}
+
+fn put_cluster(out: &mut Vec<u8>, cluster: ClusterIdentity) {
+    out.extend_from_slice(cluster.id.0.as_bytes());
+    put_u64(out, cluster.generation);
+}
+
+fn read_cluster(reader: &mut Reader<'_>) -> Result<ClusterIdentity, DecodeError> {
+    Ok(ClusterIdentity {
+        id: ClusterId(uuid::Uuid::from_bytes(reader.array("cluster id")?)),
+        generation: reader.u64("generation")?,
+    })
+}
+
+/// Keeps a connection alive and synchronises the node's clock: the node sends its monotonic time, and the
+/// driver returns it with the cluster time. So the node knows between which two moments of its own clock
+/// the cluster time was read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Heartbeat {
+    /// The node's monotonic clock when it requested the time, microseconds; 0 if the driver sends a
+    /// heartbeat without a request.
+    pub requested_at: u64,
+    /// Cluster time, microseconds since the Unix epoch. A node returns the latest time that it has
+    /// received, which shows the driver that the node reads its packets.
+    pub time: u64,
+    /// Number of the cluster's nodes. A node returns the highest that it has received.
+    pub node_count: u64,
+    /// The state of the node. `None` from a driver.
+    pub status: Option<NodeStatus>,
+}
+
+/// What a node sends to each driver with its heartbeats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct NodeStatus {
+    /// Time of sending on the node's clock. `None` if the driver's replies take too long for the node to serve.
+    pub sent: Option<HybridTimestamp>,
+    /// As in [`NodeReport`].
+    pub last_driver_time: Option<HybridTimestamp>,
+    /// As in [`NodeReport`].
+    pub last_offer_time: Option<HybridTimestamp>,
+    /// The leases that the node has applied.
+    pub leases: AppliedLeases,
+    /// Number of groups that the node serves.
+    pub served: u64,
+    /// The driver's clock minus that of the node's machine, milliseconds. Of all possible values, the nearest to 0.
+    pub ahead_of_machine_ms: i64,
+    /// The same for the clock on which the node's leases expire. `None` if it has no valid batch.
+    pub ahead_of_cluster_ms: Option<i64>,
+    /// As in [`NodeReport`].
+    pub pause: Option<Pause>,
+    /// As in [`NodeReport`]. It is sent from protocol version 2 on.
+    pub done_until: Option<HybridTimestamp>,
+    /// Whether the node's service fails its health checks.
+    pub is_service_down: bool,
+}
+
+impl NodeStatus {
+    /// The report of a node; `None` if the node has no time.
+    pub fn to_report(self, node: NodeId) -> Option<NodeReport> {
+        Some(NodeReport {
+            node,
+            sent: self.sent?,
+            last_driver_time: self.last_driver_time,
+            last_offer_time: self.last_offer_time,
+            leases: self.leases,
+            is_leaving: false,
+            pause: self.pause,
+            done_until: self.done_until,
+        })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        let AppliedLeases {
+            batch_time,
+            expiration,
+            held_until,
+        } = self.leases;
+        for time in [
+            self.sent,
+            self.last_driver_time,
+            self.last_offer_time,
+            batch_time,
+            expiration,
+            held_until,
+        ] {
+            put_optional_timestamp(out, time);
+        }
+        put_u64(out, self.served);
+        for offset in [
+            self.ahead_of_machine_ms,
+            self.ahead_of_cluster_ms.unwrap_or(NO_OFFSET),
+        ] {
+            put_u64(out, offset.cast_unsigned());
+        }
+        if self.pause.is_some() || self.done_until.is_some() || self.is_service_down {
+            put_u64(out, self.pause.map_or(0, |pause| pause.duration_ms));
+            put_u64(out, self.pause.map_or(0, |pause| pause.ended_ms_ago));
+        }
+        if self.done_until.is_some() || self.is_service_down {
+            put_optional_timestamp(out, self.done_until);
+        }
+        if self.is_service_down {
+            put_u64(out, SERVICE_DOWN);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let has_done = reader.rest().len() >= STATUS_BYTES_WITH_DONE;
+        let mut status = Self {
+            sent: read_optional_timestamp(reader, "sent")?,
+            last_driver_time: read_optional_timestamp(reader, "driver time")?,
+            last_offer_time: read_optional_timestamp(reader, "offer time")?,
+            leases: AppliedLeases {
+                batch_time: read_optional_timestamp(reader, "batch time")?,
+                expiration: read_optional_timestamp(reader, "expiration")?,
+                held_until: read_optional_timestamp(reader, "held until")?,
+            },
+            served: reader.u64("served groups")?,
+            ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
+            ahead_of_cluster_ms: Some(reader.u64("offset to the cluster")?.cast_signed())
+                .filter(|offset| *offset != NO_OFFSET),
+            pause: match reader.rest().len() {
+                ..16 => None,
+                _ => Some(Pause {
+                    duration_ms: reader.u64("duration of the pause")?,
+                    ended_ms_ago: reader.u64("end of the pause")?,
+                })
+                .filter(|pause| pause.duration_ms > 0),
+            },
+            done_until: None,
+            is_service_down: false,
+        };
+        if has_done {
+            status.done_until = read_optional_timestamp(reader, "done until")?;
+            status.is_service_down = reader.u64("flags").is_ok_and(|it| it & SERVICE_DOWN != 0);
+        }
+        Ok(status)
+    }
+}
+
+impl Heartbeat {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.requested_at);
+        put_u64(out, self.time);
+        put_u64(out, self.node_count);
+        if let Some(status) = &self.status {
+            status.write(out);
+        }
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        Ok(Self {
+            requested_at: reader.u64("request time")?,
+            time: reader.u64("time")?,
+            node_count: reader.u64("number of nodes")?,
+            status: match reader.rest() {
+                [] => None,
+                _ => Some(NodeStatus::read(reader)?),
+            },
+        })
+    }
+}
+
+/// Why a driver ends the process of a node. After any other `Close` the node connects again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Dismissal {
+    /// A process that has started later has its name.
+    Superseded = 1,
+    /// The node was removed while this process was running.
+    Removed = 2,
+    /// The node was removed before this process has connected.
+    NotAMember = 3,
+}
+
+/// Appends the body of a `Close` message.
+pub(crate) fn write_close(reason: &str, dismissal: Option<Dismissal>, out: &mut Vec<u8>) {
+    put_text(out, reason);
+    out.push(dismissal.map_or(0, |it| it as u8));
+}
+
+/// Reads the reason of a `Close` message. It appears in logs, so control characters become spaces.
+pub(crate) fn read_close(bytes: &[u8]) -> Result<(String, Option<Dismissal>), DecodeError> {
+    let reader = &mut Reader::new(bytes);
+    let reason = read_text(reader, "reason")?.chars().take(MAX_REASON_CHARS);
+    let reason = reason
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
+    let mut all = [
+        Dismissal::Superseded,
+        Dismissal::Removed,
+        Dismissal::NotAMember,
+    ]
+    .into_iter();
+    Ok((
+        reason,
+        all.find(|it| reader.rest().first() == Some(&(*it as u8))),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::ids::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn address_of_hello_is_optional() {
+        let mut hello = Hello {
+            service_address: None,
+            age: 1,
+            cluster: Some(ClusterIdentity::default()),
+            node: Incarnation {
+                id: NodeId::from_halves(1, 2),
+                name: "node1".into(),
+            },
+            host: "host1".to_owned(),
+            versions: VersionRange { min: 0, max: 0 },
+            address: None,
+        };
+        let mut without = Vec::new();
+        hello.write(&mut without);
+        assert_eq!(Hello::read(&without).as_ref(), Ok(&hello));
+        hello.address = Some("10.0.0.1:7118".to_owned());
+        let mut with = Vec::new();
+        hello.write(&mut with);
+        assert!(with.starts_with(&without));
+        assert_eq!(Hello::read(&with).as_ref(), Ok(&hello));
+        with.truncate(with.len() - 1);
+        assert!(Hello::read(&with).is_err());
+    }
+}

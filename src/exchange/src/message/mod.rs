@@ -1,0 +1,201 @@
+//! Messages between drivers and nodes, and their layouts in packets.
+//!
+//! Messages of the handshake have a fixed layout. Leases, offers, answers and stops have two: plain records
+//! in protocol version 0, columns from version 1 on.
+
+mod fields;
+mod handshake;
+mod leases;
+mod negotiation;
+
+use std::borrow::Cow;
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::lease::{LeaseGrantedResponse, Prepare, Ready, StopProlongation};
+
+use crate::compression::{Compression, CompressionLevel, Locality, compress_body, decompress_body};
+pub use crate::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
+use crate::message::handshake::read_close;
+pub(crate) use crate::message::handshake::write_close;
+pub use crate::message::handshake::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
+pub use crate::message::leases::LeasesMessage;
+pub use crate::message::negotiation::Offer;
+use crate::message::negotiation::{
+    read_lease_ids, read_offer_answers, read_offers, read_prepare, read_stop_prolongations,
+};
+pub(crate) use crate::message::negotiation::{
+    write_lease_ids, write_offer_answers, write_offers, write_prepare, write_stop_prolongations,
+};
+use crate::packet::{HANDOVER_VERSION, Packet, PacketError, PacketKind, Version, encode_packet};
+use crate::stats::PacketStats;
+
+/// A message from a driver to a node.
+#[derive(Clone, PartialEq, Debug)]
+pub enum DriverMessage {
+    /// First message: the driver accepts the node.
+    Welcome(Welcome),
+    /// Keeps the connection alive and carries the cluster time.
+    Heartbeat(Heartbeat),
+    /// Stored leases that the node holds.
+    Leases(LeasesMessage),
+    /// Leases offered to the node.
+    Offers(Vec<Offer>),
+    /// Leases whose successor the node is to be.
+    Prepare(Prepare),
+    /// Last message: the reason for closing the connection.
+    Close(String, Option<Dismissal>),
+}
+
+/// A message from a node to a driver.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NodeMessage {
+    /// First message: the node's identity.
+    Hello(Hello),
+    /// Keeps the connection alive and requests the cluster time.
+    Heartbeat(Heartbeat),
+    /// Replies to offers.
+    OfferAnswers(Vec<LeaseGrantedResponse>),
+    /// The answer to [`DriverMessage::Prepare`].
+    Ready(Ready),
+    /// Leases that must not be prolonged.
+    StopProlongations(Vec<StopProlongation>),
+    /// The node is shutting down: it accepts no leases, and serves until those it holds expire.
+    Leaving,
+    /// Last message: the reason for closing the connection.
+    Close(String),
+}
+
+/// How messages to one receiver are encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Encoding {
+    /// Protocol version. Version 0 has no compression.
+    pub version: Version,
+    /// Compression if the receiver is remote.
+    pub level: CompressionLevel,
+    /// Whether the receiver is on the same machine.
+    pub locality: Locality,
+}
+
+/// A message that is ready to be sent.
+#[derive(Clone, Debug)]
+pub struct Encoded {
+    /// The bytes to send.
+    pub bytes: Vec<u8>,
+    /// The method that was used.
+    pub compression: Compression,
+    /// Sizes before and after compression.
+    pub stats: PacketStats,
+}
+
+impl Encoding {
+    /// Makes a packet of an uncompressed body.
+    ///
+    /// # Errors
+    /// If the body is too large.
+    pub fn packet(self, kind: PacketKind, mut body: Vec<u8>) -> Result<Encoded, PacketError> {
+        let (mut compression, mut stats) = (Compression::None, PacketStats::one(body.len(), 0));
+        if self.version > 0 {
+            let raw = std::mem::take(&mut body);
+            let result = compress_body(self.level, self.locality, &raw, &mut body);
+            compression = result.compression;
+            stats.compressor_input_bytes = result.compressor_input_bytes as u64;
+        }
+        let mut bytes = Vec::new();
+        encode_packet(self.version, kind, &body, &mut bytes)?;
+        stats.wire_bytes = bytes.len() as u64;
+        Ok(Encoded {
+            bytes,
+            compression,
+            stats,
+        })
+    }
+}
+
+/// The decompressed body of a packet.
+pub struct Body<'a> {
+    /// The protocol version of the packet.
+    pub version: Version,
+    /// What the packet contains.
+    pub kind: PacketKind,
+    /// How the body was compressed in the packet.
+    pub compression: Compression,
+    /// The body, uncompressed.
+    pub bytes: Cow<'a, [u8]>,
+}
+
+impl<'a> Body<'a> {
+    /// `limit` is the maximum size after decompression, bytes.
+    pub fn decode(packet: &'a Packet, limit: usize) -> Result<Self, PacketError> {
+        let (version, kind) = (packet.version, packet.kind);
+        let (compression, bytes) = if version == 0 || kind.has_fixed_layout() {
+            (Compression::None, Cow::Borrowed(&*packet.body))
+        } else {
+            let body = decompress_body(&packet.body, limit)?;
+            (body.compression, body.raw)
+        };
+        Ok(Self {
+            version,
+            kind,
+            compression,
+            bytes,
+        })
+    }
+
+    pub(crate) fn error(&self, error: DecodeError) -> PacketError {
+        PacketError::Body {
+            kind: self.kind,
+            version: self.version,
+            offset: error.offset,
+            what: format!("{}: {}", error.field, error.kind),
+        }
+    }
+}
+
+impl DriverMessage {
+    /// Reads a message to `node`.
+    pub fn read(body: &Body<'_>, node: &Incarnation) -> Result<Self, PacketError> {
+        let (version, bytes) = (body.version, &*body.bytes);
+        let message = match body.kind {
+            PacketKind::Welcome => Welcome::read(bytes).map(Self::Welcome),
+            PacketKind::Heartbeat => Heartbeat::read(bytes).map(Self::Heartbeat),
+            PacketKind::Leases => LeasesMessage::read(version, bytes, node).map(Self::Leases),
+            PacketKind::Offers => read_offers(version, bytes).map(Self::Offers),
+            PacketKind::Prepare if version >= HANDOVER_VERSION => {
+                read_prepare(bytes).map(Self::Prepare)
+            }
+            PacketKind::Close => {
+                read_close(bytes).map(|(reason, dismissal)| Self::Close(reason, dismissal))
+            }
+            kind => return Err(PacketError::Unexpected(kind)),
+        };
+        message.map_err(|error| body.error(error))
+    }
+}
+
+impl NodeMessage {
+    /// Reads a message from `node`. Replies and stops do not contain the id of their sender.
+    pub(crate) fn read(body: &Body<'_>, node: NodeId) -> Result<Self, PacketError> {
+        let (version, bytes) = (body.version, &*body.bytes);
+        let message = match body.kind {
+            PacketKind::Hello => Hello::read(bytes).map(Self::Hello),
+            PacketKind::Heartbeat => Heartbeat::read(bytes).map(Self::Heartbeat),
+            PacketKind::OfferAnswers => {
+                read_offer_answers(version, bytes, node).map(Self::OfferAnswers)
+            }
+            PacketKind::StopProlongations => {
+                read_stop_prolongations(version, bytes, node).map(Self::StopProlongations)
+            }
+            PacketKind::Ready if version >= HANDOVER_VERSION => {
+                read_lease_ids(bytes, 0).map(|leases| {
+                    let leases = leases.into();
+                    Self::Ready(Ready { node, leases })
+                })
+            }
+            PacketKind::Leaving => Ok(Self::Leaving),
+            PacketKind::Close => read_close(bytes).map(|(reason, _)| Self::Close(reason)),
+            kind => return Err(PacketError::Unexpected(kind)),
+        };
+        message.map_err(|error| body.error(error))
+    }
+}

@@ -1,0 +1,266 @@
+//! The node's side of a connection to a driver, with its copy of the leases that it holds.
+
+use bytes::Bytes;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::{LeaseUpdate, diff};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::lease::{
+    Lease, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation,
+};
+
+use crate::compression::Locality;
+use crate::config::BatchingConfig;
+use crate::connection::{Batcher, CloseReason, Connection};
+use crate::message::{
+    Dismissal, DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome,
+    write_lease_ids, write_offer_answers, write_stop_prolongations,
+};
+use crate::packet::{HANDOVER_VERSION, PacketKind, Version};
+
+/// Heartbeat interval until the driver sends its own setting, milliseconds.
+const INITIAL_HEARTBEAT_INTERVAL: u64 = 1_000;
+
+/// What the node must process.
+#[derive(Clone, Debug)]
+pub enum NodeEvent {
+    /// The driver has accepted the node, or has other settings now.
+    Welcome(Welcome),
+    /// The cluster time, and when the node requested it.
+    Time(Heartbeat),
+    /// The node's leases at a stored revision, and their term. The node may serve only by these.
+    Leases(LeaseUpdate, u64),
+    /// Leases offered to the node.
+    Offers(Vec<Offer>),
+    /// Leases whose successor the node is to be.
+    Prepare(Prepare),
+    /// The driver ends this process, with this message.
+    Dismissed(Dismissal, String),
+}
+
+/// The node's side of a connection. `now` is the node's monotonic clock in all methods, microseconds.
+///
+/// Call [`poll_transmit`](Self::poll_transmit) until it returns `None` after each other call, and at
+/// [`next_at`](Self::next_at).
+#[derive(Debug)]
+pub struct NodeConnection {
+    inner: Connection,
+    hello: Hello,
+    replica: LeaseReplica,
+    offer_answers: Batcher<LeaseGrantedResponse>,
+    stops: Batcher<StopProlongation>,
+    /// The latest cluster time that the driver has sent.
+    cluster_time: u64,
+    /// What the next heartbeats say about the node: the number of nodes that it knows of, and its status.
+    status: Option<(u64, NodeStatus)>,
+}
+
+impl NodeConnection {
+    /// The state of a connection that has just been opened.
+    pub fn new(now: u64, hello: Hello, batching: &BatchingConfig) -> Self {
+        let interval = INITIAL_HEARTBEAT_INTERVAL;
+        let mut inner = Connection::new(now, hello.versions, batching, interval);
+        inner.send(PacketKind::Hello, |out| hello.write(out));
+        Self {
+            inner,
+            replica: LeaseReplica::default(),
+            hello,
+            offer_answers: Batcher::new(batching),
+            stops: Batcher::new(batching),
+            cluster_time: 0,
+            status: None,
+        }
+    }
+
+    /// Processes received bytes, and appends what the node must process to `events`.
+    pub fn receive(&mut self, now: u64, bytes: &[u8], events: &mut Vec<NodeEvent>) {
+        let (replica, hello) = (&mut self.replica, &self.hello);
+        let cluster_time = &mut self.cluster_time;
+        self.inner.receive(now, bytes, |connection, body| {
+            let mut cancel = |reason| connection.cancel(reason);
+            match DriverMessage::read(body, &hello.node)? {
+                DriverMessage::Welcome(welcome) => {
+                    let (version, versions) = (welcome.version, hello.versions);
+                    if !versions.contains(version) {
+                        cancel(CloseReason::ProtocolError(format!(
+                            "the driver chose version {version}, but the node supports {versions}"
+                        )));
+                        return Ok(());
+                    }
+                    connection.set_version(welcome.version);
+                    connection.set_heartbeat_interval(now, welcome.heartbeat_ms);
+                    connection.compression_level = welcome.compression;
+                    if welcome.local {
+                        connection.locality = Locality::Local;
+                    }
+                    events.push(NodeEvent::Welcome(welcome));
+                }
+                DriverMessage::Heartbeat(heartbeat) => {
+                    *cluster_time = heartbeat.time;
+                    events.push(NodeEvent::Time(heartbeat));
+                }
+                DriverMessage::Offers(offers) => events.push(NodeEvent::Offers(offers)),
+                DriverMessage::Prepare(prepare) => events.push(NodeEvent::Prepare(prepare)),
+                DriverMessage::Leases(message) => match (message.term, replica.apply(message)) {
+                    (term, Ok(update)) => {
+                        events.extend(update.map(|it| NodeEvent::Leases(it, term)))
+                    }
+                    (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
+                },
+                DriverMessage::Close(reason, dismissal) => {
+                    events.extend(dismissal.map(|it| NodeEvent::Dismissed(it, reason.clone())));
+                    cancel(CloseReason::ByPeer(reason))
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// Whether the next [`poll_transmit`](Self::poll_transmit) sends a heartbeat.
+    pub fn is_heartbeat_due(&self, now: u64) -> bool {
+        self.version().is_some() && self.inner.heartbeat_due(now)
+    }
+
+    /// Sends the next heartbeat at once.
+    pub fn request_heartbeat(&mut self, now: u64) {
+        self.inner.request_heartbeat(now);
+    }
+
+    /// Sets what heartbeats say about the node.
+    pub fn set_status(&mut self, node_count: u64, mut status: NodeStatus) {
+        (status.done_until).take_if(|_| self.version() < Some(HANDOVER_VERSION));
+        self.status = Some((node_count, status));
+    }
+
+    /// Replies to an offer.
+    pub fn answer_offer(&mut self, now: u64, answer: LeaseGrantedResponse) {
+        self.offer_answers.push(now, answer);
+    }
+
+    /// Answers a Prepare of this connection.
+    pub fn ready(&mut self, leases: &[LeaseId]) {
+        if self.version() >= Some(HANDOVER_VERSION) {
+            (self.inner).send(PacketKind::Ready, |out| write_lease_ids(leases, out));
+        }
+    }
+
+    /// Asks the driver not to prolong a lease.
+    pub fn stop_prolongation(&mut self, now: u64, stop: StopProlongation) {
+        self.stops.push(now, stop);
+    }
+
+    /// Announces that the node is shutting down: it gets no more leases, and those that it holds are not
+    /// prolonged.
+    pub fn leave(&mut self) {
+        self.inner.send(PacketKind::Leaving, |_| {});
+    }
+
+    /// Closes the connection with a message to the driver, after everything else is sent.
+    pub fn finish(&mut self, message: &str) {
+        self.inner.close(message, CloseReason::Done);
+    }
+
+    /// Closes the connection at once, because the node must not follow this driver.
+    pub fn refuse(&mut self, reason: String) {
+        self.inner.cancel(CloseReason::Refused(reason));
+    }
+
+    /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.
+    pub fn check_timeouts(&mut self, now: u64) {
+        self.inner.check_idle_timeout(now);
+    }
+
+    /// Returns the next bytes to send, if any.
+    pub fn poll_transmit(&mut self, now: u64) -> Option<Bytes> {
+        self.inner.check_idle_timeout(now);
+        if let Some(version) = self.inner.version {
+            if self.inner.heartbeat_due(now) {
+                let heartbeat = Heartbeat {
+                    requested_at: now,
+                    time: self.cluster_time,
+                    node_count: self.status.map_or(0, |(count, _)| count),
+                    status: self.status.map(|(_, status)| status),
+                };
+                self.inner.send_heartbeat(now, heartbeat, 1);
+            }
+            let answers = self.offer_answers.take_due(now);
+            if !answers.is_empty() {
+                let write = |out: &mut Vec<u8>| write_offer_answers(version, &answers, out);
+                self.inner.send(PacketKind::OfferAnswers, write);
+            }
+            let stops = self.stops.take_due(now);
+            if !stops.is_empty() {
+                let write = |out: &mut Vec<u8>| write_stop_prolongations(version, &stops, out);
+                self.inner.send(PacketKind::StopProlongations, write);
+            }
+        }
+        self.inner.next_packet()
+    }
+
+    /// When [`poll_transmit`](Self::poll_transmit) must be called again if nothing else happens.
+    pub fn next_at(&self) -> u64 {
+        let batches_at = self.offer_answers.due_at().min(self.stops.due_at());
+        self.inner.next_at().min(batches_at)
+    }
+
+    /// The negotiated protocol version, once it is known.
+    pub fn version(&self) -> Option<Version> {
+        self.inner.version
+    }
+
+    /// Why the connection was closed, if it was.
+    pub fn close_reason(&self) -> Option<&CloseReason> {
+        self.inner.close_reason()
+    }
+}
+
+/// The node's copy of its leases, kept up to date by the driver's messages. Each connection has its own copy,
+/// because changes apply to what was sent on the same connection.
+#[derive(Debug, Default)]
+struct LeaseReplica {
+    time: Option<HybridTimestamp>,
+    revision: u64,
+    batch: LeaseBatch,
+    /// Changes of a revision whose last message has not arrived yet.
+    pending_changes: GroupMap<Option<Lease>>,
+}
+
+impl LeaseReplica {
+    /// Applies a message. Returns the new leases when the last message of a revision has arrived. Ignores
+    /// revisions that are not newer than the current one.
+    ///
+    /// # Errors
+    /// If the changes apply to another revision than the current one.
+    fn apply(&mut self, message: LeasesMessage) -> Result<Option<LeaseUpdate>, String> {
+        if (Some(message.time), message.revision) <= (self.time, self.revision) {
+            return Ok(None);
+        }
+        if let Some(previous) = message.previous
+            && previous != self.revision
+        {
+            return Err(format!(
+                "received changes from revision {previous} to {}, but the node has revision {}",
+                message.revision, self.revision
+            ));
+        }
+        self.pending_changes.extend(message.changes);
+        if message.more {
+            return Ok(None);
+        }
+        let mut batch = match message.previous {
+            Some(_) => self.batch.clone(),
+            None => LeaseBatch::default(),
+        };
+        batch.set_common_expiration(message.common_expiration);
+        batch.edit(std::mem::take(&mut self.pending_changes).iter());
+        let update = LeaseUpdate {
+            revision: message.revision,
+            previous_revision: self.revision,
+            time: message.time,
+            changes: diff(&self.batch, &batch).into(),
+            batch: batch.clone(),
+        };
+        (self.time, self.revision, self.batch) = (Some(message.time), message.revision, batch);
+        Ok(Some(update))
+    }
+}

@@ -1,0 +1,298 @@
+//! Sizes of the parts of an encoded batch, and an estimate of the minimum size of a batch.
+
+use std::collections::BTreeMap;
+
+use crate::codec::columnar::{
+    MAX_START_OFFSET, {self},
+};
+use crate::codec::compact::{
+    HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION, {self},
+};
+pub use crate::codec::format::Purpose;
+use crate::codec::format::{DecodeError, Decoded, Format};
+use crate::codec::reader::Reader;
+use crate::codec::{decode, decode_as};
+use crate::model::batch::LeaseBatch;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::row::Row;
+
+/// A decoded batch with the sizes of its parts.
+#[derive(Debug, Clone)]
+pub struct SizeBreakdown {
+    /// The batch.
+    pub decoded: Decoded,
+    /// Number of bytes by purpose, without zeros. The sum is the size of the batch.
+    pub sizes: Vec<(Purpose, usize)>,
+    /// Partitions without a lease, up to the highest partition with one in their table or zone.
+    pub holes: usize,
+}
+
+/// Decodes a batch and counts its bytes by purpose. Detects the format if none is given.
+pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdown, DecodeError> {
+    let decoded = match format {
+        Some(format) => decode_as(format, bytes)?,
+        None => decode(bytes)?,
+    };
+    let mut counter = SizeCounter {
+        reader: Reader::new(bytes),
+        counted: 0,
+        sizes: BTreeMap::new(),
+    };
+    match decoded.format {
+        Format::Naive => counter.count_naive()?,
+        Format::Columnar => columnar::for_each_part(bytes, &mut |purpose, end| {
+            counter.reader.seek(end);
+            counter.add(purpose);
+        })?,
+        _ => counter.count_compact()?,
+    }
+    let sizes = counter.sizes.into_iter();
+    Ok(SizeBreakdown {
+        sizes: sizes.filter(|(_, size)| *size > 0).collect(),
+        holes: count_holes(&decoded.batch),
+        decoded,
+    })
+}
+
+/// Number of partitions without a lease, up to the highest partition with one in their table or zone.
+pub fn count_holes(batch: &LeaseBatch) -> usize {
+    let rows = batch.rows().contiguous();
+    let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
+    let holes = objects.map(|object| {
+        let partitions = object.last().map_or(0, |row| row.group().partition() + 1);
+        partitions as usize - object.len()
+    });
+    holes.sum()
+}
+
+/// Reads a valid batch again and counts its bytes.
+struct SizeCounter<'a> {
+    reader: Reader<'a>,
+    /// Number of bytes counted so far.
+    counted: usize,
+    sizes: BTreeMap<Purpose, usize>,
+}
+
+impl SizeCounter<'_> {
+    /// Counts the bytes that were read since the last call.
+    fn add(&mut self, purpose: Purpose) {
+        let end = self.reader.offset();
+        *self.sizes.entry(purpose).or_default() += end - self.counted;
+        self.counted = end;
+    }
+
+    fn varint(&mut self, purpose: Purpose) -> Result<i64, DecodeError> {
+        let value = self.reader.varint(purpose.name())?;
+        self.add(purpose);
+        Ok(value)
+    }
+
+    fn skip(&mut self, len: usize, purpose: Purpose) -> Result<(), DecodeError> {
+        self.reader.take(len, purpose.name())?;
+        self.add(purpose);
+        Ok(())
+    }
+
+    fn count_naive(&mut self) -> Result<(), DecodeError> {
+        let count = self.reader.i32("lease count")?;
+        self.add(Purpose::Header);
+        for _ in 0..count {
+            self.skip(2, Purpose::Flags)?;
+            self.skip(8, Purpose::Starts)?;
+            self.skip(8, Purpose::Expirations)?;
+            for purpose in [
+                Purpose::HolderNames,
+                Purpose::HolderIds,
+                Purpose::Candidates,
+                Purpose::GroupIds,
+            ] {
+                let len = self.reader.i32(purpose.name())?;
+                self.skip(len.max(0) as usize, purpose)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn count_compact(&mut self) -> Result<(), DecodeError> {
+        let [version, ..] = self.reader.array::<4>("magic")?;
+        for _ in 0..3 {
+            self.varint(Purpose::Header)?;
+        }
+        let names = self.varint(Purpose::Names)?;
+        for _ in 0..names {
+            let len = self.varint(Purpose::Names)?;
+            self.skip(len as usize, Purpose::Names)?;
+        }
+        let ids = self.varint(Purpose::NodeIds)?;
+        for _ in 0..ids {
+            self.skip(16, Purpose::NodeIds)?;
+            self.varint(Purpose::NodeIds)?;
+        }
+        let packed = compact::is_packed(version, names as usize, ids as usize);
+        while !self.reader.rest().is_empty() {
+            for _ in 0..self.varint(Purpose::Counts)? {
+                self.varint(Purpose::ObjectIds)?;
+                for _ in 0..self.varint(Purpose::Counts)? {
+                    self.count_compact_element(packed)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_compact_element(&mut self, packed: bool) -> Result<(), DecodeError> {
+        let flags = self.reader.u8("flags")?;
+        if flags == HOLE {
+            self.add(Purpose::Holes);
+            return Ok(());
+        }
+        self.add(Purpose::Flags);
+        self.varint(Purpose::Nodes)?;
+        if !packed && flags & HAS_CANDIDATE != 0 {
+            self.varint(Purpose::Nodes)?;
+        }
+        if flags & OWN_EXPIRATION != 0 {
+            self.varint(Purpose::Expirations)?;
+            if flags & LOGICAL != 0 {
+                self.varint(Purpose::Expirations)?;
+            }
+        }
+        self.varint(Purpose::Periods)?;
+        self.varint(Purpose::StartLogicals)?;
+        Ok(())
+    }
+}
+
+/// Bytes of a node id. The estimate assumes the same size for the header.
+const ID_SIZE: usize = 16;
+
+/// Estimates the information content of a batch in bytes, for comparison with the sizes of formats.
+///
+/// The estimate is the empirical entropy (Shannon, 1948) of one symbol per lease: holder,
+/// candidate, flags and start. They are one symbol as they depend on each other: for example, all
+/// leases of a restarted node are young. Starts are relative to the earliest start of their table
+/// if they are less than 8,192 ms later, and otherwise to the earliest of the batch. If all starts
+/// of the batch are that close, all are relative to the earliest one. The dictionary, the first
+/// start of each table, own expirations and logical parts of starts are added; tables, partitions
+/// and holes are not.
+///
+/// This is not a lower bound: a format that uses other relations between leases can be smaller. For
+/// the synthetic workloads, the estimate is within 1 % of the entropy of their random numbers.
+pub fn estimate_size(batch: &LeaseBatch) -> u64 {
+    let dictionary = batch.dictionary();
+    let names: usize = dictionary.names().iter().map(|name| name.len()).sum();
+    let fixed = (ID_SIZE * (dictionary.nodes().len() + 1) + names) as f64;
+    let rows = batch.rows().contiguous();
+    let own_expirations = rows.iter().filter_map(Row::own_expiration);
+    let own_expirations = own_expirations.map(HybridTimestamp::physical).collect();
+    let logicals = rows.iter().map(|row| u64::from(row.logical_start()));
+    let logicals = logicals.filter(|logical| *logical > 0).collect();
+    let bits = lease_bits(&rows) + number_bits(own_expirations) + number_bits(logicals);
+    (fixed + bits / 8.0).round() as u64
+}
+
+/// The fields of a lease without the values of its times.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LeaseClass {
+    /// Holder, candidate and flags.
+    assignment: u64,
+    has_own_expiration: bool,
+    has_start_logical: bool,
+    /// Whether the start is relative to that of the table.
+    is_near: bool,
+}
+
+fn lease_bits(rows: &[Row]) -> f64 {
+    let earliest = |rows: &[Row]| rows.iter().map(Row::physical_start).min().unwrap_or(0);
+    let origin = earliest(rows);
+    let latest = rows.iter().map(Row::physical_start).max();
+    let all_near = latest.is_some_and(|latest| latest - origin < MAX_START_OFFSET);
+    let mut bases = Vec::new();
+    let mut leases = Vec::with_capacity(rows.len());
+    for table in rows.chunk_by(|a, b| a.group().same_object(b.group())) {
+        let base = if all_near { origin } else { earliest(table) };
+        bases.push(base);
+        leases.extend(table.iter().map(|row| {
+            let start = row.physical_start();
+            let is_near = start - base < MAX_START_OFFSET;
+            let class = LeaseClass {
+                assignment: row.assignment(),
+                has_own_expiration: row.own_expiration().is_some(),
+                has_start_logical: row.logical_start() > 0,
+                is_near,
+            };
+            (class, start - if is_near { base } else { origin })
+        }));
+    }
+    leases.sort_unstable();
+    let classes = leases.chunk_by(|a, b| a.0 == b.0);
+    let starts = classes
+        .clone()
+        .map(|class| number_bits(class.iter().map(|(_, start)| *start).collect()));
+    // Steps between bases, with the sign as the lowest bit.
+    let steps = bases.iter().zip(bases.iter().skip(1));
+    let steps = steps.map(|(a, b)| a.abs_diff(*b) << 1 | u64::from(a > b));
+    let steps = number_bits(steps.collect());
+    entropy_bits(leases.len(), classes.map(<[_]>::len))
+        + starts.sum::<f64>()
+        + steps.min(number_bits(bases))
+}
+
+/// Bits of `total` symbols, given how often each distinct symbol occurs.
+fn entropy_bits(total: usize, counts: impl Iterator<Item = usize>) -> f64 {
+    let bits = |count| count as f64 * (total as f64 / count as f64).log2();
+    counts.map(bits).sum()
+}
+
+/// Bits of some numbers: either of a list of the distinct numbers and the entropy, or of the same
+/// width for all numbers, whichever is less. The second is less if most numbers are distinct.
+fn number_bits(mut values: Vec<u64>) -> f64 {
+    values.sort_unstable();
+    let (Some(min), Some(max)) = (values.first(), values.last()) else {
+        return 0.0;
+    };
+    let width = ((max - min) as f64 + 1.0).log2();
+    let distinct = values.chunk_by(|a, b| a == b);
+    let list = distinct.clone().count() as f64 * width;
+    let entropy = entropy_bits(values.len(), distinct.map(<[_]>::len));
+    (values.len() as f64 * width).min(list + entropy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::samples::Sample;
+
+    /// Asserts that for all samples the ratio of the estimate to a recorded size is within a range.
+    fn check(recorded: &str, size: &str, range: std::ops::Range<f64>) {
+        let recorded: serde_json::Value = serde_json::from_str(recorded).unwrap();
+        let mut checked = 0;
+        for sample in Sample::ALL {
+            let Some(recorded) = recorded[sample.name()][size].as_f64() else {
+                continue;
+            };
+            let ratio = estimate_size(&sample.batch().unwrap()) as f64 / recorded;
+            println!("{sample}: {ratio:.3}");
+            assert!(range.contains(&ratio), "{sample}: {ratio:.3}");
+            checked += 1;
+        }
+        assert!(checked > 4, "{size}: {checked}");
+    }
+
+    #[test]
+    fn estimate_is_near_the_entropy_of_synthetic_workloads() {
+        let recorded = include_str!("../../tests/data/workloads.json");
+        check(recorded, "entropy_floor_bytes", 0.98..1.1);
+    }
+
+    #[test]
+    fn estimate_is_below_the_smallest_sizes_of_live_batches() {
+        let recorded = include_str!("../../samples/sizes.json");
+        check(recorded, "best_known_bytes", 0.80..1.0);
+    }
+
+    #[test]
+    fn estimate_of_an_empty_batch_is_the_header() {
+        assert_eq!(estimate_size(&LeaseBatch::default()), ID_SIZE as u64);
+    }
+}

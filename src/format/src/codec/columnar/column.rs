@@ -1,0 +1,461 @@
+//! Columns of a `columnar` batch: [`write()`] and [`Column`].
+//!
+//! A column contains 64-bit keys. The 16 highest bits of a key are its class, the others its number. The size
+//! of a column is close to the entropy of its keys; if all keys are equal, only the table of bins is stored.
+
+use std::ops::Range;
+
+use crate::codec::bits::{BitReader, BitWriter, load_u64, read_field};
+use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, NUMBER_BITS};
+use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
+use crate::codec::format::DecodeError;
+use crate::codec::reader::{
+    Reader, invalid, {self},
+};
+
+/// Number of keys that a [`KeyCursor`] decodes at once.
+const CHUNK_SIZE: usize = 512;
+
+/// Combines a class and a number to a key.
+#[inline]
+pub(crate) const fn key(class: usize, number: u64) -> u64 {
+    (class as u64) << NUMBER_BITS | number
+}
+
+/// The class of a key.
+#[inline]
+pub(crate) const fn class(key: u64) -> usize {
+    (key >> NUMBER_BITS) as usize
+}
+
+/// The number of a key.
+#[inline]
+pub(crate) const fn number(key: u64) -> u64 {
+    key & ((1 << NUMBER_BITS) - 1)
+}
+
+/// Appends a column. The keys must have fewer classes than [`max_distinct`] allows distinct keys.
+pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
+    // A column of equal keys is only a table of bins, which one key gives as well.
+    let keys = match keys {
+        [first, ..] if keys[1..] == keys[..keys.len() - 1] => std::slice::from_ref(first),
+        _ => keys,
+    };
+    let counts = KeyCounts::of(keys.len(), max_distinct(keys.len()), |counts| {
+        counts.extend(keys, |key| (0, *key));
+    });
+    let begin = out.len();
+    let distinct = counts.distinct.iter().map(|((_, key), _)| *key);
+    write_counted(&counts, distinct, || keys, out);
+    if counts.is_too_coarse(|| keys) {
+        replace_if_smaller(out, begin, |other| write_sorted(keys, other));
+    }
+}
+
+/// Replaces the bytes from `begin` on if `write` gives fewer.
+pub(crate) fn replace_if_smaller(
+    out: &mut Vec<u8>,
+    begin: usize,
+    write: impl FnOnce(&mut Vec<u8>),
+) {
+    let mut other = Vec::new();
+    write(&mut other);
+    if other.len() < out.len() - begin {
+        out.splice(begin.., other);
+    }
+}
+
+/// Like [`write()`], but counts by sorting. That is slower, drops no bits, and allows as many classes as bins.
+/// There must be a key.
+pub(crate) fn write_sorted(keys: &[u64], out: &mut Vec<u8>) {
+    let mut sorted = keys.to_vec();
+    sorted.sort_unstable();
+    let distinct = sorted.chunk_by(u64::eq).map(|equal| DistinctKey {
+        key: equal[0],
+        count: equal.len() as u32,
+        index: 0,
+    });
+    let bins = Bins::of(&distinct.collect::<Vec<_>>(), 0);
+    let (firsts, symbols): (Vec<_>, Vec<_>) = bins.by_key().into_iter().unzip();
+    let bin_of = |key| firsts.partition_point(|first| first <= key) as u16 - 1;
+    let indexes: Vec<_> = keys.iter().map(bin_of).collect();
+    write_binned(&bins, &symbols, &indexes, || keys, out);
+}
+
+/// Appends a column whose keys have been counted. `distinct` contains the key of each distinct pair in
+/// `counts`, `numbers` returns all keys of the column, with or without their classes.
+pub(crate) fn write_counted<'a>(
+    counts: &KeyCounts,
+    distinct: impl Iterator<Item = u64>,
+    numbers: impl FnOnce() -> &'a [u64],
+    out: &mut Vec<u8>,
+) {
+    if counts.distinct.is_empty() {
+        return;
+    }
+    let counted = distinct.zip(&counts.distinct).zip(0..);
+    let counted = counted.map(|((key, (_, count)), index)| DistinctKey {
+        key,
+        count: *count,
+        index,
+    });
+    let mut distinct: Vec<DistinctKey> = counted.collect();
+    distinct.sort_unstable_by_key(|it| it.key);
+    let bins = Bins::of(&distinct, counts.dropped_bits);
+
+    // Finds the symbol of each distinct key.
+    let mut next_bins = bins.by_key().into_iter().peekable();
+    let mut symbols = vec![0; distinct.len()];
+    let mut symbol = 0;
+    for key in &distinct {
+        while let Some((_, next)) = next_bins.next_if(|(first, _)| *first <= key.key) {
+            symbol = next;
+        }
+        if let Some(slot) = symbols.get_mut(key.index as usize) {
+            *slot = symbol;
+        }
+    }
+    write_binned(&bins, &symbols, &counts.indexes, numbers, out);
+}
+
+/// Appends the table of bins and the blocks. `indexes` has for each key the position of its symbol in `symbols`.
+fn write_binned<'a>(
+    bins: &Bins,
+    symbols: &[u16],
+    indexes: &[u16],
+    numbers: impl FnOnce() -> &'a [u64],
+    out: &mut Vec<u8>,
+) {
+    bins.write(out);
+    let encoder = (bins.all.len() > 1).then(|| Encoder::new(bins, symbols));
+    let width = |symbol: &u16| bins.all.get(*symbol as usize).map_or(0, |bin| bin.width);
+    let widths = symbols.iter().map(width);
+    let max_width = widths.clone().max().unwrap_or_default();
+    let fields: Vec<_> = widths.map(|width| ((1 << width) - 1, width)).collect();
+    let numbers = (max_width > 0).then(numbers);
+    let mut numbers = numbers.iter().flat_map(|all| all.chunks(BLOCK_SIZE));
+    for indexes in indexes.chunks(BLOCK_SIZE) {
+        if let Some(encoder) = &encoder {
+            let mut symbols = Vec::new();
+            encoder.write(indexes, &mut symbols);
+            write_with_length(&symbols, out);
+        }
+        if let Some(numbers) = numbers.next() {
+            let mut bits = BitWriter::default();
+            match max_width {
+                0..=14 => write_offsets::<4>(&fields, indexes, numbers, &mut bits),
+                15..=28 => write_offsets::<2>(&fields, indexes, numbers, &mut bits),
+                _ => write_offsets::<1>(&fields, indexes, numbers, &mut bits),
+            }
+            write_with_length(&bits.finish(), out);
+        }
+    }
+}
+
+/// Writes the raw bits of keys, `N` at a time: at most 56 bits. `fields` has mask and width for each index.
+#[inline(never)]
+fn write_offsets<const N: usize>(
+    fields: &[(u64, u32)],
+    indexes: &[u16],
+    numbers: &[u64],
+    bits: &mut BitWriter,
+) {
+    let join = |indexes: &[u16], numbers: &[u64]| {
+        (0..indexes.len()).rfold((0, 0), |(joined, total), key| {
+            let (mask, width) = fields[indexes[key] as usize];
+            (joined << width | numbers[key] & mask, total + width)
+        })
+    };
+    let (indexes, numbers) = (indexes.as_chunks::<N>(), numbers.as_chunks::<N>());
+    let groups = indexes.0.iter().zip(numbers.0);
+    bits.write_fields(groups.map(|(a, b)| join(a, b)), 56 * indexes.0.len());
+    let (rest, width) = join(indexes.1, numbers.1);
+    bits.write_bits(rest, width);
+}
+
+/// Appends the length of `bytes`, then the bytes.
+fn write_with_length(bytes: &[u8], out: &mut Vec<u8>) {
+    reader::put(out, bytes.len() as i64);
+    out.extend_from_slice(bytes);
+}
+
+/// A column of an encoded batch. Its table of bins has been read, its keys have not.
+#[derive(Clone, Debug)]
+pub(crate) struct Column<'a> {
+    /// The whole batch, so that errors contain offsets in the batch.
+    bytes: &'a [u8],
+    field: &'static str,
+    len: usize,
+    bins: Bins,
+    /// Maximum number of raw bits of a key.
+    max_raw_bits: u32,
+    /// Offset of the first block.
+    blocks_offset: usize,
+}
+
+impl<'a> Column<'a> {
+    /// Locates the column of `len` keys at the reader's position, and moves the reader behind it. Refuses
+    /// classes of `classes` and above.
+    pub(crate) fn find(
+        reader: &mut Reader<'a>,
+        field: &'static str,
+        len: usize,
+        classes: usize,
+    ) -> Result<Self, DecodeError> {
+        let mut column = Self {
+            bytes: reader.all_bytes(),
+            field,
+            len,
+            bins: Bins::default(),
+            max_raw_bits: 0,
+            blocks_offset: reader.offset(),
+        };
+        if len == 0 {
+            return Ok(column);
+        }
+        let mut bits = BitReader::at(column.bytes, reader.offset());
+        column.bins = Bins::read(&mut bits, field)?;
+        let widths = column.bins().iter().map(|bin| bin.width);
+        column.max_raw_bits = widths.max().unwrap_or_default();
+        if let Some(bin) = column.bins().iter().find(|bin| class(bin.first) >= classes) {
+            let what = format!("class {}, but only {classes} exist", class(bin.first));
+            return Err(invalid(reader.offset(), field, what));
+        }
+        reader.seek(bits.finish_byte(field)?);
+        column.blocks_offset = reader.offset();
+        if column.constant().is_none() {
+            for _ in 0..len.div_ceil(BLOCK_SIZE) {
+                column.skip_block(reader)?;
+            }
+        }
+        Ok(column)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The bins. Their indexes are the symbols.
+    pub(crate) fn bins(&self) -> &[Bin] {
+        &self.bins.all
+    }
+
+    /// The key, if all keys of the column are equal.
+    #[inline]
+    pub(crate) fn constant(&self) -> Option<u64> {
+        match self.bins() {
+            [bin] if bin.width == 0 => Some(bin.first),
+            _ => None,
+        }
+    }
+
+    /// Creates an error for this column.
+    pub(crate) fn error(&self, what: &str) -> DecodeError {
+        invalid(self.blocks_offset, self.field, what)
+    }
+
+    /// Skips a block. Returns the byte ranges of its symbols and its raw bits.
+    fn skip_block(&self, reader: &mut Reader<'a>) -> Result<[Range<usize>; 2], DecodeError> {
+        let mut skip_part = |present| {
+            let len = match present {
+                true => reader.ranged(self.field, 0..=u32::MAX.into())?,
+                false => 0,
+            };
+            let start = reader.offset();
+            let taken = reader.take(len as usize, self.field);
+            taken.map(|taken| start..start + taken.len())
+        };
+        Ok([
+            skip_part(self.bins().len() > 1)?,
+            skip_part(self.max_raw_bits > 0)?,
+        ])
+    }
+
+    /// A cursor that starts at key number `from`.
+    pub(crate) fn keys(&self, from: usize) -> Result<KeyCursor<'_>, DecodeError> {
+        let block = from / BLOCK_SIZE;
+        let mut reader = Reader::at(self.bytes, self.blocks_offset);
+        if self.constant().is_none() {
+            for _ in 0..block {
+                self.skip_block(&mut reader)?;
+            }
+        }
+        let mut keys = KeyCursor {
+            column: self,
+            decoder: (self.bins().len() > 1).then(|| Decoder::new(&self.bins)),
+            widths: self.bins().iter().map(|bin| bin.width).collect(),
+            next: block * BLOCK_SIZE,
+            reader,
+            state: None,
+            raw_bits: 0..0,
+            symbols: [0; CHUNK_SIZE],
+            offsets: vec![0; if self.max_raw_bits > 0 { CHUNK_SIZE } else { 0 }],
+            unread: 0..0,
+        };
+        keys.for_each(from % BLOCK_SIZE, |_| ())?;
+        Ok(keys)
+    }
+
+    /// Decodes all keys.
+    pub(crate) fn read_all(&self) -> Result<Vec<u64>, DecodeError> {
+        let mut all = Vec::with_capacity(self.len.min(CHUNK_SIZE));
+        self.keys(0)?.for_each(self.len, |key| all.push(key))?;
+        Ok(all)
+    }
+}
+
+/// Decodes the keys of a column in order.
+pub(crate) struct KeyCursor<'c> {
+    column: &'c Column<'c>,
+    /// `None` if there is only one bin.
+    decoder: Option<Decoder>,
+    /// Number of raw bits of each bin.
+    widths: Vec<u32>,
+    /// Number of the first key after those in the buffers.
+    next: usize,
+    /// Positioned at the next block.
+    reader: Reader<'c>,
+    state: Option<DecoderState<'c>>,
+    /// The unread raw bits of the current block, as bit offsets in the batch.
+    raw_bits: Range<usize>,
+    /// The decoded symbols of up to [`CHUNK_SIZE`] keys.
+    symbols: [u16; CHUNK_SIZE],
+    /// The decoded offsets of the same keys in their bins. Empty if no bin has raw bits.
+    offsets: Vec<u64>,
+    /// The part of the buffers that has not been returned yet.
+    unread: Range<usize>,
+}
+
+impl KeyCursor<'_> {
+    /// Returns the next keys, at least 1 and at most `max`, as their symbols and their offsets in the bins.
+    /// The offsets are empty if no bin has raw bits.
+    #[inline]
+    pub(crate) fn next(&mut self, max: usize) -> Result<(&[u16], &[u64]), DecodeError> {
+        if self.unread.is_empty() {
+            self.fill()?;
+        }
+        let end = self.unread.end.min(self.unread.start.saturating_add(max));
+        let next = self.unread.start..end;
+        self.unread.start = end;
+        let symbols = self.symbols.get(next.clone()).unwrap_or_default();
+        Ok((symbols, self.offsets.get(next).unwrap_or_default()))
+    }
+
+    /// Calls `each` for the next `keys` keys.
+    pub(crate) fn for_each(
+        &mut self,
+        keys: usize,
+        mut each: impl FnMut(u64),
+    ) -> Result<(), DecodeError> {
+        let bins = self.column.bins();
+        let first = |symbol: &u16| bins.get(*symbol as usize).map_or(0, |bin| bin.first);
+        let mut left = keys;
+        while left > 0 {
+            let (symbols, offsets) = self.next(left)?;
+            left -= symbols.len();
+            if offsets.is_empty() {
+                symbols.iter().for_each(|symbol| each(first(symbol)));
+            } else {
+                let keys = symbols.iter().zip(offsets);
+                keys.for_each(|(symbol, offset)| each(first(symbol) + offset));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next key.
+    #[inline]
+    pub(crate) fn next_key(&mut self) -> Result<u64, DecodeError> {
+        let bins = self.column.bins();
+        if let Some(key) = self.column.constant() {
+            return Ok(key);
+        }
+        let (symbols, offsets) = self.next(1)?;
+        let bin = symbols
+            .first()
+            .and_then(|symbol| bins.get(*symbol as usize));
+        Ok(bin.map_or(0, |bin| bin.first) + offsets.first().copied().unwrap_or_default())
+    }
+
+    /// Decodes the next keys of the current block into the buffers.
+    #[inline(never)]
+    fn fill(&mut self) -> Result<(), DecodeError> {
+        let column = self.column;
+        let left = column.len.checked_sub(self.next).filter(|left| *left > 0);
+        let Some(left) = left else {
+            return Err(column.error("more keys are needed than the column has"));
+        };
+        let in_block = self.next % BLOCK_SIZE;
+        let block_len = BLOCK_SIZE.min(in_block + left);
+        let len = CHUNK_SIZE.min(block_len - in_block);
+        self.unread = 0..len;
+        self.next += len;
+        if column.constant().is_some() {
+            return Ok(());
+        }
+        if in_block == 0 {
+            let [symbols, raw_bits] = column.skip_block(&mut self.reader)?;
+            let symbols = column.bytes.get(symbols).unwrap_or_default();
+            self.state = DecoderState::of(symbols, block_len);
+            self.raw_bits = 8 * raw_bits.start..8 * raw_bits.end;
+        }
+        let is_last = in_block + len == block_len;
+        let symbols = self.symbols.get_mut(..len).unwrap_or_default();
+        let mut is_valid = match (&self.decoder, &mut self.state) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(decoder), Some(state)) => {
+                decoder.read(state, block_len, symbols) && (!is_last || state.is_end())
+            }
+        };
+        if column.max_raw_bits > 0 {
+            let Range {
+                start: mut bit,
+                end,
+            } = self.raw_bits;
+            let (widths, offsets) = (self.widths.as_slice(), self.offsets.as_mut_slice());
+            bit = match column.max_raw_bits {
+                0..=14 => read_offsets::<4>(column.bytes, bit, widths, symbols, offsets),
+                15..=28 => read_offsets::<2>(column.bytes, bit, widths, symbols, offsets),
+                _ => read_offsets::<1>(column.bytes, bit, widths, symbols, offsets),
+            };
+            self.raw_bits = bit..end;
+            is_valid &= bit <= end;
+            if is_last && is_valid {
+                is_valid = end - bit < 8 && read_field(column.bytes, bit, (end - bit) as u32) == 0;
+            }
+        }
+        if is_valid {
+            return Ok(());
+        }
+        let what = "the keys of a block do not take exactly its bytes";
+        Err(column.error(what))
+    }
+}
+
+/// Reads the raw bits of some keys, starting at bit offset `bit`. `N` keys are read from one 8-byte load, so
+/// they may have at most 56 bits together. Returns the bit offset after them.
+fn read_offsets<const N: usize>(
+    bytes: &[u8],
+    mut bit: usize,
+    widths: &[u32],
+    symbols: &[u16],
+    offsets: &mut [u64],
+) -> usize {
+    let (groups, rest) = symbols.as_chunks::<N>();
+    let (of_groups, of_rest) = offsets.split_at_mut(N * groups.len());
+    for (offsets, symbols) in of_groups.as_chunks_mut::<N>().0.iter_mut().zip(groups) {
+        let mut bits = load_u64(bytes, bit >> 3) >> (bit & 7);
+        for (offset, symbol) in offsets.iter_mut().zip(symbols) {
+            let width = widths.get(*symbol as usize).copied().unwrap_or_default();
+            *offset = bits & ((1 << width) - 1);
+            bits >>= width;
+            bit += width as usize;
+        }
+    }
+    if !rest.is_empty() {
+        return read_offsets::<1>(bytes, bit, widths, rest, of_rest);
+    }
+    bit
+}

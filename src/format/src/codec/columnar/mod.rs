@@ -1,0 +1,37 @@
+//! The format `columnar`: one column per field, entropy-coded. It is the smallest format, and a table can be
+//! read without decoding the others.
+//!
+//! Holder and start of a lease depend on each other: after a restart, all leases of a node are young. One
+//! key therefore encodes both. Leases that a node got at the same time have the same key in all tables.
+//!
+//! `encode` and `view` write and read batches. They consist of columns (`column`), which store each key as
+//! the symbol of a bin (`bins`) and raw bits. An entropy coder (`rans`) compresses the symbols.
+//! docs/FORMATS.md describes the bytes. Terms:
+//!
+//! * **run**: leases of consecutive partitions of one table or zone;
+//! * **base**: the time to which the starts of a run are relative;
+//! * **assignment**: a combination of holder, candidate and flags;
+//! * **special lease**: a lease with an own expiration, or with a start that has a logical part.
+
+mod bins;
+mod column;
+mod counting;
+mod encode;
+pub mod header;
+mod rans;
+mod view;
+
+pub(crate) use crate::codec::columnar::encode::encode;
+pub(crate) use crate::codec::columnar::header::MAGIC;
+pub use crate::codec::columnar::view::LeaseBatchView;
+pub(crate) use crate::codec::columnar::view::{decode, decode_verified, for_each_part};
+
+/// A start less than this many milliseconds after the base of its run is stored as the offset from the base.
+/// Any other start is stored as it is. That is never below this value, so that a reader can distinguish them.
+pub(crate) const MAX_START_OFFSET: u64 = 8192;
+
+// Classes of special leases, combined as flags.
+/// The lease has an own expiration.
+const HAS_EXPIRATION: usize = 1;
+/// The start has a logical part.
+const HAS_START_LOGICAL: usize = 2;

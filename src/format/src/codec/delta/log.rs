@@ -1,0 +1,351 @@
+//! [`DeltaLog`]: the leases after a snapshot and the deltas that follow it.
+
+use std::sync::{Arc, OnceLock};
+
+use leasehold_injected_bugs::{Bug, bug_enabled};
+
+use crate::codec::bits::check_max;
+use crate::codec::delta::dictionary::{LogDictionary, find_duplicate};
+use crate::codec::delta::frame::{DeltaError, DeltaFrame, Header, Offsets};
+use crate::codec::delta::rows::{RowChanges, RowEdit, millis_between, offset_timestamp};
+use crate::codec::format::{DecodeError, EncodeError};
+use crate::codec::reader::invalid;
+use crate::model::batch::LeaseBatch;
+use crate::model::diff::{LeaseChange, differing_rows, to_changes};
+use crate::model::digest::Digest;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::GroupId;
+use crate::model::row::Row;
+
+/// The state after some deltas on a snapshot. Clones share the leases.
+///
+/// Formats differ in what they keep of a batch besides its leases. A delta log normalizes the snapshot, so that
+/// all writers and readers start from the same state: the common expiration is the most frequent one, and the
+/// dictionary contains exactly what the leases use, in order of first appearance. Deltas append to it.
+#[derive(Clone, Debug)]
+pub struct DeltaLog {
+    snapshot_revision: u64,
+    delta_index: u64,
+    batch: LeaseBatch,
+    /// Computed on first use: a delta log without deltas does not need it.
+    digest: OnceLock<Digest>,
+    dictionary: Arc<LogDictionary>,
+    /// The common expiration before the last delta, if that has changed nothing else.
+    renewed_from: Option<HybridTimestamp>,
+}
+
+impl Default for DeltaLog {
+    /// The state of an empty store: no leases, snapshot revision 0.
+    fn default() -> Self {
+        Self::new(0, LeaseBatch::default())
+    }
+}
+
+impl DeltaLog {
+    /// Starts at the snapshot that was stored at `snapshot_revision`. `batch` is the batch as written or as
+    /// read.
+    ///
+    /// Takes O(n) time for n leases, and copies them if the batch is not normalized yet. That is rare: after
+    /// a renewal most leases have the common expiration.
+    pub fn new(snapshot_revision: u64, batch: LeaseBatch) -> Self {
+        Self::from_normalized(snapshot_revision, batch.normalized())
+    }
+
+    /// The same for a batch that is normalized already.
+    pub fn from_normalized(snapshot_revision: u64, batch: LeaseBatch) -> Self {
+        let dictionary = LogDictionary::new(Arc::clone(batch.shared_dictionary()));
+        Self {
+            snapshot_revision,
+            delta_index: 0,
+            digest: OnceLock::new(),
+            batch,
+            dictionary: Arc::new(dictionary),
+            renewed_from: None,
+        }
+    }
+
+    /// Compares a log that was read with an earlier one. Returns it with the changed leases, as [`apply`](Self::apply) does.
+    /// It takes over the rows of the other log if they are equal, and derives its digest from that of the other.
+    pub fn compare_with(mut self, old: &Self) -> (Self, Vec<LeaseChange>) {
+        if self.batch.has_equal_rows(&old.batch) {
+            self.batch = self.batch.reuse_rows_of(&old.batch);
+        }
+        let rows: Vec<_> = differing_rows(&old.batch, &self.batch).collect();
+        if let Some(digest) = old.digest.get() {
+            (self.digest)
+                .get_or_init(|| digest.after(&old.batch, &self.batch, rows.iter().copied()));
+        }
+        let changes = to_changes(&old.batch, &self.batch, rows.into_iter());
+        (self, changes)
+    }
+
+    /// For the writer of a snapshot: continues with the rows of `written`, which differs from the snapshot only in its
+    /// dictionary. Then the next batches still share rows with those before. `old` is the log that the snapshot replaces.
+    #[must_use]
+    pub fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
+        let size = |it: &LeaseBatch| (it.dictionary().nodes().len(), it.dictionary().names().len());
+        // Otherwise that dictionary has unused entries, which must not be kept for ever.
+        if size(&written) == size(&self.batch) {
+            self.digest = (old.digest())
+                .after(&old.batch, &written, differing_rows(&old.batch, &written))
+                .into();
+            self.batch = written;
+            self.debug_check_digest();
+        }
+        // Computed here, so that the first delta is not slower than the others.
+        self.digest();
+        self
+    }
+
+    /// The same log with another revision of its snapshot.
+    #[must_use]
+    pub fn at_revision(self, snapshot_revision: u64) -> Self {
+        Self {
+            snapshot_revision,
+            ..self
+        }
+    }
+
+    /// Revision of the snapshot.
+    pub fn snapshot_revision(&self) -> u64 {
+        self.snapshot_revision
+    }
+
+    /// Number of the last delta, 0 at the snapshot.
+    pub fn delta_index(&self) -> u64 {
+        self.delta_index
+    }
+
+    /// The leases.
+    pub fn batch(&self) -> &LeaseBatch {
+        &self.batch
+    }
+
+    /// The digest of the leases. At a snapshot the first call computes it from all rows.
+    pub fn digest(&self) -> Digest {
+        *(self.digest).get_or_init(|| Digest::from_hashes(&self.dictionary.hashes, &self.batch))
+    }
+
+    /// The log without its last delta, if that only renews. Takes O(1) time.
+    pub fn before_renewal(&self) -> Option<Self> {
+        let common = self.renewed_from?;
+        let digest =
+            (self.digest()).replace_common_expiration(self.batch.common_expiration(), common);
+        let mut before = Self {
+            delta_index: self.delta_index - 1,
+            digest: digest.into(),
+            renewed_from: None,
+            ..self.clone()
+        };
+        before.batch.set_common_expiration(common);
+        Some(before)
+    }
+
+    /// Whether the last delta only renews.
+    pub fn ends_with_renewal(&self) -> bool {
+        self.renewed_from.is_some()
+    }
+
+    /// Number of the delta that [`make_or_replace_delta`](Self::make_or_replace_delta) creates for these groups.
+    pub fn next_index(&self, changed: &[GroupId]) -> u64 {
+        let replaces_last = changed.is_empty() && self.ends_with_renewal();
+        self.delta_index.saturating_add((!replaces_last).into())
+    }
+
+    /// Like [`make_delta`](Self::make_delta), but if both the last delta and the new one only renew, the new one takes
+    /// the place of the last. So renewals do not make the log longer.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`make_delta`](Self::make_delta).
+    pub fn make_or_replace_delta(
+        &self,
+        next: LeaseBatch,
+        changed: &[GroupId],
+    ) -> Result<(Self, Vec<u8>), EncodeError> {
+        let before = self.before_renewal().filter(|_| changed.is_empty());
+        before.as_ref().unwrap_or(self).make_delta(next, changed)
+    }
+
+    /// Creates the next delta, which leads to the batch `next`. Returns the log after the delta and the
+    /// encoded frame.
+    ///
+    /// `next` must have been made from this log's [`batch`](Self::batch). `changed` contains all groups
+    /// whose rows may differ (replaced, added, removed), ascending. All other rows must be unchanged; the
+    /// common expiration may have moved.
+    ///
+    /// Takes O(c · log n) time for c changed groups among n leases, and O(1) if none changed. The first delta
+    /// after a snapshot also computes the digest of all rows.
+    ///
+    /// # Errors
+    ///
+    /// If `changed` does not ascend or misses an added or removed group, if a changed row has the common expiration as its own,
+    /// or if there are more than 2^24 replaced, added or removed leases. In the last case, write a snapshot
+    /// instead. A replaced row that `changed` misses is detected only in debug builds.
+    pub fn make_delta(
+        &self,
+        next: LeaseBatch,
+        changed: &[GroupId],
+    ) -> Result<(Self, Vec<u8>), EncodeError> {
+        let Some(delta_index) = self.delta_index.checked_add(1) else {
+            return Err(EncodeError::TooLarge {
+                what: "a delta index",
+                size: self.delta_index,
+                limit: u64::MAX - 1,
+            });
+        };
+        let changes = RowChanges::between(&self.batch, &next, changed, &self.dictionary.entries)?;
+        let dictionary = self
+            .dictionary
+            .extended(&changes.new_names, &changes.new_nodes);
+        let (old_common, common) = (self.batch.common_expiration(), next.common_expiration());
+        let digest = self
+            .digest()
+            .replace_common_expiration(old_common, common)
+            .replace_term(
+                dictionary.hash_rows(changes.old_rows()),
+                dictionary.hash_rows(changes.new_rows()),
+            );
+        let (replaced, added) = changes.to_delta_leases(common);
+        let delta = DeltaFrame {
+            snapshot_revision: self.snapshot_revision,
+            delta_index,
+            common_change: millis_between(old_common, common),
+            common_logical: common.logical(),
+            digest,
+            removed: changes.removed.iter().map(|(at, _)| *at).collect(),
+            replaced,
+            added,
+            new_names: changes.new_names,
+            new_nodes: changes.new_nodes,
+            offsets: Offsets::default(),
+        };
+        let delta_log = self.successor(&delta, next, dictionary);
+        delta_log.debug_check_digest();
+        Ok((delta_log, delta.write()))
+    }
+
+    /// Checks in debug builds that `changed` contained all changes, if the batch is small.
+    fn debug_check_digest(&self) {
+        const MAX_CHECKED: usize = 10_000;
+        debug_assert!(
+            self.batch.len() > MAX_CHECKED || self.digest() == Digest::of(&self.batch),
+            "a row changed, but its group is not in the list of changed groups"
+        );
+    }
+
+    /// Applies the next frame of the log. Returns the log after the delta and the changed leases by
+    /// group. As in [`diff`](crate::model::diff::diff), a lease that was only prolonged has not changed.
+    ///
+    /// Takes O(1) time if only the common expiration changes: both batches then share their rows.
+    ///
+    /// # Errors
+    ///
+    /// If the frame is invalid, is not the next one of this log, or was made from another state.
+    pub fn apply(&self, frame: &[u8]) -> Result<(Self, Vec<LeaseChange>), DeltaError> {
+        let header = Header::read(frame)?;
+        self.check_is_next(&header.delta)?;
+        let delta = header.read_body(frame, self.batch.len())?;
+        let common = self.next_common_expiration(&delta)?;
+        let old_common = self.batch.common_expiration();
+        let digest = self.digest().replace_common_expiration(old_common, common);
+        if delta.is_renewal_only() {
+            check_digest(&delta, digest)?;
+            let mut batch = self.batch.clone();
+            batch.set_common_expiration(common);
+            let delta_log = self.successor(&delta, batch, Arc::clone(&self.dictionary));
+            return Ok((delta_log, Vec::new()));
+        }
+        let dictionary = self.extend_dictionary(&delta)?;
+        let edit = RowEdit::new(self.batch.rows(), &delta, &dictionary, common)?;
+        check_digest(&delta, digest.replace_term(edit.old_hash, edit.new_hash))?;
+        let mut batch = self
+            .batch
+            .edited(Arc::clone(&dictionary.entries), &edit.edits);
+        batch.set_common_expiration(common);
+        let changes = edit.changes(&self.batch, &batch);
+        Ok((self.successor(&delta, batch, dictionary), changes))
+    }
+
+    fn check_is_next(&self, delta: &DeltaFrame) -> Result<(), DeltaError> {
+        if delta.snapshot_revision != self.snapshot_revision
+            && !bug_enabled(Bug::DeltaOnWrongSnapshot)
+        {
+            return Err(DeltaError::WrongSnapshot {
+                expected: self.snapshot_revision,
+                found: delta.snapshot_revision,
+            });
+        }
+        let expected = self.delta_index.saturating_add(1);
+        if delta.delta_index != expected || self.delta_index == u64::MAX {
+            return Err(DeltaError::WrongDeltaIndex {
+                expected,
+                found: delta.delta_index,
+            });
+        }
+        Ok(())
+    }
+
+    fn next_common_expiration(&self, delta: &DeltaFrame) -> Result<HybridTimestamp, DecodeError> {
+        let common = self.batch.common_expiration();
+        offset_timestamp(common, delta.common_change, delta.common_logical).ok_or_else(|| {
+            let what = "it would leave the range 0.1 to (2^47 - 1).65535";
+            invalid(delta.offsets.common, "common expiration", what)
+        })
+    }
+
+    /// Checks the delta's new dictionary entries and appends them.
+    fn extend_dictionary(&self, delta: &DeltaFrame) -> Result<Arc<LogDictionary>, DecodeError> {
+        let (names, nodes) = (&delta.new_names, &delta.new_nodes);
+        if names.is_empty() && nodes.is_empty() {
+            return Ok(Arc::clone(&self.dictionary));
+        }
+        let old = &self.dictionary.entries;
+        let offset = delta.offsets.entries;
+        if let Some(name) = find_duplicate(old.names().iter().chain(names)) {
+            let what = format!("`{name}` is in the dictionary already");
+            return Err(invalid(offset, "new name", what));
+        }
+        if let Some(node) = find_duplicate(old.nodes().iter().chain(nodes)) {
+            let what = format!("{} is in the dictionary already", node.id);
+            return Err(invalid(offset, "node id", what));
+        }
+        let name_count = (old.names().len() + names.len()) as u64;
+        let node_count = (old.nodes().len() + nodes.len()) as u64;
+        let max = Row::INDEX_LIMIT.into();
+        check_max(offset, "name count", name_count, max)?;
+        check_max(offset, "node count", node_count, max)?;
+        if let Some(node) = nodes.iter().find(|node| u64::from(node.name) >= name_count) {
+            let what = format!("{}, but there are only {name_count} names", node.name);
+            return Err(invalid(offset, "name index of a node", what));
+        }
+        Ok(self.dictionary.extended(names, nodes))
+    }
+
+    /// The log after a delta.
+    fn successor(
+        &self,
+        delta: &DeltaFrame,
+        batch: LeaseBatch,
+        dictionary: Arc<LogDictionary>,
+    ) -> Self {
+        Self {
+            snapshot_revision: self.snapshot_revision,
+            delta_index: delta.delta_index,
+            batch,
+            digest: delta.digest.into(),
+            dictionary,
+            renewed_from: (delta.is_renewal_only()).then(|| self.batch.common_expiration()),
+        }
+    }
+}
+
+fn check_digest(delta: &DeltaFrame, computed: Digest) -> Result<(), DeltaError> {
+    if delta.digest == computed || bug_enabled(Bug::DeltaOnWrongSnapshot) {
+        return Ok(());
+    }
+    Err(DeltaError::DigestMismatch {
+        expected: delta.digest,
+        computed,
+    })
+}

@@ -1,0 +1,541 @@
+//! All leases of a cluster at one revision.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thiserror::Error;
+
+use crate::model::dictionary::{Dictionary, DictionaryBuilder, Node, UsedEntries};
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, GroupKind, NodeId};
+use crate::model::lease::Lease;
+use crate::model::row::Row;
+use crate::model::rows::{HolderCounts, Rows};
+
+/// Leases sorted by group, at most one for each group.
+///
+/// Rows take 32 bytes and refer to nodes by index into a dictionary. The common expiration is
+/// stored once, so renewing a million leases is one assignment. Cloning a batch shares its rows,
+/// and a changed batch shares those that are not near a change.
+#[derive(Clone, Debug)]
+pub struct LeaseBatch {
+    common: HybridTimestamp,
+    dictionary: Arc<Dictionary>,
+    rows: Arc<Rows>,
+    /// Positions of the rows in the order in which the leases were given. `None` if that is the
+    /// order of the rows.
+    arrival_order: Option<Arc<[u32]>>,
+}
+
+impl Default for LeaseBatch {
+    fn default() -> Self {
+        Self::from_checked(HybridTimestamp::MIN, Dictionary::default(), Vec::new())
+    }
+}
+
+impl LeaseBatch {
+    /// Builds a batch from leases in any order, which the dictionary follows. The most frequent
+    /// expiration becomes the common one, the earliest of equally frequent ones.
+    pub fn from_leases<'a>(
+        leases: impl IntoIterator<Item = &'a Lease>,
+    ) -> Result<Self, BatchError> {
+        let leases = leases.into_iter();
+        let mut dictionary = DictionaryBuilder::default();
+        let mut rows = Vec::with_capacity(leases.size_hint().0);
+        for lease in leases {
+            rows.push(Row::of(lease, None, &mut dictionary));
+        }
+        Self::from_unsorted_rows(dictionary.finish(), rows)
+    }
+
+    /// Builds a batch from rows in any order, each with an own expiration.
+    #[doc(hidden)]
+    pub fn from_unsorted_rows(
+        dictionary: Dictionary,
+        mut rows: Vec<Row>,
+    ) -> Result<Self, BatchError> {
+        let mut arrival_order = None;
+        if !rows.is_sorted_by_key(Row::group) {
+            let mut by_group: Vec<u32> = (0..rows.len() as u32).collect();
+            by_group.sort_by_key(|arrival| rows[*arrival as usize].group());
+            let mut order = vec![0; rows.len()];
+            for (position, arrival) in by_group.iter().enumerate() {
+                order[*arrival as usize] = position as u32;
+            }
+            rows = (by_group.iter())
+                .map(|arrival| rows[*arrival as usize])
+                .collect();
+            arrival_order = Some(order.into());
+        }
+        if let Some(pair) = rows
+            .windows(2)
+            .find(|pair| pair[0].group() == pair[1].group())
+        {
+            return Err(BatchError::DuplicateGroup(pair[0].group()));
+        }
+        let common = most_frequent(rows.iter().filter_map(Row::own_expiration))
+            .map_or(HybridTimestamp::MIN, |(common, _)| common);
+        for row in &mut rows {
+            *row = row.with_expiration(row.expiration(common), common);
+        }
+        Ok(Self {
+            arrival_order,
+            ..Self::from_checked(common, dictionary, rows)
+        })
+    }
+
+    /// Builds a batch from rows that the caller has checked: strictly ascending by group, indexes
+    /// within the dictionary, no own expiration equal to the common one.
+    #[doc(hidden)]
+    pub fn from_checked(common: HybridTimestamp, dictionary: Dictionary, rows: Vec<Row>) -> Self {
+        debug_assert!(rows.iter().all(|row| row.own_expiration() != Some(common)));
+        debug_assert!(rows.is_sorted_by(|a, b| a.group() < b.group()));
+        Self {
+            common,
+            dictionary: Arc::new(dictionary),
+            rows: Arc::new(rows.into()),
+            arrival_order: None,
+        }
+    }
+
+    /// The batch after edits of its rows, which must ascend by group. `dictionary` must begin with the entries of this
+    /// batch's.
+    pub(crate) fn edited(
+        &self,
+        dictionary: Arc<Dictionary>,
+        edits: &[(GroupId, Option<Row>)],
+    ) -> Self {
+        Self {
+            common: self.common,
+            dictionary,
+            rows: match edits {
+                [] => Arc::clone(&self.rows),
+                _ => Arc::new(self.rows.edited(edits)),
+            },
+            arrival_order: None,
+        }
+    }
+
+    /// The dictionary, for sharing with another batch.
+    pub(crate) fn shared_dictionary(&self) -> &Arc<Dictionary> {
+        &self.dictionary
+    }
+
+    /// Number of leases.
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether there is no lease.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// The rows, ascending by group.
+    #[inline]
+    pub fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    /// The expiration of all rows without an own one.
+    #[inline]
+    pub fn common_expiration(&self) -> HybridTimestamp {
+        self.common
+    }
+
+    /// The nodes that the rows refer to by index.
+    #[inline]
+    pub fn dictionary(&self) -> &Dictionary {
+        &self.dictionary
+    }
+
+    /// Whether both batches share the same rows in memory, so that at most the common expiration
+    /// differs. O(1).
+    pub fn shares_rows_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.rows, &other.rows) && Arc::ptr_eq(&self.dictionary, &other.dictionary)
+    }
+
+    /// Whether both batches have equal rows and dictionaries, so that at most the common expiration
+    /// differs. O(1) if they share them, otherwise O(n).
+    pub fn has_equal_rows(&self, other: &Self) -> bool {
+        self.shares_rows_with(other)
+            || (self.dictionary == other.dictionary && self.rows == other.rows)
+    }
+
+    /// Shares the rows of another batch, which must [be equal](Self::has_equal_rows), and frees its
+    /// own copy.
+    #[must_use]
+    pub fn reuse_rows_of(mut self, other: &Self) -> Self {
+        debug_assert!(self.has_equal_rows(other));
+        self.rows = Arc::clone(&other.rows);
+        self.dictionary = Arc::clone(&other.dictionary);
+        self
+    }
+
+    /// The row of a group.
+    #[inline]
+    pub fn get(&self, group: GroupId) -> Option<&Row> {
+        self.rows.search(group).ok().map(|(_, row)| row)
+    }
+
+    /// The first lease of a zone. Zones come after all tables.
+    #[doc(hidden)]
+    pub fn first_zone(&self) -> Option<&Row> {
+        (self
+            .rows
+            .iter_from_group(GroupId::first_of(GroupKind::Zone, i32::MIN)))
+        .next()
+    }
+
+    /// Id of the holder of a row of this batch.
+    #[inline]
+    pub fn holder_id(&self, row: &Row) -> NodeId {
+        self.dictionary.node(row.holder()).0
+    }
+
+    /// The nodes that hold leases, accepted or not, each with their number.
+    #[doc(hidden)]
+    pub fn lease_counts(&self) -> impl Iterator<Item = (&Node, usize)> {
+        let counts = self.rows.summary().holders.iter().map(|it| it.leases);
+        (self.dictionary.nodes().iter().zip(counts)).filter(|(_, count)| *count > 0)
+    }
+
+    /// The expirations of the accepted leases. They are in no order and can repeat.
+    #[doc(hidden)]
+    pub fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
+        let common = self.holders_on_common().next().map(|_| self.common);
+        let own = self.own_expirations().map(|(_, expiration, _)| expiration);
+        common.into_iter().chain(own)
+    }
+
+    /// The own expirations of accepted leases, each with a holder and the number of its leases.
+    #[doc(hidden)]
+    pub fn own_expirations(&self) -> impl Iterator<Item = (NodeId, HybridTimestamp, usize)> {
+        let counts = self.rows.summary().own_expirations.iter();
+        counts.map(|((holder, own), count)| (self.dictionary.node(*holder).0, *own, *count))
+    }
+
+    /// The expirations of the accepted leases of one node.
+    #[doc(hidden)]
+    pub fn expirations_of(&self, holder: NodeId) -> HolderExpirations {
+        let own = self.own_expirations().filter(|(id, ..)| *id == holder);
+        HolderExpirations {
+            has_common: self.holders_on_common().any(|(id, _)| id == holder),
+            own: own.map(|(_, expiration, _)| expiration).collect(),
+        }
+    }
+
+    /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
+    #[doc(hidden)]
+    pub fn holders_on_common(&self) -> impl Iterator<Item = (NodeId, &HolderCounts)> {
+        let holders = self
+            .dictionary
+            .nodes()
+            .iter()
+            .zip(&self.rows.summary().holders);
+        let holders = holders.filter(|(_, counts)| counts.on_common > 0);
+        holders.map(|(node, counts)| (node.id, counts))
+    }
+
+    /// The accepted leases that have an own expiration, ascending by group.
+    #[doc(hidden)]
+    pub fn accepted_with_own_expiration(&self) -> &Rows {
+        &self.rows.summary().with_own_expiration
+    }
+
+    /// The accepted leases whose expiration matches, ascending by group. Reads all rows only if the common one matches.
+    #[doc(hidden)]
+    pub fn accepted_expiring(
+        &self,
+        matches: impl Fn(HybridTimestamp) -> bool,
+    ) -> impl Iterator<Item = &Row> {
+        let rows = if matches(self.common) && self.holders_on_common().next().is_some() {
+            self.rows.iter()
+        } else if self.own_expirations().any(|(_, own, _)| matches(own)) {
+            self.accepted_with_own_expiration().iter()
+        } else {
+            self.rows.iter_from(self.len())
+        };
+        rows.filter(move |row| row.is_accepted() && matches(row.expiration(self.common)))
+    }
+
+    /// The rows in the order in which the leases were given to [`from_leases`](Self::from_leases)
+    /// or stored in a `naive` batch; otherwise by group.
+    pub fn rows_in_arrival_order(&self) -> impl Iterator<Item = &Row> {
+        self.rows_from(0)
+    }
+
+    fn rows_from(&self, first: usize) -> impl Iterator<Item = &Row> {
+        let order = self.arrival_order.as_deref();
+        let by_group = order.is_none().then(|| self.rows.iter_from(first));
+        let positions = order
+            .and_then(|order| order.get(first..))
+            .unwrap_or_default();
+        let by_arrival = positions
+            .iter()
+            .filter_map(|it| self.rows.get(*it as usize));
+        by_group.into_iter().flatten().chain(by_arrival)
+    }
+
+    /// The self-contained form of a row of this batch.
+    pub fn lease(&self, row: &Row) -> Lease {
+        row.to_lease(&self.dictionary, self.common)
+    }
+
+    /// All leases, in arrival order.
+    pub fn leases(&self) -> impl Iterator<Item = Lease> + '_ {
+        self.leases_from(0)
+    }
+
+    /// The leases in arrival order, without the first `first` ones. Skipping is O(1).
+    pub fn leases_from(&self, first: usize) -> impl Iterator<Item = Lease> + '_ {
+        self.rows_from(first).map(|row| self.lease(row))
+    }
+
+    /// Sets the expiration of all rows without an own one. O(1).
+    ///
+    /// If the own expiration of a row equals the new common one, call [`apply`](Self::apply) for
+    /// that row afterwards.
+    pub fn set_common_expiration(&mut self, common: HybridTimestamp) {
+        self.common = common;
+    }
+
+    /// Replaces and adds (`Some`) or removes (`None`) leases. Afterwards the dictionary has the
+    /// used entries only, in order of first use.
+    pub fn apply(&mut self, changes: &BTreeMap<GroupId, Option<Lease>>) {
+        if !changes.is_empty() {
+            self.edit(changes.iter());
+            self.normalize_dictionary();
+        }
+    }
+
+    /// Like [`apply`](Self::apply) for changes that ascend by group, but the dictionary only grows. So no other row changes.
+    #[doc(hidden)]
+    pub fn edit<'a>(&mut self, changes: impl Iterator<Item = (&'a GroupId, &'a Option<Lease>)>) {
+        let mut changes = changes.peekable();
+        if changes.peek().is_none() {
+            return;
+        }
+        let mut dictionary =
+            DictionaryBuilder::from_dictionary(Dictionary::clone(&self.dictionary));
+        let mut to_row = |lease| Row::of(lease, Some(self.common), &mut dictionary);
+        let edits = changes.map(|(group, lease)| (*group, lease.as_ref().map(&mut to_row)));
+        let edits: Vec<_> = edits.collect();
+        *self = self.edited(Arc::new(dictionary.finish()), &edits);
+    }
+
+    /// The same leases in the form that a [delta log](crate::codec::delta) requires: in the order of
+    /// groups, with the most frequent expiration as the common one, and with the used dictionary
+    /// entries only, in order of first use.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn normalized(mut self) -> Self {
+        self.normalize_expirations();
+        self.normalize_dictionary();
+        self
+    }
+
+    /// Makes the most frequent expiration the common one (the earliest of equally frequent ones),
+    /// and removes own expirations that equal it. Forgets the arrival order.
+    #[doc(hidden)]
+    pub fn normalize_expirations(&mut self) {
+        self.arrival_order = None;
+        let old = self.common;
+        let (mut on_common, mut is_own_common) = (0, false);
+        self.rows.iter().for_each(|row| {
+            on_common += usize::from(row.expiration(old) == old);
+            is_own_common |= row.own_expiration() == Some(old);
+        });
+        let common = if 2 * on_common > self.rows.len() {
+            old
+        } else {
+            let all = self.rows.iter().map(|row| row.expiration(old));
+            most_frequent(all).map_or(HybridTimestamp::MIN, |(common, _)| common)
+        };
+        if common != old || is_own_common {
+            self.common = common;
+            self.map_rows(|row| row.with_expiration(row.expiration(old), common));
+        }
+    }
+
+    fn map_rows(&mut self, map: impl Fn(&Row) -> Row) {
+        self.rows = Arc::new(self.rows.iter().map(map).collect::<Vec<_>>().into());
+    }
+
+    /// Removes unused entries from the dictionary and sorts the others by first use.
+    #[doc(hidden)]
+    pub fn normalize_dictionary(&mut self) {
+        let old = self.clone();
+        let used = old.used_entries();
+        if used.is_whole_dictionary() {
+            return;
+        }
+        self.map_rows(|row| {
+            let candidate = row.candidate().map(|name| used.name(name));
+            row.reindexed(
+                used.node(row.holder()),
+                candidate.unwrap_or(Row::NO_CANDIDATE),
+            )
+        });
+        self.dictionary = Arc::new(used.build_dictionary());
+    }
+
+    /// The dictionary entries that the rows use.
+    pub(crate) fn used_entries(&self) -> UsedEntries<'_> {
+        let rows = self.rows.iter();
+        UsedEntries::new(
+            &self.dictionary,
+            rows.map(|row| (row.holder(), row.candidate())),
+        )
+    }
+}
+
+impl PartialEq for LeaseBatch {
+    /// Whether both hold the same leases. Dictionaries and arrival orders may differ.
+    fn eq(&self, other: &Self) -> bool {
+        let same = |(a, b): (&Row, &Row)| {
+            a.id() == b.id()
+                && a.expiration(self.common) == b.expiration(other.common)
+                && a.is_accepted() == b.is_accepted()
+                && a.is_prolongable() == b.is_prolongable()
+                && self.dictionary.node(a.holder()) == other.dictionary.node(b.holder())
+                && a.candidate().map(|index| self.dictionary.name(index))
+                    == b.candidate().map(|index| other.dictionary.name(index))
+        };
+        self.len() == other.len() && self.rows.iter().zip(other.rows.iter()).all(same)
+    }
+}
+
+/// The expirations of a node's accepted leases. They stay right for all batches that share their rows.
+#[derive(Debug, Default)]
+pub struct HolderExpirations {
+    has_common: bool,
+    own: Vec<HybridTimestamp>,
+}
+
+impl HolderExpirations {
+    /// The expirations in such a batch, in no order.
+    pub fn in_batch(&self, batch: &LeaseBatch) -> impl Iterator<Item = HybridTimestamp> + use<'_> {
+        let common = self.has_common.then_some(batch.common);
+        common.into_iter().chain(self.own.iter().copied())
+    }
+}
+
+/// The most frequent value and its count. Of equally frequent ones, the smallest.
+pub fn most_frequent<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<(T, usize)> {
+    // Equal values mostly follow each other, so there are few runs to sort.
+    let mut runs: Vec<(T, usize)> = Vec::new();
+    values.for_each(|value| match runs.last_mut() {
+        Some((last, count)) if *last == value => *count += 1,
+        _ => runs.push((value, 1)),
+    });
+    longest_total(runs)
+}
+
+/// The value whose runs are the longest together. Not generic over an iterator, so that the sort is compiled once for a type.
+fn longest_total<T: Ord + Copy>(mut runs: Vec<(T, usize)>) -> Option<(T, usize)> {
+    runs.sort_unstable_by_key(|(value, _)| *value);
+    let totals = runs.chunk_by(|a, b| a.0 == b.0);
+    let totals = totals.map(|runs| (runs[0].0, runs.iter().map(|(_, count)| count).sum()));
+    totals.reduce(|best, total| if total.1 > best.1 { total } else { best })
+}
+
+/// Why leases can't form a batch.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum BatchError {
+    /// Two leases have the same group.
+    #[error("group {0} has two leases: a batch holds at most one lease of a group")]
+    DuplicateGroup(GroupId),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ids::Incarnation;
+
+    fn ts(physical: u64) -> HybridTimestamp {
+        HybridTimestamp::new(physical, 0).unwrap()
+    }
+
+    fn lease(object: i32, holder: &str, expiration: u64) -> Lease {
+        let holder = Incarnation {
+            name: holder.into(),
+            id: NodeId::from_halves(1, holder.len() as u64),
+        };
+        let group = GroupId::first_of(GroupKind::Table, object);
+        Lease::new(group, &holder, ts(5), ts(expiration))
+    }
+
+    #[test]
+    fn row_takes_32_bytes() {
+        assert_eq!(size_of::<Row>(), 32);
+    }
+
+    #[test]
+    fn batch_is_sorted_and_keeps_the_arrival_order() {
+        let leases = [lease(3, "c", 9), lease(1, "aa", 8), lease(2, "c", 9)];
+        let batch = LeaseBatch::from_leases(&leases).unwrap();
+        assert_eq!(batch.common_expiration(), ts(9));
+        assert!(batch.rows().iter().is_sorted_by_key(Row::group));
+        assert_eq!(batch.leases().collect::<Vec<_>>(), leases);
+        let names: Vec<_> = batch.dictionary().names().iter().map(|n| &**n).collect();
+        assert_eq!(names, ["c", "aa"], "the dictionary is in arrival order");
+        assert_eq!(batch.lease(batch.get(leases[1].group).unwrap()), leases[1]);
+    }
+
+    #[test]
+    fn earliest_of_equally_frequent_expirations_is_common() {
+        let leases = [lease(1, "a", 9), lease(2, "a", 8)];
+        let batch = LeaseBatch::from_leases(&leases).unwrap();
+        assert_eq!(batch.common_expiration(), ts(8));
+    }
+
+    #[test]
+    fn most_frequent_value_counts_all_its_runs() {
+        assert_eq!(most_frequent([2, 1, 1, 2, 3, 2].into_iter()), Some((2, 3)));
+        assert_eq!(most_frequent([2, 2, 1, 3, 1].into_iter()), Some((1, 2)));
+    }
+
+    #[test]
+    fn two_leases_of_a_group_are_refused() {
+        let twice = [lease(1, "a", 9), lease(2, "a", 8), lease(1, "b", 9)];
+        assert_eq!(
+            LeaseBatch::from_leases(&twice),
+            Err(BatchError::DuplicateGroup(twice[0].group))
+        );
+    }
+
+    #[test]
+    fn apply_changes_leases_and_normalizes_the_dictionary() {
+        let leases = [lease(1, "a", 9), lease(3, "bb", 9), lease(5, "a", 9)];
+        let mut batch = LeaseBatch::from_leases(&leases).unwrap();
+        let shared = batch.clone();
+        let granted = |object, holder| {
+            let lease = Lease {
+                proposed_candidate: Some("candidate".into()),
+                ..lease(object, holder, 77)
+            };
+            (lease.group, Some(lease))
+        };
+        let removed = (leases[1].group, None);
+        let changes = BTreeMap::from([granted(0, "ccc"), removed, granted(5, "dddd")]);
+        batch.apply(&changes);
+        let holders: Vec<_> = batch.leases().map(|l| l.holder_name.to_string()).collect();
+        assert_eq!(holders, ["ccc", "a", "dddd"]);
+        let names: Vec<_> = batch.dictionary().names().iter().map(|n| &**n).collect();
+        assert_eq!(names, ["ccc", "candidate", "a", "dddd"]);
+        assert_eq!(batch.leases().next().unwrap().expiration, ts(77));
+        assert_eq!(shared.leases().collect::<Vec<_>>(), leases, "copy on write");
+    }
+
+    #[test]
+    fn renewal_shares_the_rows() {
+        let batch = LeaseBatch::from_leases(&[lease(1, "a", 9)]).unwrap();
+        let mut renewed = batch.clone();
+        renewed.set_common_expiration(ts(14));
+        assert!(renewed.shares_rows_with(&batch));
+        assert_eq!(renewed.leases().next().unwrap().expiration, ts(14));
+        assert_ne!(renewed, batch);
+    }
+}

@@ -1,0 +1,287 @@
+//! Hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014).
+
+use std::fmt;
+use std::num::NonZeroU64;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// Largest physical part of a timestamp, in milliseconds: 2^47 − 1.
+pub const MAX_PHYSICAL: u64 = (1 << 47) - 1;
+
+const LOGICAL_BITS: u32 = 16;
+
+/// A timestamp of 48 bits of physical time (milliseconds since the Unix epoch) and a 16-bit logical
+/// counter.
+///
+/// Packed as in Ignite 3: `physical << 16 | logical`. It is never 0, so `Option<HybridTimestamp>`
+/// takes 8 bytes too.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(try_from = "Parts", into = "Parts")]
+pub struct HybridTimestamp(NonZeroU64);
+
+impl HybridTimestamp {
+    /// The smallest timestamp: physical 0, logical 1.
+    pub const MIN: Self = Self(NonZeroU64::MIN);
+
+    /// `physical` is in milliseconds, at most 2^47 − 1. Fails if both parts are 0.
+    pub const fn new(physical: u64, logical: u16) -> Result<Self, TimestampError> {
+        if physical > MAX_PHYSICAL {
+            return Err(TimestampError::PhysicalOutOfRange(physical));
+        }
+        Self::from_packed(physical << LOGICAL_BITS | logical as u64)
+    }
+
+    /// Checks and converts the packed form.
+    pub const fn from_packed(packed: u64) -> Result<Self, TimestampError> {
+        let physical = packed >> LOGICAL_BITS;
+        if physical > MAX_PHYSICAL {
+            return Err(TimestampError::PhysicalOutOfRange(physical));
+        }
+        match NonZeroU64::new(packed) {
+            Some(value) => Ok(Self(value)),
+            None => Err(TimestampError::Zero),
+        }
+    }
+
+    /// Converts a packed form that the caller has checked. Converts 0 to [`MIN`](Self::MIN).
+    #[inline]
+    #[doc(hidden)]
+    pub const fn from_checked(packed: u64) -> Self {
+        debug_assert!(packed >> LOGICAL_BITS <= MAX_PHYSICAL);
+        match NonZeroU64::new(packed) {
+            Some(value) => Self(value),
+            None => Self::MIN,
+        }
+    }
+
+    /// The packed form, `physical << 16 | logical`.
+    #[inline]
+    pub const fn packed(self) -> u64 {
+        self.0.get()
+    }
+
+    /// Physical part, milliseconds since the Unix epoch.
+    #[inline]
+    pub const fn physical(self) -> u64 {
+        self.0.get() >> LOGICAL_BITS
+    }
+
+    /// The first millisecond at which a clock shows at least this timestamp.
+    pub const fn ceiling_ms(self) -> u64 {
+        self.physical() + (self.logical() > 0) as u64
+    }
+
+    /// Logical part.
+    #[inline]
+    pub const fn logical(self) -> u16 {
+        (self.0.get() & 0xFFFF) as u16
+    }
+
+    /// The next timestamp. The largest one returns itself.
+    #[must_use]
+    pub const fn tick(self) -> Self {
+        match Self::from_packed(self.0.get() + 1) {
+            Ok(next) => next,
+            Err(_) => self,
+        }
+    }
+
+    /// Adds to the physical part, at most up to 2^47 − 1, and sets the logical part to 0.
+    #[must_use]
+    pub const fn plus_millis(self, milliseconds: u64) -> Self {
+        wall(self.physical().saturating_add(milliseconds))
+    }
+
+    /// Whether this is earlier than `other` on all clocks, if they differ by at most `max_skew`
+    /// milliseconds.
+    pub const fn before(self, other: Self, max_skew: u64) -> bool {
+        self.physical().saturating_add(max_skew) < other.physical()
+    }
+
+    /// Whether this is later than `other` on all clocks; see [`before`](Self::before).
+    pub const fn after(self, other: Self, max_skew: u64) -> bool {
+        other.before(self, max_skew)
+    }
+}
+
+impl fmt::Debug for HybridTimestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.physical(), self.logical())
+    }
+}
+
+impl fmt::Display for HybridTimestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The JSON shape of a timestamp.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct Parts {
+    /// Milliseconds since the Unix epoch.
+    physical: u64,
+    /// Orders times with the same physical part.
+    logical: u16,
+}
+
+impl From<HybridTimestamp> for Parts {
+    fn from(timestamp: HybridTimestamp) -> Self {
+        Self {
+            physical: timestamp.physical(),
+            logical: timestamp.logical(),
+        }
+    }
+}
+
+impl TryFrom<Parts> for HybridTimestamp {
+    type Error = TimestampError;
+
+    fn try_from(parts: Parts) -> Result<Self, TimestampError> {
+        Self::new(parts.physical, parts.logical)
+    }
+}
+
+/// Why a number is not a timestamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TimestampError {
+    /// Physical part above [`MAX_PHYSICAL`].
+    #[error("physical time {0} ms is above the limit 2^47 - 1")]
+    PhysicalOutOfRange(u64),
+    /// Both parts are 0, which stands for "none".
+    #[error("a timestamp of 0 means \"none\" and can't be used here")]
+    Zero,
+}
+
+/// The hybrid logical clock of a node or driver. It never goes back, even if the physical clock
+/// does.
+///
+/// Callers pass the physical clock as an argument, in milliseconds.
+#[derive(Debug, Clone)]
+pub struct HybridClock {
+    last: Option<HybridTimestamp>,
+    max_skew: u64,
+}
+
+impl HybridClock {
+    /// `max_skew` is the maximum difference between physical clocks of the cluster, in
+    /// milliseconds.
+    pub const fn new(max_skew: u64) -> Self {
+        Self {
+            last: None,
+            max_skew,
+        }
+    }
+
+    /// Changes the maximum skew.
+    pub fn set_max_skew(&mut self, max_skew: u64) {
+        self.max_skew = max_skew;
+    }
+
+    /// Issues a timestamp: `max(physical, last + 1)`.
+    pub fn now(&mut self, physical: u64) -> HybridTimestamp {
+        let wall = wall(physical);
+        let issued = match self.last {
+            Some(last) if last >= wall => last.tick(),
+            _ => wall,
+        };
+        self.last = Some(issued);
+        issued
+    }
+
+    /// A lower bound of what [`now`](Self::now) would return. Issues no timestamp.
+    pub fn peek(&self, physical: u64) -> HybridTimestamp {
+        let wall = wall(physical);
+        self.last.map_or(wall, |last| last.max(wall))
+    }
+
+    /// Moves the clock forward to a timestamp from another process. Returns false, without a
+    /// change, if the timestamp is ahead of the own physical clock by more than the maximum skew.
+    #[must_use]
+    pub fn observe(&mut self, physical: u64, received: HybridTimestamp) -> bool {
+        let is_valid = received.physical() <= physical.saturating_add(self.max_skew);
+        if is_valid {
+            self.restore(received);
+        }
+        is_valid
+    }
+
+    /// Moves the clock forward to a timestamp from the store, such as the start of a lease. The
+    /// skew is not checked, as a process of this cluster issued it.
+    pub fn restore(&mut self, stored: HybridTimestamp) {
+        self.last = self.last.max(Some(stored));
+    }
+}
+
+/// The timestamp of a physical time, clamped to the valid range.
+const fn wall(physical: u64) -> HybridTimestamp {
+    let physical = if physical > MAX_PHYSICAL {
+        MAX_PHYSICAL
+    } else {
+        physical
+    };
+    HybridTimestamp::from_checked(physical << LOGICAL_BITS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(physical: u64, logical: u16) -> HybridTimestamp {
+        HybridTimestamp::new(physical, logical).unwrap()
+    }
+
+    #[test]
+    fn zero_and_too_large_timestamps_are_refused() {
+        assert_eq!(HybridTimestamp::new(0, 0), Err(TimestampError::Zero));
+        assert!(HybridTimestamp::new(MAX_PHYSICAL, u16::MAX).is_ok());
+        assert_eq!(
+            HybridTimestamp::new(MAX_PHYSICAL + 1, 0),
+            Err(TimestampError::PhysicalOutOfRange(MAX_PHYSICAL + 1))
+        );
+        assert_eq!(HybridTimestamp::MIN, at(0, 1));
+    }
+
+    #[test]
+    fn tick_carries_and_saturates() {
+        assert_eq!(at(7, u16::MAX).tick(), at(8, 0));
+        assert_eq!(
+            at(MAX_PHYSICAL, u16::MAX).tick(),
+            at(MAX_PHYSICAL, u16::MAX)
+        );
+    }
+
+    #[test]
+    fn times_within_the_skew_are_not_ordered() {
+        let (a, b) = (at(1000, 5), at(1500, 0));
+        assert!(!a.before(b, 500));
+        assert!(a.before(at(1501, 0), 500));
+        assert!(!b.after(a, 500));
+        assert!(at(1501, 0).after(a, 500));
+    }
+
+    #[test]
+    fn clock_never_goes_back() {
+        let mut clock = HybridClock::new(500);
+        assert_eq!(clock.now(1000), at(1000, 0));
+        assert_eq!(clock.now(1000), at(1000, 1));
+        assert_eq!(clock.now(400), at(1000, 2));
+        assert_eq!(clock.now(1001), at(1001, 0));
+    }
+
+    #[test]
+    fn observe_rejects_more_than_the_skew() {
+        let mut clock = HybridClock::new(500);
+        assert!(clock.observe(1000, at(1500, 3)));
+        assert_eq!(clock.now(1000), at(1500, 4));
+        assert!(!clock.observe(1000, at(1501, 0)));
+        assert_eq!(clock.now(1000), at(1500, 5));
+        clock.restore(at(9000, 0));
+        assert_eq!(clock.now(1000), at(9000, 1));
+    }
+}

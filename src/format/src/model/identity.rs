@@ -1,0 +1,71 @@
+//! [`ClusterIdentity`]: which cluster a driver or a node belongs to.
+
+use std::fmt;
+use std::str::FromStr;
+
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The id that `leasehold init` or `leasehold import` gives a cluster: a UUID. The default is that of a simulated cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct ClusterId(#[doc(hidden)] pub Uuid);
+
+impl ClusterId {
+    #[doc(hidden)]
+    pub const fn from_halves(high: u64, low: u64) -> Self {
+        Self(Uuid::from_u64_pair(high, low))
+    }
+}
+
+impl fmt::Display for ClusterId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for ClusterId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let id = text.parse().ok().filter(|id: &Uuid| !id.is_nil());
+        id.map(Self)
+            .ok_or_else(|| "expected the UUID that `leasehold init` has printed".to_owned())
+    }
+}
+
+/// A cluster, and its generation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct ClusterIdentity {
+    /// The id of the cluster.
+    pub id: ClusterId,
+    /// 0 at first. `restore` and `init --cluster-id` may not know the last one, so they take the time: milliseconds since the
+    /// Unix epoch.
+    pub generation: u64,
+}
+
+impl ClusterIdentity {
+    /// Whether `init` or `import` has created the cluster.
+    pub fn is_initialized(self) -> bool {
+        self.id != ClusterId::default()
+    }
+
+    /// Checks that a node of this cluster may follow a driver. The error is for the logs of both.
+    pub fn check_driver(self, driver: Self) -> Result<(), String> {
+        if driver.id != self.id && !bug_enabled(Bug::OtherClusterFollowed) {
+            Err(format!(
+                "the driver is of cluster {}, the node of cluster {}: check the driver's --store, and the node's --driver and --cluster-id",
+                driver.id, self.id
+            ))
+        } else if driver.generation < self.generation {
+            Err(format!(
+                "the driver has generation {} of the cluster, but a node has the later generation {}: stop the driver, or begin a new generation on its store with `leasehold init --cluster-id {}`",
+                driver.generation, self.generation, self.id
+            ))
+        } else {
+            Ok(())
+        }
+    }
+}

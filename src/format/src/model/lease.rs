@@ -1,0 +1,330 @@
+//! A single lease, the messages about it between driver and nodes, and the load of its holder.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+
+/// The right of one node to serve a replication group until the expiration.
+///
+/// This is the self-contained form for JSON and tests. Batches store leases as
+/// [rows](crate::model::row::Row). `leasehold decode` prints this form and `leasehold encode`
+/// reads it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Lease {
+    /// The replication group.
+    pub group: GroupId,
+    /// Name of the leaseholder.
+    pub holder_name: NodeName,
+    /// Incarnation of the leaseholder. After a restart, the node does not hold the lease any more.
+    pub holder_id: NodeId,
+    /// Time of the grant. It is the fencing token and does not change when the lease is prolonged.
+    pub start: HybridTimestamp,
+    /// End of the lease.
+    pub expiration: HybridTimestamp,
+    /// Whether the holder has accepted the lease.
+    pub accepted: bool,
+    /// Whether the driver may prolong the lease.
+    pub prolongable: bool,
+    /// Proposed holder of the group's next lease.
+    pub proposed_candidate: Option<NodeName>,
+}
+
+impl Lease {
+    /// An accepted lease that may be prolonged.
+    pub fn new(
+        group: GroupId,
+        holder: &Incarnation,
+        start: HybridTimestamp,
+        expiration: HybridTimestamp,
+    ) -> Self {
+        Self {
+            group,
+            holder_name: holder.name.clone(),
+            holder_id: holder.id,
+            start,
+            expiration,
+            accepted: true,
+            prolongable: true,
+            proposed_candidate: None,
+        }
+    }
+
+    /// The leaseholder.
+    pub fn holder(&self) -> Incarnation {
+        Incarnation {
+            name: self.holder_name.clone(),
+            id: self.holder_id,
+        }
+    }
+}
+
+/// State of a lease at a certain time, for display.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum LeaseState {
+    /// The holder may serve, and the lease will be prolonged.
+    Accepted,
+    /// The holder has not accepted the lease yet.
+    Waiting,
+    /// The holder may serve until the expiration. The lease will not be prolonged.
+    Denied,
+    /// The lease has expired.
+    Expired,
+}
+
+impl LeaseState {
+    /// Returns the state of a lease at a time, milliseconds since the Unix epoch.
+    pub fn at(lease: &Lease, time: u64) -> Self {
+        Self::of(lease.expiration, lease.accepted, lease.prolongable, time)
+    }
+
+    pub(crate) fn of(
+        expiration: HybridTimestamp,
+        accepted: bool,
+        prolongable: bool,
+        time: u64,
+    ) -> Self {
+        if expiration.physical() <= time {
+            Self::Expired
+        } else if !accepted {
+            Self::Waiting
+        } else if !prolongable {
+            Self::Denied
+        } else {
+            Self::Accepted
+        }
+    }
+
+    /// Whether the holder may serve.
+    pub const fn is_valid(self) -> bool {
+        matches!(self, Self::Accepted | Self::Denied)
+    }
+
+    /// The name, as in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Waiting => "waiting",
+            Self::Denied => "denied",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+impl fmt::Display for LeaseState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// Driver → node: offers a stored lease. Repeated until the node answers, and idempotent by group
+/// and start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LeaseGranted {
+    /// The group.
+    pub group: GroupId,
+    /// Start of the lease.
+    pub start: HybridTimestamp,
+    /// Latest time for accepting the lease.
+    pub expiration: HybridTimestamp,
+    /// Latest time at which another node may have held the group. A driver that did not grant the
+    /// lease itself sends the lease's start, as a lease is granted only after the previous one has
+    /// expired.
+    pub predecessor_expiration: Option<HybridTimestamp>,
+    /// Whether the node should accept even if it is not the group's leader, and take the
+    /// leadership.
+    pub force: bool,
+    /// Time of sending on the driver's clock.
+    pub sent: HybridTimestamp,
+}
+
+/// Node → driver: the answer to [`LeaseGranted`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LeaseGrantedResponse {
+    /// The group.
+    pub group: GroupId,
+    /// Start of the offered lease.
+    pub start: HybridTimestamp,
+    /// The sender.
+    pub node: NodeId,
+    /// Whether the node accepts.
+    pub decision: GrantDecision,
+    /// Time of sending on the node's clock.
+    pub sent: HybridTimestamp,
+}
+
+/// The decision of a node about an offered lease.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GrantDecision {
+    /// The node accepts. It may serve the group only after the accepted lease is stored.
+    Accepted,
+    /// The node declines because this other node leads the group.
+    Redirect(NodeName),
+}
+
+/// Identifies a lease.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct LeaseId {
+    /// The group.
+    pub group: GroupId,
+    /// Start of the lease.
+    pub start: HybridTimestamp,
+}
+
+/// Driver → node: the node is to get the next leases of some groups. Repeated until it answers [`Ready`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Prepare {
+    /// The present leases of these groups.
+    pub leases: Arc<[LeaseId]>,
+    /// Time of sending on the driver's clock.
+    pub sent: HybridTimestamp,
+}
+
+/// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it no right to serve.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ready {
+    /// The sender.
+    pub node: NodeId,
+    /// The leases of a [`Prepare`].
+    pub leases: Arc<[LeaseId]>,
+}
+
+/// Node → all drivers, at least every second. From it, a driver detects that the node's clock is wrong, or that
+/// offers or renewals do not arrive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The sender.
+    pub node: NodeId,
+    /// Time of sending on the node's clock.
+    pub sent: HybridTimestamp,
+    /// Latest time of a driver's clock in an offer or stored batch that has reached the node. As it
+    /// is in the past, a clock that shows less is slow.
+    pub last_driver_time: Option<HybridTimestamp>,
+    /// Time of sending, on the driver's clock, of the latest offer that has reached the node.
+    pub last_offer_time: Option<HybridTimestamp>,
+    /// The leases that the node has applied.
+    pub leases: AppliedLeases,
+    /// Whether the node has announced its end.
+    pub is_leaving: bool,
+    /// A recent time in which the node's process did not run.
+    pub pause: Option<Pause>,
+    /// **Done**: the node will never again act under a lease whose expiration is at most this time. That stays true, so a
+    /// late or repeated report is harmless.
+    pub done_until: Option<HybridTimestamp>,
+}
+
+/// A time in which a node's process did not run, as part of a [`NodeReport`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pause {
+    /// Its duration, milliseconds.
+    pub duration_ms: u64,
+    /// Time from its end until the report, milliseconds.
+    pub ended_ms_ago: u64,
+}
+
+/// The leases that a node has applied, as part of a [`NodeReport`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct AppliedLeases {
+    /// Time of the newest batch. The node ignores batches with an earlier time.
+    pub batch_time: Option<HybridTimestamp>,
+    /// Common expiration of that batch, or the latest expiration of the node's own leases if that is later. While most
+    /// leases end, theirs is the common one.
+    pub expiration: Option<HybridTimestamp>,
+    /// Until this time the node may have served under leases that are not in that batch: leases that the store has
+    /// lost, or those of an earlier incarnation.
+    pub held_until: Option<HybridTimestamp>,
+}
+
+impl AppliedLeases {
+    /// Until when the node can serve without a newer batch. `stored` is the common expiration of the stored batch.
+    ///
+    /// A batch without accepted leases has the expiration of its offers, which can be minutes ahead. So a batch with another
+    /// expiration than the stored one counts for at most one lease interval.
+    pub fn valid_until(
+        &self,
+        stored: HybridTimestamp,
+        lease_interval_ms: u64,
+    ) -> Option<HybridTimestamp> {
+        match (self.expiration?, self.batch_time) {
+            (expiration, Some(time)) if expiration != stored => {
+                Some(expiration.min(time.plus_millis(lease_interval_ms)))
+            }
+            (expiration, _) => Some(expiration),
+        }
+    }
+}
+
+/// Leaseholder → driver: requests that a lease is not prolonged any more.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StopProlongation {
+    /// The group.
+    pub group: GroupId,
+    /// Start of the lease, so that a late request does not end a later one. Exchange versions below 2 have none.
+    pub start: Option<HybridTimestamp>,
+    /// The sender, which must be the leaseholder.
+    pub holder: NodeId,
+    /// Proposed holder of the next lease.
+    pub candidate: Option<NodeName>,
+}
+
+impl StopProlongation {
+    /// The request of a holder that does not serve a stale lease. It names itself as the candidate, which no other request does.
+    pub fn of_stale(lease: LeaseId, holder: &Incarnation) -> Self {
+        Self {
+            group: lease.group,
+            start: Some(lease.start),
+            holder: holder.id,
+            candidate: Some(holder.name.clone()),
+        }
+    }
+}
+
+/// Length of a load window, in milliseconds of cluster time.
+pub const WINDOW_MS: u64 = 10_000;
+
+/// Number of the load window that contains a time. Windows are counted from the Unix epoch.
+pub const fn window_at(milliseconds: u64) -> u64 {
+    milliseconds / WINDOW_MS
+}
+
+/// The cost of all requests that a node served in one window, by group.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LoadReport {
+    /// The sender.
+    pub node: Incarnation,
+    /// Number of the window, which ends at `(window + 1) * WINDOW_MS`.
+    pub window: u64,
+    /// Number of the report, counted from 1 in each incarnation. The latest report replaces earlier
+    /// ones.
+    pub sequence: u64,
+    /// The groups with requests, ascending, and the total cost of each group's requests.
+    pub costs: Arc<[(GroupId, u64)]>,
+}
+
+impl LoadReport {
+    /// Total cost of all requests.
+    pub fn total(&self) -> u64 {
+        let costs = self.costs.iter().map(|(_, cost)| *cost);
+        costs.fold(0, u64::saturating_add)
+    }
+}
+
+/// A client's request to a leaseholder.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Request<K = Vec<u8>> {
+    /// The group of the key.
+    pub group: GroupId,
+    /// The key.
+    pub key: K,
+    /// Cost of serving the request, in any unit.
+    pub cost: u64,
+}

@@ -1,0 +1,551 @@
+//! [`Rows`]: the rows of a batch, in chunks that successive batches share.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::slice;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::GroupId;
+use crate::model::row::Row;
+
+/// Maximum number of rows in a chunk. An edit copies the rows of one chunk, and a reference to each of the others.
+const MAX_CHUNK: usize = if cfg!(test) { 8 } else { 1_024 };
+
+/// An edit joins a chunk with fewer rows to the next one.
+const MIN_CHUNK: usize = MAX_CHUNK / 4;
+
+/// The rows of a group in two batches.
+pub type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
+
+/// The rows of a [`LeaseBatch`](crate::LeaseBatch), ascending by group.
+#[derive(Debug, Default)]
+pub struct Rows {
+    /// Each has at least one row.
+    chunks: Vec<Chunk>,
+    len: usize,
+    /// Whether the chunks are exactly the parts of one vector.
+    is_undivided: bool,
+    /// Where the last search has ended: index of the chunk × [`MAX_CHUNK`] + index in the chunk. Most searches are for
+    /// ascending groups. It is only a hint.
+    recent: AtomicUsize,
+    /// Computed on first use. An edit then updates it.
+    summary: OnceLock<Summary>,
+}
+
+#[derive(Clone, Debug)]
+struct Chunk {
+    /// The chunks of a decoded batch are parts of one vector, so decoding copies nothing.
+    vector: Arc<Vec<Row>>,
+    range: Range<usize>,
+    first_group: GroupId,
+    /// Number of rows in the chunks before.
+    position: usize,
+}
+
+impl Chunk {
+    #[inline]
+    fn rows(&self) -> &[Row] {
+        self.vector.get(self.range.clone()).unwrap_or_default()
+    }
+
+    fn is_shared_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.vector, &other.vector) && self.range == other.range
+    }
+}
+
+impl From<Vec<Row>> for Rows {
+    fn from(vector: Vec<Row>) -> Self {
+        let mut rows = Self {
+            is_undivided: true,
+            ..Self::default()
+        };
+        rows.push_vector(vector);
+        rows
+    }
+}
+
+impl Rows {
+    /// Appends rows, in chunks of about equal size.
+    fn push_vector(&mut self, vector: Vec<Row>) {
+        let size = vector
+            .len()
+            .div_ceil(vector.len().div_ceil(MAX_CHUNK).max(1));
+        let vector = Arc::new(vector);
+        for (start, first) in vector.iter().enumerate().step_by(size.max(1)) {
+            self.push_chunk(Chunk {
+                vector: Arc::clone(&vector),
+                range: start..vector.len().min(start + size),
+                first_group: first.group(),
+                position: 0,
+            });
+        }
+    }
+
+    fn push_chunk(&mut self, chunk: Chunk) {
+        let position = self.len;
+        self.len += chunk.range.len();
+        self.chunks.push(Chunk { position, ..chunk });
+    }
+
+    /// Number of rows.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether there is no row.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// All rows.
+    pub fn iter(&self) -> Iter<'_> {
+        Iter {
+            rows: [].iter(),
+            chunks: self.chunks.iter(),
+            end: self.len,
+        }
+    }
+
+    /// The rows from a position on.
+    pub fn iter_from(&self, position: usize) -> Iter<'_> {
+        let index = self.chunks.partition_point(|it| it.position <= position);
+        let (before, chunks) = self.chunks.split_at(index);
+        let rows = (before.last()).and_then(|chunk| chunk.rows().get(position - chunk.position..));
+        Iter {
+            rows: rows.unwrap_or_default().iter(),
+            chunks: chunks.iter(),
+            end: self.len,
+        }
+    }
+
+    /// The rows of a group and of all later ones.
+    pub fn iter_from_group(&self, group: GroupId) -> Iter<'_> {
+        self.iter_from(self.search(group).map_or_else(|at| at, |(at, _)| at))
+    }
+
+    /// The row at a position.
+    #[inline]
+    pub fn get(&self, position: usize) -> Option<&Row> {
+        match self.as_slice() {
+            Some(rows) => rows.get(position),
+            None => self.iter_from(position).next(),
+        }
+    }
+
+    /// The rows in one piece, if no edit has divided them.
+    #[inline]
+    fn as_slice(&self) -> Option<&[Row]> {
+        self.is_undivided
+            .then(|| self.chunks.first().map_or(&[][..], |it| &it.vector))
+    }
+
+    /// The rows in one piece. They are copied if the batch was changed after it was built or decoded.
+    pub fn contiguous(&self) -> Cow<'_, [Row]> {
+        self.as_slice().map_or_else(
+            || {
+                Cow::Owned(
+                    self.chunks
+                        .iter()
+                        .map(Chunk::rows)
+                        .collect::<Vec<_>>()
+                        .concat(),
+                )
+            },
+            Cow::Borrowed,
+        )
+    }
+
+    /// The position and the row of a group, or the position at which it belongs.
+    #[inline]
+    pub(crate) fn search(&self, group: GroupId) -> Result<(usize, &Row), usize> {
+        let recent = self.recent.load(Relaxed);
+        if let Some(chunk) = self.chunks.get(recent / MAX_CHUNK)
+            && let Some(rows) = chunk.rows().get(recent % MAX_CHUNK..)
+            && let Some(first) = rows.first()
+        {
+            // Guesses that no partition in between is missing, or that the group is the first one of the next table.
+            let distance = group.packed().wrapping_sub(first.group().packed());
+            let steps = if distance < MAX_CHUNK as u64 {
+                distance as usize
+            } else {
+                1
+            };
+            if let Some(row) = rows.get(steps).filter(|row| row.group() == group) {
+                self.recent.store(recent + steps, Relaxed);
+                return Ok((chunk.position + recent % MAX_CHUNK + steps, row));
+            }
+        }
+        self.search_slowly(group, (recent / MAX_CHUNK, recent % MAX_CHUNK))
+    }
+
+    fn search_slowly(
+        &self,
+        group: GroupId,
+        (likely_chunk, likely_index): (usize, usize),
+    ) -> Result<(usize, &Row), usize> {
+        let has_begun =
+            |index| (self.chunks.get(index)).is_some_and(|it: &Chunk| it.first_group <= group);
+        let number = match has_begun(likely_chunk) && !has_begun(likely_chunk + 1) {
+            true => likely_chunk,
+            false => (self.chunks.partition_point(|it| it.first_group <= group)).saturating_sub(1),
+        };
+        let Some(chunk) = self.chunks.get(number) else {
+            return Err(0);
+        };
+        let rows = chunk.rows();
+        let is_before = |row: &Row| row.group() < group;
+        let start = Some(likely_index).filter(|it| rows.get(*it).is_some_and(is_before));
+        let (before, after) = rows.split_at(start.unwrap_or(0));
+        let index = before.len() + near_partition_point(after, is_before);
+        self.recent
+            .store(number * MAX_CHUNK + index.min(MAX_CHUNK - 1), Relaxed);
+        match rows.get(index) {
+            Some(row) if row.group() == group => Ok((chunk.position + index, row)),
+            _ => Err(chunk.position + index),
+        }
+    }
+
+    /// The rows after some were replaced or added (`Some`) or removed (`None`). `edits` must ascend by group.
+    pub(crate) fn edited(&self, edits: &[(GroupId, Option<Row>)]) -> Self {
+        let mut edited = Self::default();
+        edited.chunks.reserve(self.chunks.len() + 1);
+        let (mut left, mut copied) = (edits, Vec::new());
+        for (index, chunk) in self.chunks.iter().enumerate() {
+            let end = self.chunks.get(index + 1).map(|next| next.first_group);
+            let is_within = |edit: &&(GroupId, _)| end.is_none_or(|end| edit.0 < end);
+            let within;
+            (within, left) = left.split_at(left.iter().take_while(is_within).count());
+            if within.is_empty() && copied.is_empty() {
+                edited.push_chunk(chunk.clone());
+                continue;
+            }
+            merge(chunk.rows(), within, &mut copied);
+            if copied.len() >= MIN_CHUNK {
+                edited.push_vector(std::mem::take(&mut copied));
+            }
+        }
+        merge(&[], left, &mut copied);
+        edited.push_vector(copied);
+        if let Some(summary) = self.summary.get() {
+            edited.summary = summary.edited(self, edits).into();
+        }
+        edited
+    }
+
+    /// The rows that differ between two batches, ascending by group. Rows of the same group are a pair, which is left out if
+    /// `is_same` is true for it. Does not read the chunks that both share.
+    #[doc(hidden)]
+    pub fn differences<'a>(
+        &'a self,
+        new: &'a Self,
+        is_same: impl Fn(&Row, &Row) -> bool,
+    ) -> impl Iterator<Item = RowPair<'a>> {
+        let (mut old_chunks, mut new_chunks) =
+            (self.not_shared_with(new), new.not_shared_with(self));
+        let (mut old, mut new) = (&[][..], &[][..]);
+        std::iter::from_fn(move || {
+            loop {
+                if old.is_empty() {
+                    old = old_chunks.next().unwrap_or_default();
+                }
+                if new.is_empty() {
+                    new = new_chunks.next().unwrap_or_default();
+                }
+                let pairs = old.iter().zip(new);
+                match pairs
+                    .take_while(|(a, b)| a.group() == b.group() && is_same(a, b))
+                    .count()
+                {
+                    0 => break,
+                    same => (old, new) = (old.split_at(same).1, new.split_at(same).1),
+                }
+            }
+            let group = old
+                .first()
+                .into_iter()
+                .chain(new.first())
+                .map(Row::group)
+                .min()?;
+            let take = |rows: &mut &'a [Row]| {
+                rows.first().filter(|row| row.group() == group)?;
+                rows.split_off_first()
+            };
+            Some((take(&mut old), take(&mut new)))
+        })
+    }
+
+    fn not_shared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a [Row]> {
+        let chunks = if std::ptr::eq(self, other) {
+            &[][..]
+        } else {
+            &self.chunks
+        };
+        let mut others = other.chunks.iter().peekable();
+        let unshared = chunks.iter().filter(move |chunk| {
+            while (others.next_if(|it| it.first_group < chunk.first_group)).is_some() {}
+            !others.peek().is_some_and(|it| it.is_shared_with(chunk))
+        });
+        unshared.map(Chunk::rows)
+    }
+
+    pub(crate) fn summary(&self) -> &Summary {
+        self.summary.get_or_init(|| {
+            let (mut summary, mut listed) = (Summary::default(), Vec::new());
+            // Most leases are steady. They are counted with a single number for each holder.
+            let mut steady = Vec::new();
+            self.iter().for_each(|row| {
+                let is_steady =
+                    row.is_accepted() && row.is_prolongable() && row.own_expiration().is_none();
+                match steady.get_mut(row.holder() as usize) {
+                    Some(count) if is_steady => *count += 1,
+                    _ => {
+                        summary.count(row, 1);
+                        steady.resize(summary.holders.len(), 0);
+                        listed.extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
+                    }
+                }
+            });
+            for (counts, steady) in summary.holders.iter_mut().zip(steady) {
+                counts.leases += steady;
+                counts.on_common += steady;
+                counts.prolongable_on_common += steady;
+            }
+            summary.with_own_expiration = Arc::new(listed.into());
+            summary
+        })
+    }
+}
+
+/// [`slice::partition_point`] for a point that is probably near the start.
+pub fn near_partition_point<T>(items: &[T], is_before: impl Fn(&T) -> bool) -> usize {
+    let mut end = 4;
+    while items.get(end).is_some_and(&is_before) {
+        end *= 4;
+    }
+    items.get(..end).unwrap_or(items).partition_point(is_before)
+}
+
+/// Appends the rows that result from edits.
+fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>) {
+    let replaced = rows.len().min(edits.len());
+    out.reserve_exact(rows.len() + edits.len() - replaced);
+    for (group, edit) in edits {
+        while let Some(row) = rows.first().filter(|it| it.group() <= *group) {
+            out.extend(Some(row).filter(|it| it.group() < *group));
+            rows = &rows[1..];
+        }
+        out.extend(edit);
+    }
+    out.extend_from_slice(rows);
+}
+
+impl PartialEq for Rows {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.iter().eq(other.iter())
+    }
+}
+
+impl<'a> IntoIterator for &'a Rows {
+    type Item = &'a Row;
+    type IntoIter = Iter<'a>;
+
+    fn into_iter(self) -> Iter<'a> {
+        self.iter()
+    }
+}
+
+/// An iterator over [`Rows`].
+#[derive(Clone, Debug)]
+pub struct Iter<'a> {
+    rows: slice::Iter<'a, Row>,
+    chunks: slice::Iter<'a, Chunk>,
+    /// The position after the last row.
+    end: usize,
+}
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = &'a Row;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a Row> {
+        self.rows.next().or_else(|| {
+            self.rows = self.chunks.next()?.rows().iter();
+            self.rows.next()
+        })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let next = self.chunks.as_slice().first();
+        let len = self.rows.len() + next.map_or(0, |chunk| self.end - chunk.position);
+        (len, Some(len))
+    }
+
+    /// Calls `fold` in one place only, so that the compiler inlines it.
+    fn fold<B, F: FnMut(B, &'a Row) -> B>(mut self, mut value: B, mut fold: F) -> B {
+        loop {
+            for row in self.rows {
+                value = fold(value, row);
+            }
+            match self.chunks.next() {
+                Some(chunk) => self.rows = chunk.rows().iter(),
+                None => return value,
+            }
+        }
+    }
+}
+
+impl ExactSizeIterator for Iter<'_> {}
+
+/// What drivers, nodes and observers need to know of each new batch, so that they don't read all its rows.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Summary {
+    /// By index in the dictionary. Nodes without leases may be missing at the end.
+    pub holders: Vec<HolderCounts>,
+    /// The accepted leases with an own expiration, ascending by group.
+    pub with_own_expiration: Arc<Rows>,
+    /// Their number by the index of the holder and the expiration. No number is 0.
+    pub own_expirations: BTreeMap<(u32, HybridTimestamp), usize>,
+}
+
+/// The numbers of a node's leases.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub struct HolderCounts {
+    /// Number of leases.
+    pub leases: usize,
+    /// Those that are accepted and have the common expiration.
+    pub on_common: usize,
+    /// Those of them that are prolongable.
+    pub prolongable_on_common: usize,
+}
+
+fn is_accepted_with_own_expiration(row: &Row) -> bool {
+    row.is_accepted() && row.own_expiration().is_some()
+}
+
+impl Summary {
+    /// Adds 1 or −1 to the counts that include a row.
+    #[inline]
+    fn count(&mut self, row: &Row, step: isize) {
+        let holder = row.holder() as usize;
+        if holder >= self.holders.len() {
+            self.holders.resize(holder + 1, HolderCounts::default());
+        }
+        let add = |count: &mut usize, is_included: bool| {
+            *count = count.wrapping_add_signed(step * isize::from(is_included));
+        };
+        let is_on_common = row.is_accepted() && row.own_expiration().is_none();
+        let counts = &mut self.holders[holder];
+        add(&mut counts.leases, true);
+        add(&mut counts.on_common, is_on_common);
+        add(
+            &mut counts.prolongable_on_common,
+            is_on_common && row.is_prolongable(),
+        );
+        if let Some(own) = row.own_expiration().filter(|_| row.is_accepted()) {
+            let key = (row.holder(), own);
+            let count = self.own_expirations.entry(key).or_default();
+            add(count, true);
+            if *count == 0 {
+                self.own_expirations.remove(&key);
+            }
+        }
+    }
+
+    fn edited(&self, rows: &Rows, edits: &[(GroupId, Option<Row>)]) -> Self {
+        let (mut summary, mut listed) = (self.clone(), Vec::new());
+        for (group, new) in edits {
+            let old = rows.search(*group).ok().map(|(_, row)| row);
+            old.inspect(|row| summary.count(row, -1));
+            new.inspect(|row| summary.count(row, 1));
+            if old
+                .into_iter()
+                .chain(new)
+                .any(is_accepted_with_own_expiration)
+            {
+                listed.push((*group, new.filter(is_accepted_with_own_expiration)));
+            }
+        }
+        if !listed.is_empty() {
+            summary.with_own_expiration = Arc::new(self.with_own_expiration.edited(&listed));
+        }
+        summary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::{option, prop_assert, prop_assert_eq, proptest};
+
+    use super::*;
+    use crate::model::ids::GroupKind;
+
+    fn group(number: u8) -> GroupId {
+        GroupId::new(GroupKind::Table, (number / 10).into(), (number % 10).into()).unwrap()
+    }
+
+    /// The bits of `kind` are the flags, whether there is an own expiration, and the holder.
+    fn row(number: u8, kind: u8) -> Row {
+        let time = HybridTimestamp::MIN;
+        let (own, holder) = ((kind & 4 > 0).then_some(time), (kind >> 3).into());
+        Row::new(
+            group(number),
+            time,
+            own,
+            holder,
+            None,
+            kind & 1 > 0,
+            kind & 2 > 0,
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn edited_rows_are_those_of_a_map(
+            first in btree_map(0..120_u8, 0..24_u8, 0..120),
+            steps in vec(btree_map(0..120_u8, option::of(0..24_u8), 0..40), 1..8),
+        ) {
+            let mut model: BTreeMap<_, _> = first.iter().map(|(it, kind)| (group(*it), row(*it, *kind))).collect();
+            let mut rows = Rows::from(model.values().copied().collect::<Vec<_>>());
+            rows.summary();
+            for step in steps {
+                let edits: Vec<_> = step.iter().map(|(it, kind)| (group(*it), kind.map(|kind| row(*it, kind)))).collect();
+                let differing: Vec<_> = edits.iter().filter_map(|(group, new)| {
+                    let old = match new {
+                        Some(row) => model.insert(*group, *row),
+                        None => model.remove(group),
+                    };
+                    (old != *new).then_some((old, *new))
+                }).collect();
+                let (edited, expected) = (rows.edited(&edits), model.values().copied().collect::<Vec<_>>());
+                prop_assert_eq!(&edited.contiguous()[..], &expected[..]);
+                let pairs = rows.differences(&edited, |a, b| a == b).map(|(old, new)| (old.copied(), new.copied()));
+                prop_assert_eq!(pairs.collect::<Vec<_>>(), differing);
+                for position in 0..=expected.len() {
+                    prop_assert!(edited.iter_from(position).eq(&expected[position..]));
+                    prop_assert_eq!(edited.iter_from(position).len(), expected.len() - position);
+                }
+                for number in (0..120).chain((0..120).step_by(7).rev()) {
+                    let found = expected.binary_search_by_key(&group(number), Row::group);
+                    prop_assert_eq!(edited.search(group(number)), found.map(|at| (at, &expected[at])));
+                }
+                let (updated, mut counted) = (edited.summary(), Rows::from(expected).summary().clone());
+                counted.holders.resize(updated.holders.len(), HolderCounts::default());
+                prop_assert_eq!(updated, &counted);
+                rows = edited;
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_copies_one_chunk() {
+        let rows = Rows::from((0..200).map(|it| row(it, 0)).collect::<Vec<_>>());
+        let edited = rows.edited(&[(group(77), Some(row(77, 1)))]);
+        assert_eq!(rows.differences(&edited, |_, _| false).count(), MAX_CHUNK);
+        assert!(matches!(rows.contiguous(), Cow::Borrowed(_)));
+    }
+}

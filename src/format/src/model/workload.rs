@@ -1,0 +1,340 @@
+//! Reproducible batches and renewals for tests and measurements: the same on all machines and in
+//! all releases.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::model::batch::LeaseBatch;
+use crate::model::dictionary::DictionaryBuilder;
+use crate::model::digest::mix;
+use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use crate::model::lease::Lease;
+use crate::model::row::Row;
+
+/// A named batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Workload {
+    /// The published benchmark batch of Apache Ignite: 25,000 leases at most 5 s old, half of them
+    /// with a candidate.
+    Reference,
+    /// 25,000 leases at most ten days old, all accepted and on the common expiration.
+    Steady,
+    /// Like `Steady`, with recent grants, own expirations, denials and logical parts of starts.
+    Churn,
+    /// Like `Steady`, an hour after one of three nodes failed.
+    Failover,
+    /// Like `Steady`, with one million leases on 100 nodes.
+    Large,
+}
+
+impl Workload {
+    /// All workloads.
+    pub const ALL: [Self; 5] = [
+        Self::Reference,
+        Self::Steady,
+        Self::Churn,
+        Self::Failover,
+        Self::Large,
+    ];
+
+    /// Its name on the command line and in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Reference => "reference",
+            Self::Steady => "steady",
+            Self::Churn => "churn",
+            Self::Failover => "failover",
+            Self::Large => "large",
+        }
+    }
+
+    /// Generates the batch.
+    pub fn generate(self) -> LeaseBatch {
+        let tables = if self == Self::Large { 40_000 } else { 1000 };
+        self.with_tables(tables)
+    }
+
+    /// Generates the batch with another number of tables. Each has 25 partitions.
+    pub fn with_tables(self, tables: u32) -> LeaseBatch {
+        let config = match self {
+            Self::Reference => return reference(tables),
+            Self::Steady => WorkloadConfig::new(43),
+            Self::Churn => WorkloadConfig {
+                churn: Some(50),
+                ..WorkloadConfig::new(44)
+            },
+            Self::Failover => WorkloadConfig {
+                failover: true,
+                ..WorkloadConfig::new(46)
+            },
+            Self::Large => WorkloadConfig {
+                nodes: 100,
+                ..WorkloadConfig::new(45)
+            },
+        };
+        WorkloadConfig { tables, ..config }.generate()
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+fn reference(tables: u32) -> LeaseBatch {
+    let mut random = SplitMix64::new(35750);
+    let common = timestamp(1_729_500_005_000, 0);
+    let nodes = [1, 2, 3].map(|i: u64| Incarnation {
+        name: format!("metanode-{i:02}").into(),
+        id: NodeId::from_halves(0x1111_1111_1111_1111 * i, 0xA0A0_A0A0_A0A0_A0A0 + i),
+    });
+    let mut dictionary = DictionaryBuilder::default();
+    let mut rows = Vec::new();
+    for table in 1..=tables {
+        for partition in 0..25 {
+            let holder = (random.next() % 3) as usize;
+            let has_candidate = random.next() & 1 == 1;
+            let candidate = (random.next() % 3) as usize;
+            let period = 1 + random.next() % 5000;
+            let start = timestamp(common.physical() - period, 0);
+            let lease = Lease {
+                prolongable: !has_candidate,
+                proposed_candidate: has_candidate.then(|| nodes[candidate].name.clone()),
+                ..Lease::new(group(table, partition), &nodes[holder], start, common)
+            };
+            rows.push(Row::of(&lease, Some(common), &mut dictionary));
+        }
+    }
+    LeaseBatch::from_checked(common, dictionary.finish(), rows)
+}
+
+/// Parameters of a generated batch.
+#[derive(Clone, Debug)]
+pub struct WorkloadConfig {
+    /// Seed of the random numbers.
+    pub seed: u64,
+    /// Number of tables.
+    pub tables: u32,
+    /// Partitions of each table.
+    pub partitions: u32,
+    /// Number of nodes.
+    pub nodes: u32,
+    /// Maximum age of a table in milliseconds, in addition to a minimum of one minute.
+    pub age: u64,
+    /// The leases of a table start within this time, milliseconds. With 1 they start together.
+    pub start_spread: u64,
+    /// Leases in a thousand that are new, not accepted, denied, or have an own expiration or a
+    /// start with a logical part.
+    pub churn: Option<u64>,
+    /// Whether node1 failed an hour ago.
+    pub failover: bool,
+}
+
+impl WorkloadConfig {
+    /// 1,000 tables of 25 partitions on three nodes, at most ten days old.
+    pub const fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            tables: 1000,
+            partitions: 25,
+            nodes: 3,
+            age: 864_000_000,
+            start_spread: 50,
+            churn: None,
+            failover: false,
+        }
+    }
+
+    /// Generates the batch.
+    pub fn generate(&self) -> LeaseBatch {
+        const NOW: u64 = 1_774_000_000_000;
+        const HOUR: u64 = 3_600_000;
+        let mut random = SplitMix64::new(self.seed);
+        let common = timestamp(NOW + 5000, 0);
+        let nodes: Vec<_> = (1..=self.nodes)
+            .map(|i| Incarnation {
+                name: format!("node{i}").into(),
+                id: NodeId::from_halves(random.next(), random.next()),
+            })
+            .collect();
+        let node_count = u64::from(self.nodes);
+        let mut dictionary = DictionaryBuilder::default();
+        let mut rows = Vec::new();
+        for table in 1..=self.tables {
+            let created = NOW - 60_000 - random.below(self.age);
+            for partition in 0..self.partitions {
+                let mut holder = random.below(node_count);
+                let mut start = created + random.below(self.start_spread);
+                let mut start_logical = 0;
+                let mut expiration = common;
+                let mut candidate = None;
+                let mut accepted = true;
+                if let Some(churn) = self.churn {
+                    let draw =
+                        |random: &mut SplitMix64, share| random.below(1000) < share * churn / 50;
+                    if draw(&mut random, 20) {
+                        start = NOW - random.below(60_000);
+                    }
+                    if draw(&mut random, 10) {
+                        expiration = timestamp(NOW + 1 + random.below(4999), 0);
+                    }
+                    if draw(&mut random, 5) {
+                        candidate = Some(random.below(node_count));
+                    }
+                    accepted = !draw(&mut random, 5);
+                    if draw(&mut random, 10) {
+                        start_logical = 1 + random.below(16) as u16;
+                    }
+                }
+                if self.failover && holder == 0 && created < NOW - HOUR {
+                    holder = 1 + random.below(2);
+                    start = NOW - HOUR + random.below(500);
+                }
+                let (group, start) = (group(table, partition), timestamp(start, start_logical));
+                let lease = Lease {
+                    accepted,
+                    prolongable: candidate.is_none(),
+                    proposed_candidate: candidate.map(|node| nodes[node as usize].name.clone()),
+                    ..Lease::new(group, &nodes[holder as usize], start, expiration)
+                };
+                rows.push(Row::of(&lease, Some(common), &mut dictionary));
+            }
+        }
+        LeaseBatch::from_checked(common, dictionary.finish(), rows)
+    }
+}
+
+fn group(table: u32, partition: u32) -> GroupId {
+    GroupId::first_of(GroupKind::Table, table as i32).with_partition(partition)
+}
+
+/// Generated times are in range.
+fn timestamp(physical: u64, logical: u16) -> HybridTimestamp {
+    HybridTimestamp::new(physical, logical).unwrap_or(HybridTimestamp::MIN)
+}
+
+/// Interval between two generated renewals, in milliseconds.
+pub const RENEWAL_INTERVAL_MS: u64 = 2_500;
+
+/// Maximum age of a lease at the renewal that grants it, in milliseconds.
+const MAX_GRANT_AGE_MS: u64 = 50;
+
+/// An endless sequence of renewals. Each moves the common expiration by [`RENEWAL_INTERVAL_MS`] and
+/// replaces some random leases by new ones, which are accepted already.
+#[derive(Clone, Debug)]
+pub struct RenewalGenerator {
+    random: SplitMix64,
+    batch: LeaseBatch,
+    changes_per_renewal: usize,
+}
+
+/// A renewal.
+#[derive(Clone, Debug)]
+pub struct GeneratedRenewal {
+    /// The leases after the renewal.
+    pub batch: LeaseBatch,
+    /// The groups whose row has changed, ascending.
+    pub changed: Vec<GroupId>,
+}
+
+impl RenewalGenerator {
+    /// Starts from a batch. Each renewal replaces `changes` leases, or all if there are fewer.
+    pub fn new(seed: u64, batch: LeaseBatch, changes: usize) -> Self {
+        Self {
+            random: SplitMix64::new(seed),
+            changes_per_renewal: changes.min(batch.len()),
+            batch,
+        }
+    }
+
+    fn draw_grants(&mut self) -> BTreeMap<GroupId, Option<Lease>> {
+        let mut granted = BTreeMap::new();
+        let dictionary = self.batch.dictionary();
+        let nodes = dictionary.nodes().len() as u64;
+        let expiration = self.batch.common_expiration();
+        let now = (expiration.physical()).saturating_sub(2 * RENEWAL_INTERVAL_MS);
+        while granted.len() < self.changes_per_renewal {
+            let position = self.random.below(self.batch.len() as u64) as usize;
+            let row = self.batch.rows().get(position);
+            let Some(row) = row.filter(|row| !granted.contains_key(&row.group())) else {
+                continue;
+            };
+            let (id, name) = dictionary.node(self.random.below(nodes) as u32);
+            let name = name.clone();
+            let start = now.saturating_sub(self.random.below(MAX_GRANT_AGE_MS));
+            let start = row.start().max(timestamp(start, 0));
+            let lease = Lease::new(row.group(), &Incarnation { name, id }, start, expiration);
+            granted.insert(row.group(), Some(lease));
+        }
+        granted
+    }
+}
+
+impl Iterator for RenewalGenerator {
+    type Item = GeneratedRenewal;
+
+    fn next(&mut self) -> Option<GeneratedRenewal> {
+        let common = self.batch.common_expiration();
+        let common = common.plus_millis(RENEWAL_INTERVAL_MS);
+        self.batch.set_common_expiration(common);
+        let mut changes = self.draw_grants();
+        // Rows whose own expiration is now the common one must be rewritten; see
+        // `set_common_expiration`.
+        for row in self.batch.rows() {
+            if row.own_expiration() == Some(common) {
+                let unchanged = || Some(self.batch.lease(row));
+                changes.entry(row.group()).or_insert_with(unchanged);
+            }
+        }
+        self.batch.apply(&changes);
+        Some(GeneratedRenewal {
+            batch: self.batch.clone(),
+            changed: changes.into_keys().collect(),
+        })
+    }
+}
+
+/// The splitmix64 generator (Steele, Lea, Flood 2014).
+#[derive(Clone, Debug)]
+pub struct SplitMix64(u64);
+
+impl SplitMix64 {
+    /// Starts with a state.
+    pub const fn new(state: u64) -> Self {
+        Self(state)
+    }
+
+    /// Returns the next 64 bits.
+    pub const fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        mix(self.0)
+    }
+
+    /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and leases go.
+    pub fn hash(seed: u64, name: &str) -> u64 {
+        (name.bytes()).fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())
+    }
+
+    /// Returns a number below `bound`: the high half of a 128-bit product.
+    pub const fn below(&mut self, bound: u64) -> u64 {
+        ((self.next() as u128 * bound as u128) >> 64) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reference_has_the_published_counts() {
+        let batch = Workload::Reference.generate();
+        assert_eq!(batch.len(), 25_000);
+        let candidates = batch.rows().iter().filter(|row| row.candidate().is_some());
+        assert_eq!(candidates.count(), 12_514);
+        let common = batch.common_expiration().physical();
+        let periods = batch.rows().iter().map(|row| common - row.physical_start());
+        assert_eq!(periods.filter(|period| *period <= 126).count(), 600);
+    }
+}

@@ -1,0 +1,141 @@
+//! Protocol bugs that tests can enable, to show that the simulator's checker finds them.
+//!
+//! Each [`Bug`] is a condition at one place in the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
+//! one bug after the other, and expects a violation for each.
+//!
+//! Enabling a bug needs the feature `enable` and debug assertions. In all other builds, and so in every release build,
+//! [`bug_enabled`] is the constant `false`, and the compiler removes the conditions.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+macro_rules! bugs {
+    ($($variant:ident $description:literal,)*) => {
+        /// A protocol bug.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Bug {
+            $(#[doc = $description] $variant,)*
+        }
+
+        #[cfg(all(feature = "enable", debug_assertions))]
+        impl Bug {
+            /// All bugs.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// What the protocol does wrong with this bug.
+            pub const fn description(self) -> &'static str {
+                match self { $(Self::$variant => $description,)* }
+            }
+        }
+    };
+}
+
+bugs! {
+    NoSkewWait "driver and nodes ignore the clock skew when a lease expires",
+    NoPredecessorWait "a node accepts a lease before the previous one has expired",
+    ServeFromGrant "a node serves after accepting a lease, before the accepted lease is stored",
+    ServeExpired "a node serves after its lease has expired",
+    NoEpochCondition "writes of batches are not conditional on the driver's epoch",
+    SnapshotIgnoresDelta "a driver overwrites another driver's delta with a snapshot",
+    CasWithoutRevision "the conditional write does not compare the revision",
+    ReplyMatchedByGroup "an answer is matched to an offer by group, without the lease's start",
+    ProlongExpired "the driver prolongs expired leases",
+    ProlongUnaccepted "the driver prolongs leases that are not accepted",
+    ProlongDenied "the driver prolongs leases after their holders have requested the end",
+    UnknownOutcomeAsCommitted "a write without a reply counts as committed",
+    ElectedBeforeExpired "a node reports the new lease before the end of the old one",
+    MissedRevisionsNotCompared "a node that missed revisions applies only the last changes",
+    StartReused "a new lease has the start of the group's previous lease",
+    UpdateDropped "after a write conflict, a driver continues from its own batch, not the stored one",
+    ProlongForRestartedNode "the driver prolongs leases of a node that has restarted",
+    TooManyIdsPacked "compact-v1 encodes more than 8 node ids under at most 8 names",
+    DeltaOnWrongSnapshot "a delta is applied to another snapshot than its own",
+    AckBeforeFlush "the store acknowledges writes before it has synced them",
+    ExpirationNotSent "a node is not informed that one of its leases was not prolonged",
+    RenewOnlyWhenDue "a write for another reason does not renew leases",
+    HeartbeatIgnored "a standby driver takes over although the active one sends heartbeats",
+    LateReplyDropped "a reply after the time-out is dropped and the request is repeated",
+    HeartbeatWhenStuck "a driver whose writes fail continues to send heartbeats",
+    OfferSentOnce "an offer without an answer is not repeated",
+    DamagedPacketAccepted "damaged packets are accepted",
+    WrongClockIgnored "leases are offered to a node with a wrong clock, whose answers are dropped",
+    FlappingNodeIgnored "a node that fails repeatedly gets its leases back each time",
+    NoWaitAfterRestore "a driver does not wait for leases that a restored store has lost",
+    NoWaitAfterDeletion "a driver takes a store without leases for a new one, and does not wait",
+    DeltaWithoutPredecessor "a delta is written although the one before it is gone",
+    DeletedKeysHalt "a driver stops if some keys of the leases are missing",
+    StalledHolderKept "a node that gets no renewals keeps its leases",
+    SlowDriverKept "a driver with a slow link to the store is not replaced",
+    IsolatedDriverKept "a driver that reaches no node is not replaced",
+    ClockLowerBound "a node takes the earliest time that the driver's clock can show, not the latest",
+    EarlyRelease "a holder stops serving when its lease is denied, and the next lease begins at once",
+    DoneNotRemembered "a node reports Done without moving its clock, which can then step back",
+    DoneWhileServing "a node reports Done while a request under the lease is running",
+    DoneNotCompared "Done ends all leases of a node, also those with a later stored expiration",
+    StartBeforeDone "the next lease starts at the driver's time, which can be before the expiration",
+    DownAsDone "a node that has left the topology counts as done",
+    DoneNotStored "Done is not stored with the batch that relies on it",
+    RouteByPrimary "requests are routed by `primary`, which names no node shortly before the expiration",
+    StopWithoutStart "a late request not to prolong a lease ends the holder's next lease",
+    ClockNotMovedToStart "a successor serves while its clock shows less than the start of its lease",
+    SuccessorNotChecked "a prepared successor gets the lease although it has left the topology",
+    StaleLeaseServed "a node serves a lapsed lease again although the term has changed",
+    FailedWriteNotRepeated "a driver whose last write has failed waits for a reason to write again",
+    ShortenedLeaseNotReported "a node does not report a lease whose renewal the store has lost",
+    RemovedTooEarly "a lease is removed 1 ms before it has expired on every clock",
+    WallClockIgnored "a node trusts its monotonic clock after its machine was frozen",
+    RecordWithoutCondition "a driver replaces the cluster record without comparing it",
+    RecordNotRestored "a driver follows a restored store back to an older cluster record",
+    CommandRepeated "a command whose acknowledgement was lost is applied again",
+    EarlierWaitsIgnored "after the lease interval was shortened, a driver does not wait for longer leases",
+    OtherClusterFollowed "a node follows the driver of another cluster",
+    ZombieEndsSuccessor "the process of a node that has connected last replaces the others, although it is older",
+    DeadNodeKept "a node that never comes back keeps its replicas",
+    ReplacedNodeNotRestored "a node that has lost its replicas does not get them back when it returns",
+    UnknownNodesIgnored "a new generation of a cluster waits only for the nodes in its record",
+}
+
+impl Bug {
+    /// The bug that skips the wait for lost leases, when a driver has read the batch of this revision.
+    pub const fn no_wait_after(revision: u64) -> Self {
+        match revision {
+            0 => Self::NoWaitAfterDeletion,
+            _ => Self::NoWaitAfterRestore,
+        }
+    }
+}
+
+#[cfg(all(feature = "enable", debug_assertions))]
+thread_local! {
+    static ENABLED_BUG: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+/// Enables a bug on this thread and disables the previous one.
+#[cfg(all(feature = "enable", debug_assertions))]
+pub fn enable_bug(bug: Option<Bug>) {
+    ENABLED_BUG.set(bug);
+}
+
+#[cfg(all(feature = "enable", debug_assertions))]
+#[inline]
+fn enabled_bug() -> Option<Bug> {
+    ENABLED_BUG.get()
+}
+
+#[cfg(not(all(feature = "enable", debug_assertions)))]
+#[inline]
+const fn enabled_bug() -> Option<Bug> {
+    None
+}
+
+/// Whether a bug is enabled on this thread.
+#[inline]
+pub fn bug_enabled(bug: Bug) -> bool {
+    enabled_bug() == Some(bug)
+}
+
+/// Whether any bug is enabled on this thread. Assertions of the safety rules are then off, so that the checker finds the bug.
+#[inline]
+pub fn any_bug_enabled() -> bool {
+    enabled_bug().is_some()
+}

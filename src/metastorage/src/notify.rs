@@ -1,0 +1,82 @@
+//! Waiting for a store's next revision: [`Monitor`], a mutex whose changes can be awaited, and
+//! [`Deadline`].
+
+use std::sync::{Condvar, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use crate::store::StoreError;
+
+/// A mutex and a condition variable that signals changes of its content.
+#[derive(Debug, Default)]
+pub struct Monitor<T> {
+    state: Mutex<T>,
+    changed: Condvar,
+}
+
+impl<T> Monitor<T> {
+    /// Locks the state. The caller must call [`notify`](Self::notify) after a change.
+    ///
+    /// # Errors
+    /// If a thread panicked while it held the lock.
+    pub fn lock(&self) -> Result<MutexGuard<'_, T>, StoreError> {
+        self.state.lock().map_err(|_| poisoned_error())
+    }
+
+    /// Wakes all threads in [`wait`](Self::wait).
+    pub fn notify(&self) {
+        self.changed.notify_all();
+    }
+
+    /// Waits until `is_ready` returns true; returns false after `timeout`.
+    pub fn wait(
+        &self,
+        timeout: Duration,
+        is_ready: impl Fn(&T) -> bool,
+    ) -> Result<bool, StoreError> {
+        let state = self.lock()?;
+        if timeout.is_zero() {
+            return Ok(is_ready(&state));
+        }
+        let (state, _) = self
+            .changed
+            .wait_timeout_while(state, timeout, |state| !is_ready(state))
+            .map_err(|_| poisoned_error())?;
+        Ok(is_ready(&state))
+    }
+}
+
+/// A time-out that runs from the creation of this value. With a zero time-out no clock is read, so
+/// that simulations stay deterministic.
+pub struct Deadline {
+    timeout: Duration,
+    started_at: Option<Instant>,
+}
+
+impl Deadline {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "waiting takes real time; a simulation never waits"
+    )]
+    /// A deadline that is `timeout` from now.
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            started_at: (!timeout.is_zero()).then(Instant::now),
+        }
+    }
+
+    /// The time since the deadline was created.
+    pub fn elapsed(&self) -> Duration {
+        (self.started_at).map_or(Duration::ZERO, |started_at| started_at.elapsed())
+    }
+
+    /// The time until the deadline; zero after it.
+    pub fn remaining(&self) -> Duration {
+        self.timeout.saturating_sub(self.elapsed())
+    }
+}
+
+/// The error of a store after a thread has panicked while holding its lock.
+pub fn poisoned_error() -> StoreError {
+    StoreError::Unavailable("an earlier operation on this store panicked: open it again".into())
+}

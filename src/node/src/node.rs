@@ -1,0 +1,967 @@
+//! [`Node`]: a whole node process, without I/O.
+//!
+//! A node connects to all drivers and **follows** the one that has sent the newest leases: it serves under these
+//! leases, and judges their expiration by that driver's [clock](crate::clock). `leasehold node` connects it by sockets, the
+//! simulator by its network.
+//!
+//! The owner calls the `on_` methods and [`tick`](Node::tick). After each call it opens the connections of
+//! [`poll_connect`](Node::poll_connect), sends the bytes of [`poll_transmit`](Node::poll_transmit), closes the
+//! connections that have a [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
+//!
+//! `now` is always local time in microseconds. It never goes back, and advances while the process is stopped. Before other
+//! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_exchange::config::BatchingConfig;
+use leasehold_exchange::connection::CloseReason;
+use leasehold_exchange::message::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
+use leasehold_exchange::node_connection::{NodeConnection, NodeEvent};
+use leasehold_exchange::packet::{Version, VersionRange};
+use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::lease::{
+    Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
+};
+use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_sketch::statistics::KeySnapshot;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use crate::clock::{ClusterClock, Sample, WallClockSteps};
+use crate::load_meter::LoadMeter;
+use crate::pause::PauseDetector;
+use crate::replica::{DelayedInputs, Input, Output, Replica};
+use crate::service::{Readiness, Service, ServiceConfig};
+use crate::stale::StaleLeases;
+
+/// Time until the node connects to a driver again, microseconds.
+const RECONNECT_DELAY: u64 = 250_000;
+
+/// Shorter pauses of the process are not reported, milliseconds. It shrinks with short leases.
+const MIN_PAUSE_MS: u64 = 1_000;
+
+/// For this time after its start, a node has no reason to prefer the cluster whose driver has answered first. Microseconds.
+const FIRST_CONTACT_TIME: u64 = 2_000_000;
+
+/// Why the process of a node must end.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NodeEnd {
+    /// It was removed from the cluster.
+    Removed,
+    /// The driver with this index refuses it for good, for this reason.
+    Refused(usize, String),
+    /// Its drivers are of these two clusters, and it was given no id.
+    TwoClusters(ClusterId, ClusterId),
+}
+
+/// Settings of a node that all its incarnations share.
+#[derive(Clone, Debug)]
+pub struct NodeConfig {
+    /// Name of its machine, which decides about compression.
+    pub host: String,
+    /// Supported protocol versions.
+    pub versions: VersionRange,
+    /// Batching and compression of its packets.
+    pub batching: BatchingConfig,
+    /// The program that serves requests under its leases.
+    pub service: ServiceConfig,
+    /// Key statistics sample one of this many cost units.
+    pub sample_every: u64,
+    /// Number of drivers. Methods name a driver by its index.
+    pub drivers: usize,
+    /// The only cluster to follow. `None` for that of the first driver that answers.
+    pub cluster: Option<ClusterIdentity>,
+}
+
+/// What a node has done. Only [`Preparing`](Self::Preparing) needs an action.
+#[derive(Debug)]
+pub enum NodeOutput {
+    /// It has received newer leases. The changes leave out stale ones.
+    Applied(Arc<LeaseUpdate>, LeaseChanges),
+    /// It has received an offer.
+    Offered(LeaseGranted),
+    /// It gets the leases of these groups after [`Node::on_ready`].
+    Preparing(Vec<GroupId>),
+    /// It has answered an offer.
+    Answered(LeaseGrantedResponse),
+    /// It is ready for the leases after some others.
+    Ready(Ready),
+    /// It is done with the leases that expire until this time.
+    Done(HybridTimestamp),
+    /// It requests that a lease is not prolonged.
+    Stop(StopProlongation),
+    /// A load window has ended.
+    Window(Box<KeySnapshot>),
+}
+
+/// One incarnation of a node.
+#[derive(Debug)]
+pub struct Node {
+    incarnation: Incarnation,
+    config: NodeConfig,
+    started_at: u64,
+    random: ChaCha8Rng,
+    links: Vec<Link>,
+    /// The cluster that the node follows, with the latest generation that it has seen.
+    cluster: Option<ClusterIdentity>,
+    end: Option<NodeEnd>,
+    has_had_leases: bool,
+    /// `None` until a driver has sent leases and its time.
+    held: Option<HeldLeases>,
+    load_meter: LoadMeter,
+    service: Service,
+    /// The load window that is being measured; `None` until cluster time is known.
+    window: Option<u64>,
+    /// The highest number of nodes that a driver has sent.
+    node_count: u64,
+    is_leaving: bool,
+    pauses: PauseDetector,
+    wall_clock_steps: WallClockSteps,
+    failure: Option<String>,
+    outputs: Vec<NodeOutput>,
+}
+
+/// The node's link to one driver.
+#[derive(Debug)]
+enum Link {
+    /// The node connects at this time.
+    Closed(u64),
+    Connecting,
+    Open(Box<OpenLink>),
+}
+
+#[derive(Debug)]
+struct OpenLink {
+    connection: NodeConnection,
+    /// The driver's settings and clock, once it has accepted the node.
+    driver: Option<(Welcome, ClusterClock)>,
+    /// Leases that wait for the driver's time, and their term.
+    pending: Option<(LeaseUpdate, u64)>,
+}
+
+/// The leases of a node, and the clock on which they expire.
+#[derive(Debug)]
+struct HeldLeases {
+    replica: Replica,
+    /// The node's start in cluster time, microseconds.
+    start_time: u64,
+    /// The driver that has sent them, while its connection is open and its clock does not step.
+    driver: Option<usize>,
+    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
+    offered_by: Option<usize>,
+    /// The driver and the term of the last batch.
+    term: (usize, u64),
+    stale: StaleLeases,
+    welcome: Welcome,
+    clock: ClusterClock,
+    /// Delayed inputs of the replica, by local time and a sequence number.
+    timers: BTreeMap<(u64, u64), Vec<Input>>,
+    timer_count: u64,
+}
+
+impl Node {
+    /// A node that has just started. `seed` draws the times of [`Readiness::Simulated`].
+    pub fn new(now: u64, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
+        Self {
+            service: Service::new(&config.service),
+            load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
+            links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
+            cluster: config.cluster,
+            end: None,
+            has_had_leases: false,
+            incarnation,
+            config,
+            started_at: now,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            held: None,
+            window: None,
+            node_count: 0,
+            is_leaving: false,
+            pauses: PauseDetector::default(),
+            wall_clock_steps: WallClockSteps::default(),
+            failure: None,
+            outputs: Vec::new(),
+        }
+    }
+
+    /// Name and id.
+    pub fn incarnation(&self) -> &Incarnation {
+        &self.incarnation
+    }
+
+    /// What the node has done since the last call.
+    pub fn take_outputs(&mut self) -> Vec<NodeOutput> {
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// Whether [`take_outputs`](Self::take_outputs) has any.
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
+    /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts another one.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// Why the process must end. The node serves nothing from then on.
+    pub fn end(&self) -> Option<&NodeEnd> {
+        self.end.as_ref()
+    }
+
+    /// The cluster that the node follows. Its next incarnation must follow it too.
+    pub fn cluster(&self) -> Option<ClusterIdentity> {
+        self.cluster
+    }
+
+    /// Time since the start. It includes the time for which the machine was frozen.
+    fn age(&self, now: u64) -> u64 {
+        let in_cluster_time = self.held.as_ref().and_then(|held| {
+            (held.serving_time(now)? * MICROS_PER_MILLI).checked_sub(held.start_time)
+        });
+        now.saturating_sub(self.started_at)
+            .max(in_cluster_time.unwrap_or(0))
+    }
+
+    // Connections
+
+    /// Decides whether the node may follow a driver. Closes the connections to all that it must not follow.
+    fn admit(&mut self, now: u64, driver: usize, offered: ClusterIdentity) -> bool {
+        let own = self.cluster.unwrap_or(offered);
+        if let Err(reason) = own.check_driver(offered) {
+            if own.id != offered.id
+                && self.config.cluster.is_none()
+                && now < self.started_at + FIRST_CONTACT_TIME
+            {
+                self.set_end(NodeEnd::TwoClusters(own.id, offered.id));
+            }
+            if let Some(link) = open_link(&mut self.links, driver) {
+                link.connection.refuse(reason);
+            }
+            return false;
+        }
+        self.cluster = Some(offered);
+        if offered.generation > own.generation {
+            self.node_count = 0;
+            for other in (0..self.links.len()).filter(|it| *it != driver) {
+                if let Some(link) = open_link(&mut self.links, other)
+                    && let Some((welcome, _)) = link.driver
+                    && let Err(reason) = offered.check_driver(welcome.cluster)
+                {
+                    link.connection.refuse(reason);
+                }
+            }
+        }
+        true
+    }
+
+    fn on_dismissed(&mut self, now: u64, driver: usize, dismissal: Dismissal, reason: String) {
+        match dismissal {
+            Dismissal::Superseded => self.set_end(NodeEnd::Refused(driver, reason)),
+            // A removed node has no leases. So another driver is active, and has added it again.
+            _ if self.served_count(now) > 0 => {}
+            Dismissal::NotAMember if !self.has_had_leases => {
+                self.set_end(NodeEnd::Refused(driver, reason))
+            }
+            _ => self.set_end(NodeEnd::Removed),
+        }
+    }
+
+    fn set_end(&mut self, end: NodeEnd) {
+        (self.end, self.failure) = (Some(end), Some("the process must end".to_owned()));
+    }
+
+    /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
+    pub fn poll_connect(&mut self, now: u64) -> Option<usize> {
+        let mut links = self.links.iter_mut().enumerate();
+        let (driver, link) =
+            links.find(|(_, link)| matches!(link, Link::Closed(at) if *at <= now))?;
+        *link = Link::Connecting;
+        Some(driver)
+    }
+
+    /// A connection is open. `address` is where the driver reaches the node's server, if it can.
+    pub fn on_connected(&mut self, now: u64, driver: usize, address: Option<String>) {
+        let hello = Hello {
+            node: self.incarnation.clone(),
+            host: self.config.host.clone(),
+            versions: self.config.versions,
+            cluster: self.cluster,
+            age: self.age(now),
+            address,
+            service_address: self.config.service.address.clone(),
+        };
+        let mut connection = NodeConnection::new(now, hello, &self.config.batching);
+        if self.is_leaving {
+            connection.leave();
+        }
+        if let Some(link) = self.links.get_mut(driver) {
+            *link = Link::Open(Box::new(OpenLink {
+                connection,
+                driver: None,
+                pending: None,
+            }));
+        }
+    }
+
+    /// A connection is closed, or could not be opened. The leases stay valid until they expire.
+    pub fn on_closed(&mut self, now: u64, driver: usize) {
+        let interval_ms =
+            (self.held.as_ref()).map_or(SHORT_LEASE_MS, |it| it.welcome.lease_interval_ms);
+        if let Some(link) = self.links.get_mut(driver) {
+            *link = Link::Closed(now + scaled(RECONNECT_DELAY, interval_ms));
+        }
+        if let Some(held) = &mut self.held {
+            held.driver.take_if(|followed| *followed == driver);
+        }
+    }
+
+    /// Handles bytes from a driver.
+    pub fn on_received(&mut self, now: u64, driver: usize, bytes: &[u8]) {
+        self.detect_pause(now);
+        let mut events = Vec::new();
+        if let Some(link) = open_link(&mut self.links, driver) {
+            link.connection.receive(now, bytes, &mut events);
+        }
+        for event in events {
+            if let NodeEvent::Welcome(welcome) = &event
+                && !self.admit(now, driver, welcome.cluster)
+            {
+                return;
+            }
+            let Some(link) = open_link(&mut self.links, driver).filter(|_| self.failure.is_none())
+            else {
+                return;
+            };
+            match event {
+                NodeEvent::Welcome(welcome) => {
+                    // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
+                    let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
+                    let mut clock = link.driver.map_or(ClusterClock::new(0), |(_, it)| it);
+                    clock.max_round_trip = max_round_trip_ms.saturating_mul(MICROS_PER_MILLI);
+                    link.driver = Some((welcome, clock));
+                    if let Some(held) = self.held.as_mut().filter(|it| it.driver == Some(driver)) {
+                        held.set_welcome(welcome);
+                        self.detect_pause(now);
+                    }
+                }
+                NodeEvent::Dismissed(dismissal, reason) => {
+                    self.on_dismissed(now, driver, dismissal, reason)
+                }
+                NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
+                NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
+                NodeEvent::Offers(offers) => {
+                    let offers = offers.into_iter().map(|offer| Input::Offered {
+                        offer: offer.lease,
+                        leader: offer.leader,
+                    });
+                    self.on_offers(now, driver, offers.collect());
+                }
+                NodeEvent::Prepare(prepare) => {
+                    self.on_offers(now, driver, vec![Input::Prepare(prepare)])
+                }
+            }
+        }
+        self.finish_expired(now);
+    }
+
+    fn on_offers(&mut self, now: u64, driver: usize, inputs: Vec<Input>) {
+        let clock = self.link(driver).and_then(|link| link.driver);
+        if let Some(held) = &mut self.held {
+            held.offered_by = Some(driver);
+            // A clock that is far behind makes the replica ignore all offers, and no batch may follow before it answers.
+            if let Some((welcome, clock)) = clock.filter(|_| held.driver.is_none())
+                && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
+                && offered / MICROS_PER_MILLI >= own.saturating_add(welcome.max_skew_ms)
+            {
+                held.clock = clock;
+            }
+        }
+        self.step_replica(now, inputs);
+    }
+
+    /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
+    /// The node tells the driver how far their clocks differ.
+    pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Bytes> {
+        if self.link(driver)?.connection.is_heartbeat_due(now) {
+            let status = self
+                .status(now, wall_clock, driver)
+                .unwrap_or_else(|| NodeStatus {
+                    leases: self
+                        .replica(now)
+                        .map(|(it, time)| it.report(time).leases)
+                        .unwrap_or_default(),
+                    is_service_down: self.service.is_down(),
+                    ..NodeStatus::default()
+                });
+            open_link(&mut self.links, driver)?
+                .connection
+                .set_status(self.node_count, status);
+        }
+        open_link(&mut self.links, driver)?
+            .connection
+            .poll_transmit(now)
+    }
+
+    /// When [`poll_transmit`](Self::poll_transmit) may have bytes again if nothing else happens.
+    pub fn next_transmit_at(&self, driver: usize) -> Option<u64> {
+        Some(self.link(driver)?.connection.next_at())
+    }
+
+    /// Why a connection must be closed.
+    pub fn close_reason(&self, driver: usize) -> Option<&CloseReason> {
+        self.link(driver)?.connection.close_reason()
+    }
+
+    /// The protocol version in use, once a driver has accepted the node.
+    pub fn version(&self, driver: usize) -> Option<Version> {
+        self.link(driver)?.connection.version()
+    }
+
+    /// Whether a driver's replies arrive early enough for the node to serve under its leases.
+    pub fn has_time_of(&self, now: u64, driver: usize) -> bool {
+        let driver = self.link(driver).and_then(|link| link.driver.as_ref());
+        driver.is_some_and(|(welcome, clock)| {
+            clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MICROS_PER_MILLI))
+        })
+    }
+
+    /// The driver that has sent the node's leases, while it is connected.
+    pub fn followed_driver(&self) -> Option<usize> {
+        self.held.as_ref()?.driver
+    }
+
+    fn link(&self, driver: usize) -> Option<&OpenLink> {
+        match self.links.get(driver)? {
+            Link::Open(link) => Some(link),
+            _ => None,
+        }
+    }
+
+    fn connections(&mut self) -> impl Iterator<Item = &mut NodeConnection> {
+        self.links.iter_mut().filter_map(|link| match link {
+            Link::Open(link) => Some(&mut link.connection),
+            _ => None,
+        })
+    }
+
+    /// What the next heartbeat says about the node; `None` without the driver's time.
+    fn status(&self, now: u64, wall_clock: u64, driver: usize) -> Option<NodeStatus> {
+        let (_, clock) = self
+            .link(driver)?
+            .driver
+            .filter(|_| self.has_time_of(now, driver))?;
+        let mut status = NodeStatus {
+            sent: HybridTimestamp::new(clock.cluster_time(now)? / MICROS_PER_MILLI, 0).ok(),
+            served: self.served_count(now),
+            ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
+            pause: self.pauses.recent(now / MICROS_PER_MILLI),
+            is_service_down: self.service.is_down(),
+            ..NodeStatus::default()
+        };
+        if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
+            let report = held.replica.report(held.time(now)?);
+            // A clock that has stood still must not look like a wrong one.
+            let seen = report
+                .last_driver_time
+                .filter(|_| held.clock.unmeasured() > 0);
+            status.sent = Some(report.sent).max(seen);
+            status.last_driver_time = report.last_driver_time;
+            status.last_offer_time = report.last_offer_time;
+            status.leases = report.leases;
+            status.done_until = report.done_until;
+            if report.leases.expiration > status.sent {
+                status.ahead_of_cluster_ms =
+                    Some(clock.ahead_of(&held.clock)? / MICROS_PER_MILLI as i64);
+            }
+        }
+        Some(status)
+    }
+
+    // Time and leases
+
+    /// Takes the time of the node's machine, microseconds since the Unix epoch. If it has stepped forwards, the node counts the
+    /// step as time that has passed, until its next heartbeat is answered.
+    pub fn on_wall_clock(&mut self, now: u64, wall_clock: u64) {
+        let Some(step) = self.wall_clock_steps.observe(now, wall_clock) else {
+            return;
+        };
+        for link in &mut self.links {
+            if let Link::Open(link) = link
+                && let Some((welcome, clock)) = &mut link.driver
+            {
+                clock.add_unmeasured(step);
+                if step / MICROS_PER_MILLI > welcome.max_skew_ms {
+                    // A request of this same instant would count as one from before the step.
+                    link.connection.request_heartbeat(now + 1);
+                }
+            }
+        }
+        if let Some(held) = &mut self.held {
+            held.clock.add_unmeasured(step);
+        }
+    }
+
+    fn on_time(&mut self, now: u64, driver: usize, heartbeat: &Heartbeat) {
+        self.node_count = self.node_count.max(heartbeat.node_count);
+        let had_time = self.has_time_of(now, driver);
+        let Some(link) = open_link(&mut self.links, driver) else {
+            return;
+        };
+        let Some((welcome, clock)) = &mut link.driver else {
+            return;
+        };
+        let unmeasured = self.wall_clock_steps.since(heartbeat.requested_at);
+        let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now, unmeasured);
+        if sample == Sample::Ignored {
+            return;
+        }
+        if let Some(held) = self
+            .held
+            .as_mut()
+            .filter(|held| held.driver == Some(driver))
+        {
+            match sample {
+                Sample::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
+                    held.driver = None
+                }
+                _ if held.clock.unmeasured() > 0 => {
+                    let before = held.time(now).unwrap_or(u64::MAX);
+                    held.clock = *clock;
+                    let frozen_ms = held.time(now).unwrap_or(0).saturating_sub(before);
+                    self.pauses.on_frozen(now / MICROS_PER_MILLI, frozen_ms);
+                }
+                _ => held.clock = *clock,
+            }
+        }
+        if !had_time {
+            link.connection.request_heartbeat(now);
+        }
+        if let Some((update, term)) = link.pending.take() {
+            self.on_leases(now, driver, update, term);
+        }
+    }
+
+    /// Applies leases if they are the newest ones, and follows their driver.
+    fn on_leases(&mut self, now: u64, driver: usize, update: LeaseUpdate, term: u64) {
+        let Some(link) = open_link(&mut self.links, driver) else {
+            return;
+        };
+        let Some((welcome, clock)) = link.driver else {
+            return;
+        };
+        let Some(start_time) = clock.cluster_time(self.started_at) else {
+            link.pending = Some((update, term));
+            return;
+        };
+        let held = self.held.get_or_insert_with(|| {
+            let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
+            replica
+                .right
+                .set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
+            if self.is_leaving {
+                replica.leave(start_time / MICROS_PER_MILLI, 0);
+            }
+            HeldLeases {
+                replica,
+                start_time,
+                driver: None,
+                offered_by: None,
+                term: (driver, term),
+                stale: StaleLeases::default(),
+                welcome,
+                clock,
+                timers: BTreeMap::new(),
+                timer_count: 0,
+            }
+        });
+        // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
+        if held.driver != Some(driver)
+            && clock.unmeasured() / MICROS_PER_MILLI > welcome.max_skew_ms
+        {
+            link.pending = Some((update, term));
+            return;
+        }
+        let behind_ms = held
+            .clock
+            .ahead_of(&clock)
+            .unwrap_or(0)
+            .max(0)
+            .unsigned_abs()
+            / MICROS_PER_MILLI;
+        if behind_ms > held.welcome.max_skew_ms.max(welcome.max_skew_ms) {
+            // On that clock, the node's leases would last too long.
+            if self.served_count(now) == 0 {
+                self.failure = Some(format!("cluster time went back by {behind_ms} ms"));
+            }
+            return;
+        }
+        // The driver may have no reason for another batch. Without its heartbeats, the node's clock would drift until it counts as wrong.
+        if held.replica.is_latest(&update) && held.term.0 == driver {
+            (held.driver, held.clock) = (Some(driver), clock);
+            held.set_welcome(welcome);
+            return;
+        }
+        if !held.replica.is_newer(&update) {
+            held.driver.take_if(|followed| *followed == driver);
+            return;
+        }
+        let is_new_driver = held.driver.replace(driver) != Some(driver);
+        let is_new_term = std::mem::replace(&mut held.term, (driver, term)) != (driver, term);
+        let had_stale = !held.stale.is_empty();
+        if is_new_term {
+            let time = held.serving_time(now).unwrap_or(u64::MAX);
+            held.stale = StaleLeases::find(&update.batch, &held.replica, time);
+        }
+        let has_stale = !held.stale.is_empty();
+        let mut usable = update.clone();
+        if is_new_driver
+            || had_stale
+            || has_stale
+            || (is_new_term && !bug_enabled(Bug::ShortenedLeaseNotReported))
+        {
+            // The replica must compare all leases: the changes are not those since its last batch, or omit lost renewals.
+            usable.previous_revision = u64::MAX;
+        }
+        if has_stale {
+            for lease in held.stale.remove_from(&mut usable.batch, update.time) {
+                let stop = StopProlongation::of_stale(lease, &self.incarnation);
+                self.outputs.push(NodeOutput::Stop(stop.clone()));
+                link.connection.stop_prolongation(now, stop);
+            }
+        }
+        held.clock = clock;
+        held.set_welcome(welcome);
+        self.has_had_leases |= !update.batch.is_empty();
+        let changes = held.replica.apply(&usable);
+        if is_new_driver || is_new_term || !changes.is_empty() {
+            link.connection.request_heartbeat(now);
+        }
+        self.outputs
+            .push(NodeOutput::Applied(Arc::new(update), changes));
+    }
+
+    /// Ignores the inputs until the node follows a driver. The driver repeats its offers.
+    fn step_replica(&mut self, now: u64, inputs: Vec<Input>) {
+        let Some(held) = &mut self.held else {
+            return;
+        };
+        let Some(time) = held.time(now) else { return };
+        let mut outputs = Vec::new();
+        for input in inputs {
+            if let Input::Offered { offer, .. } = &input {
+                self.outputs.push(NodeOutput::Offered(offer.clone()));
+            }
+            held.replica.step(time, input, &mut outputs);
+        }
+        let readiness = self.config.service.readiness;
+        if readiness == Readiness::Confirmed {
+            let groups = self.service.hold_back(&mut outputs);
+            self.outputs
+                .extend((!groups.is_empty()).then_some(NodeOutput::Preparing(groups)));
+        }
+        let mut delayed = DelayedInputs::default();
+        for output in outputs {
+            let driver = match output {
+                Output::Stop(_) => held.driver,
+                _ => held.offered_by,
+            };
+            let link = driver.and_then(|driver| open_link(&mut self.links, driver));
+            let connection = link.map(|link| &mut link.connection);
+            match output {
+                Output::Answer(answer) => {
+                    self.outputs.push(NodeOutput::Answered(answer.clone()));
+                    if let Some(connection) = connection {
+                        connection.answer_offer(now, answer);
+                    }
+                }
+                Output::Ready(ready) => {
+                    if let Some(connection) = connection {
+                        connection.ready(&ready.leases);
+                    }
+                    self.outputs.push(NodeOutput::Ready(ready));
+                }
+                Output::Stop(stop) => {
+                    self.outputs.push(NodeOutput::Stop(stop.clone()));
+                    if let Some(connection) = connection {
+                        connection.stop_prolongation(now, stop);
+                    }
+                }
+                // A node has no consensus groups: it leads the groups that it is offered.
+                other => delayed.add(other),
+            }
+        }
+        let max_catch_up = match readiness {
+            Readiness::Simulated => held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI),
+            Readiness::Immediate | Readiness::Confirmed => 0,
+        };
+        for (delay, inputs) in delayed.into_lists(|| self.random.random_range(0..=max_catch_up)) {
+            held.timer_count += 1;
+            (held.timers).insert((now.saturating_add(delay), held.timer_count), inputs);
+        }
+    }
+
+    /// Sends Done to all drivers, if leases have expired.
+    fn finish_expired(&mut self, now: u64) {
+        let done_until = self.held.as_mut().and_then(|held| {
+            let time = held.time(now)?;
+            held.replica.right.finish_expired(time)
+        });
+        if let Some(until) = done_until {
+            self.connections().for_each(|it| it.request_heartbeat(now));
+            self.outputs.push(NodeOutput::Done(until));
+        }
+    }
+
+    /// Handles expired timers and time-outs.
+    pub fn tick(&mut self, now: u64) {
+        self.detect_pause(now);
+        self.connections()
+            .for_each(|connection| connection.check_timeouts(now));
+        while let Some(inputs) = self.held.as_mut().and_then(|held| held.next_due(now)) {
+            self.step_replica(now, inputs);
+        }
+        while let Some(group) = self.service.take_ended_request(now)
+            && let Some(held) = &mut self.held
+        {
+            held.replica.right.end_request(group);
+        }
+        self.finish_expired(now);
+        self.close_window(now);
+    }
+
+    /// While the node follows a driver, its heartbeats make it run regularly.
+    fn detect_pause(&mut self, now: u64) {
+        let followed = self.held.as_ref().filter(|held| held.driver.is_some());
+        let max_gap_ms = followed.map(|held| {
+            let min_ms = scaled(MIN_PAUSE_MS, held.welcome.lease_interval_ms);
+            held.welcome.heartbeat_ms.saturating_mul(2).max(min_ms)
+        });
+        self.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
+    }
+
+    /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.
+    pub fn next_tick_at(&self) -> Option<u64> {
+        let timer = self
+            .held
+            .as_ref()
+            .and_then(|held| held.timers.iter().next());
+        let reconnects = self.links.iter().filter_map(|link| match link {
+            Link::Closed(at) => Some(*at),
+            _ => None,
+        });
+        let expiration = self.held.as_ref().and_then(|held| {
+            let time = held.replica.next_expiration()?.ceiling_ms();
+            held.clock.local_time(time * MICROS_PER_MILLI)
+        });
+        (reconnects
+            .chain(timer.map(|((at, _), _)| *at))
+            .chain(expiration)
+            .chain(self.service.next_request_end()))
+        .min()
+    }
+
+    // Serving
+
+    /// The replica, which decides what the node serves, and cluster time in milliseconds. `None` without leases.
+    pub fn replica(&self, now: u64) -> Option<(&Replica, u64)> {
+        let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
+        Some((&held.replica, held.serving_time(now)?))
+    }
+
+    /// Serves a client's request. Returns false if the node may not serve its group.
+    pub fn serve(&mut self, now: u64, request: &Request) -> bool {
+        self.serve_group(now, request.group, [(&request.key, request.cost)])
+    }
+
+    /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve the group.
+    pub fn serve_group(
+        &mut self,
+        now: u64,
+        group: GroupId,
+        requests: impl IntoIterator<Item = (impl AsRef<[u8]>, u64)>,
+    ) -> bool {
+        self.close_window(now);
+        let is_served = self
+            .replica(now)
+            .is_some_and(|(replica, time)| replica.serves(group, time));
+        if is_served {
+            for (key, cost) in requests {
+                self.load_meter.record(group, cost, || key);
+            }
+        }
+        is_served
+    }
+
+    /// Begins a request, if the node may serve its group. Returns the lease, and the local time at which it expires. The node
+    /// is not done with the lease until [`end_request`](Self::end_request).
+    pub fn begin_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+        let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
+        let lease = held.replica.begin_request(group, held.serving_time(now)?)?;
+        let expiration = lease.expiration.physical() * MICROS_PER_MILLI;
+        let deadline = held
+            .clock
+            .local_time(expiration.saturating_sub(held.clock.unmeasured()));
+        Some((lease, deadline.unwrap_or(now)))
+    }
+
+    /// Begins a request that ends by itself at the returned time, for a service in another process. The node's estimate of cluster
+    /// time can jump forwards, so without this request the node could be done before that time.
+    pub fn begin_timed_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+        let (lease, deadline) = self.begin_request(now, group)?;
+        if self.service.extend_request(group, deadline) {
+            self.end_request(now, group);
+        }
+        Some((lease, deadline))
+    }
+
+    /// Takes the result of a health check of the service. While the service is down, the node keeps only the leases that no other
+    /// replica can take.
+    pub fn on_service_check(&mut self, now: u64, is_healthy: bool) {
+        if self.service.record_check(is_healthy) {
+            self.connections().for_each(|it| it.request_heartbeat(now));
+        }
+    }
+
+    /// Whether the last health checks of the service have failed.
+    pub fn is_service_down(&self) -> bool {
+        self.service.is_down()
+    }
+
+    /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are ignored.
+    pub fn on_ready(&mut self, now: u64, groups: &[GroupId]) {
+        let inputs = self.service.release(groups);
+        self.step_replica(now, inputs);
+    }
+
+    /// Ends a request.
+    pub fn end_request(&mut self, now: u64, group: GroupId) {
+        if self
+            .held
+            .as_mut()
+            .is_some_and(|held| held.replica.right.end_request(group))
+        {
+            self.finish_expired(now);
+        }
+    }
+
+    /// The leases under which the node serves, ascending by group: all, or those after a group.
+    pub fn leases(&self, now: u64, after: Option<GroupId>) -> impl Iterator<Item = Lease> {
+        self.replica(now)
+            .into_iter()
+            .flat_map(move |(replica, time)| {
+                let rows = replica
+                    .served_rows(time)
+                    .skip_while(move |row| Some(row.group()) <= after);
+                rows.map(|row| replica.batch().lease(row))
+            })
+    }
+
+    /// The expiration of the leases that were prolonged last. `None` if the common expiration is too late for that: while most
+    /// leases are only offered, it can be theirs.
+    pub fn prolonged_until(&self, now: u64) -> Option<HybridTimestamp> {
+        let held = self.held.as_ref()?;
+        let longest_ms = held
+            .welcome
+            .lease_interval_ms
+            .saturating_add(held.welcome.max_skew_ms);
+        let common = held.replica.batch().common_expiration();
+        (common.physical() <= held.time(now)?.saturating_add(longest_ms)).then_some(common)
+    }
+
+    /// Number of these leases.
+    pub fn served_count(&self, now: u64) -> u64 {
+        self.replica(now)
+            .map_or(0, |(replica, time)| replica.served_count(time))
+    }
+
+    /// After a long stop, only the window in which it began and the latest one are closed.
+    fn close_window(&mut self, now: u64) {
+        let Some(time) = self.held.as_ref().and_then(|held| held.time(now)) else {
+            return;
+        };
+        let present = window_at(time);
+        self.window.get_or_insert(present);
+        while let Some(ended) = self.window.filter(|window| *window < present) {
+            self.window = Some((ended + 1).max(present - 1));
+            self.outputs.push(NodeOutput::Window(Box::new(
+                self.load_meter.close_window(ended),
+            )));
+        }
+    }
+
+    /// Gives up the lease of a group, in favour of the candidate if there is one.
+    pub fn resign(&mut self, now: u64, group: GroupId, candidate: Option<NodeName>) {
+        self.step_replica(now, vec![Input::Resign(group, candidate)]);
+    }
+
+    /// Prepares the end of the node: it gets no new leases, and those that it has are not prolonged.
+    pub fn leave(&mut self, now: u64) {
+        if !std::mem::replace(&mut self.is_leaving, true) {
+            self.connections().for_each(NodeConnection::leave);
+        }
+        if let Some(held) = &mut self.held
+            && let Some(time) = held.time(now)
+        {
+            held.replica.leave(time, held.welcome.lease_interval_ms);
+        }
+    }
+
+    /// Whether the node may end: it is leaving, and done with all its leases.
+    pub fn has_left(&self, now: u64) -> bool {
+        self.is_leaving && (self.replica(now)).is_none_or(|(replica, time)| replica.has_left(time))
+    }
+
+    /// Whether the node is going to end.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
+    /// Stops serving, and closes all connections after their queued packets are sent. The drivers get the reason.
+    pub fn close(&mut self, reason: &str) {
+        (self.is_leaving, self.failure) = (true, Some(reason.to_owned()));
+        self.connections()
+            .for_each(|connection| connection.finish(reason));
+    }
+}
+
+fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
+    match links.get_mut(driver)? {
+        Link::Open(link) => Some(link),
+        _ => None,
+    }
+}
+
+impl HeldLeases {
+    fn set_welcome(&mut self, welcome: Welcome) {
+        self.welcome = welcome;
+        self.replica.set_max_skew(welcome.max_skew_ms);
+    }
+
+    /// Cluster time in milliseconds.
+    fn time(&self, now: u64) -> Option<u64> {
+        Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)
+    }
+
+    /// The same if the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
+    /// nothing that lasts, because the next heartbeat may take it back.
+    fn serving_time(&self, now: u64) -> Option<u64> {
+        Some(
+            self.clock
+                .cluster_time(now)?
+                .saturating_add(self.clock.unmeasured())
+                / MICROS_PER_MILLI,
+        )
+    }
+
+    fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {
+        let first = *self.timers.keys().next().filter(|(at, _)| *at <= now)?;
+        self.timers.remove(&first)
+    }
+}

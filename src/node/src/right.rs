@@ -1,0 +1,242 @@
+//! [`Right`]: the safety rule of a node.
+//!
+//! A node may serve a group only while the newest revision that it has applied contains an
+//! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
+//! answer "accepted" alone gives it no right to serve.
+//!
+//! When a lease has expired and no request runs under it, the node is **done** with it: see [`Right::finish_expired`].
+
+use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
+use leasehold_format::model::diff::{HeldLease, LeaseChanges, LeaseUpdate, diff};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::lease::{AppliedLeases, Lease};
+use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+
+/// A node's right to serve. `physical` is the node's estimate of cluster time, milliseconds.
+#[derive(Debug)]
+pub struct Right {
+    id: NodeId,
+    pub(crate) clock: HybridClock,
+    revision: u64,
+    batch: LeaseBatch,
+    /// Time of that batch.
+    batch_time: Option<HybridTimestamp>,
+    /// Whether an update was ignored since that batch.
+    has_ignored_update: bool,
+    /// See [`AppliedLeases::held_until`].
+    held_until: Option<HybridTimestamp>,
+    /// The expirations of the accepted leases of this node.
+    expirations: HolderExpirations,
+    /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
+    expired_until: Option<HybridTimestamp>,
+    done_until: Option<HybridTimestamp>,
+    /// Number of running requests of each group.
+    requests: GroupMap<usize>,
+}
+
+impl Right {
+    pub(crate) fn new(id: NodeId, max_skew: u64) -> Self {
+        Self {
+            id,
+            clock: HybridClock::new(max_skew),
+            revision: 0,
+            batch: LeaseBatch::default(),
+            batch_time: None,
+            has_ignored_update: false,
+            held_until: None,
+            expirations: HolderExpirations::default(),
+            expired_until: None,
+            done_until: None,
+            requests: GroupMap::new(),
+        }
+    }
+
+    /// Records that an earlier incarnation may have served until this time.
+    pub(crate) fn set_start_time(&mut self, time: HybridTimestamp) {
+        self.held_until = self.held_until.max(Some(time));
+    }
+
+    /// The leases of the newest revision that the node has applied.
+    pub fn batch(&self) -> &LeaseBatch {
+        &self.batch
+    }
+
+    /// Time that the node's hybrid clock shows.
+    pub fn time(&self, physical: u64) -> HybridTimestamp {
+        self.clock.peek(physical)
+    }
+
+    /// The leases under which the node may serve now.
+    pub fn served_rows(&self, physical: u64) -> impl Iterator<Item = &Row> {
+        let time = self.clock.peek(physical);
+        self.batch
+            .rows()
+            .iter()
+            .filter(move |row| self.may_serve(row, time))
+    }
+
+    /// That of one group.
+    pub(crate) fn served_row(&self, group: GroupId, physical: u64) -> Option<&Row> {
+        (self.batch.get(group)).filter(|row| self.may_serve(row, self.time(physical)))
+    }
+
+    fn may_serve(&self, row: &Row, time: HybridTimestamp) -> bool {
+        let (holder, _) = self.batch.dictionary().node(row.holder());
+        let expiration = row.expiration(self.batch.common_expiration());
+        let is_unexpired = time < expiration || bug_enabled(Bug::ServeExpired);
+        let is_released = bug_enabled(Bug::EarlyRelease) && !row.is_prolongable();
+        row.is_accepted() && holder == self.id && is_unexpired && !is_released
+    }
+
+    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
+    /// [`end_request`](Self::end_request).
+    pub(crate) fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
+        let lease = self.batch.lease(self.served_row(group, physical)?);
+        debug_assert!(Some(lease.expiration) > self.done_until || any_bug_enabled());
+        *self.requests.get_or_insert_with(group, || 0) += 1;
+        Some(lease)
+    }
+
+    /// Ends a request. Returns whether Done has waited for requests.
+    pub fn end_request(&mut self, group: GroupId) -> bool {
+        match self.requests.get_mut(&group) {
+            Some(count @ 2..) => *count -= 1,
+            _ => {
+                self.requests.remove(&group);
+            }
+        }
+        self.expired_until > self.done_until
+    }
+
+    /// When [`finish_expired`](Self::finish_expired) must be called next.
+    pub(crate) fn next_expiration(&self) -> Option<HybridTimestamp> {
+        (self
+            .expirations()
+            .filter(|it| Some(*it) > self.expired_until))
+        .min()
+    }
+
+    fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
+        self.expirations.in_batch(&self.batch)
+    }
+
+    /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
+    /// [`done_until`](Self::done_until), which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
+    /// new leases, and after the end of a request.
+    pub(crate) fn finish_expired(&mut self, physical: u64) -> Option<HybridTimestamp> {
+        let time = self.clock.peek(physical);
+        let expired = self.expirations().filter(|it| *it <= time).max();
+        self.expired_until = expired;
+        let expired = expired.filter(|it| Some(*it) > self.done_until)?;
+        let common = self.batch.common_expiration();
+        let mut in_use = self
+            .requests
+            .keys()
+            .filter_map(|group| self.batch.get(*group));
+        if in_use.any(|row| row.expiration(common) <= expired)
+            && !bug_enabled(Bug::DoneWhileServing)
+        {
+            return None;
+        }
+        // These leases must stay expired if the machine's clock steps back.
+        if !bug_enabled(Bug::DoneNotRemembered) {
+            self.clock.restore(expired);
+        }
+        self.done_until = Some(expired);
+        self.done_until
+    }
+
+    /// The node will never again act under an expiration up to this time.
+    pub(crate) fn done_until(&self) -> Option<HybridTimestamp> {
+        self.done_until
+    }
+
+    pub(crate) fn is_done_with_all(&self) -> bool {
+        self.requests.is_empty() && self.expirations().max() <= self.done_until
+    }
+
+    /// What a driver must know before it ends its wait for lost leases.
+    pub(crate) fn applied_leases(&self) -> AppliedLeases {
+        let common = self.batch_time.map(|_| self.batch.common_expiration());
+        AppliedLeases {
+            batch_time: self.batch_time,
+            expiration: common.max(self.expirations().max()),
+            held_until: self.held_until,
+        }
+    }
+
+    /// Whether an update is newer than the applied one. Its time decides: a restored store uses revisions again.
+    pub fn is_newer(&self, update: &LeaseUpdate) -> bool {
+        (Some(update.time), update.revision) > (self.batch_time, self.revision)
+    }
+
+    /// Whether an update is the one that was applied last.
+    pub(crate) fn is_latest(&self, update: &LeaseUpdate) -> bool {
+        (Some(update.time), update.revision) == (self.batch_time, self.revision)
+    }
+
+    /// Takes over newer leases. Returns the changes since those that the node has applied last: `None` if the update is
+    /// not newer.
+    pub(crate) fn apply(&mut self, update: &LeaseUpdate) -> Option<LeaseChanges> {
+        if !self.is_newer(update) {
+            self.has_ignored_update = true;
+            return None;
+        }
+        let is_next = (update.previous_revision == self.revision && !self.has_ignored_update)
+            || bug_enabled(Bug::MissedRevisionsNotCompared);
+        let changes = match is_next {
+            true => update.changes.clone(),
+            false => diff(&self.batch, &update.batch).into(),
+        };
+        let id = self.id;
+        let is_continued =
+            is_next && update.batch.common_expiration() >= self.batch.common_expiration();
+        let held_until = if is_continued {
+            self.latest_lost(changes.of_holder(id).old.iter().copied(), update)
+        } else {
+            let rows = self.batch.rows().iter();
+            let held = rows.filter(|row| row.is_accepted() && self.batch.holder_id(row) == id);
+            self.latest_lost(held.map(|row| HeldLease::of_row(row, &self.batch)), update)
+        };
+        self.held_until = self.held_until.max(held_until);
+        self.revision = update.revision;
+        let has_new_rows = !self.batch.shares_rows_with(&update.batch);
+        self.batch = update.batch.clone();
+        if has_new_rows {
+            self.read_own_leases(&changes);
+        }
+        (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
+        Some(changes)
+    }
+
+    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a new one: an earlier time
+    /// belongs to the previous holder.
+    fn read_own_leases(&mut self, changes: &LeaseChanges) {
+        let id = self.id;
+        self.expirations = self.batch.expirations_of(id);
+        let latest_start = changes.of_holder(id).new.iter().map(|it| it.start).max();
+        if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
+            self.clock.restore(start);
+        }
+    }
+
+    /// The latest expiration of those of the node's leases that an update removes or shortens. Their successors must start later.
+    fn latest_lost(
+        &self,
+        held: impl Iterator<Item = HeldLease>,
+        update: &LeaseUpdate,
+    ) -> Option<HybridTimestamp> {
+        let lost = held.filter(|lease| {
+            let is_kept = |row: &Row| {
+                row.is_accepted()
+                    && row.start() == lease.start
+                    && row.expiration(update.batch.common_expiration()) >= lease.expiration
+            };
+            !update.batch.get(lease.group).is_some_and(is_kept)
+        });
+        lost.map(|lease| lease.expiration).max()
+    }
+}

@@ -1,0 +1,111 @@
+//! The cluster record and the options of processes that follow from a scenario.
+
+use leasehold_driver::DriverConfig;
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::members::MemberStates;
+use leasehold_driver::catalog::record::{ClusterRecord, RecordVersion};
+use leasehold_driver::catalog::settings::{ClusterSettings, StoredSettings};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use leasehold_node::NodeConfig;
+use leasehold_node::service::{Readiness, ServiceConfig};
+
+use crate::{Scenario, keys};
+
+impl Scenario {
+    /// The settings that all drivers follow.
+    #[doc(hidden)]
+    pub fn cluster_settings(&self) -> ClusterSettings {
+        ClusterSettings {
+            timings: self.timings,
+            failures: self.failures,
+            store: self.store,
+            balance: self.balance,
+            model: self.model,
+        }
+    }
+
+    /// Replaces them.
+    #[doc(hidden)]
+    pub fn set_cluster_settings(&mut self, settings: &ClusterSettings) {
+        ClusterSettings {
+            timings: self.timings,
+            failures: self.failures,
+            store: self.store,
+            balance: self.balance,
+            model: self.model,
+        } = *settings;
+    }
+
+    /// The record of a new cluster, without settings.
+    #[doc(hidden)]
+    pub fn new_record(&self) -> ClusterRecord {
+        let mut record = ClusterRecord {
+            seed: self.seed,
+            replicas: self.cluster.replicas,
+            members: MemberStates::new(self.process_names().nodes()),
+            ..ClusterRecord::default()
+        };
+        record.tables.set(&self.cluster.objects());
+        record
+    }
+
+    /// The catalog with which a simulation begins.
+    #[doc(hidden)]
+    pub fn catalog(&self) -> Catalog {
+        let initial = self.initial_state.as_ref().map(|it| &it.catalog);
+        let mut record = initial.map_or_else(|| self.new_record(), |it| it.record().clone());
+        let values = serde_json::json!(self.cluster_settings());
+        let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
+        record.settings = StoredSettings {
+            chosen: chosen.collect(),
+            lowest_max_skew_ms: self.timings.max_skew_ms,
+            ..StoredSettings::default()
+        };
+        record.history = [RecordVersion::default()].into();
+        match initial {
+            Some(initial) => initial.with_record(record),
+            None => Catalog::new(record),
+        }
+    }
+
+    /// The options of the driver with this index and release.
+    #[doc(hidden)]
+    pub fn driver_config(&self, index: usize, exchange_version: Version) -> DriverConfig {
+        DriverConfig {
+            host: host(index),
+            versions: VersionRange {
+                min: self.exchange.min_version,
+                max: exchange_version.min(self.exchange.max_version),
+            },
+            batching: self.exchange.batching_config(),
+            has_other_drivers: self.cluster.drivers > 1,
+            nonce: 100 * index as u16,
+            known_joins: 0,
+        }
+    }
+
+    /// The settings of the node with this index and release, if it has connections to the drivers.
+    #[doc(hidden)]
+    pub fn node_config(&self, index: usize, exchange_version: Version) -> NodeConfig {
+        NodeConfig {
+            host: host(index),
+            versions: VersionRange {
+                max: exchange_version,
+                ..SUPPORTED_VERSIONS
+            },
+            batching: self.exchange.batching_config(),
+            service: ServiceConfig {
+                readiness: Readiness::Simulated,
+                ..ServiceConfig::default()
+            },
+            sample_every: self.load.sample_every,
+            drivers: self.cluster.drivers as usize,
+            cluster: None,
+        }
+    }
+}
+
+/// Host name of a simulated process. Driver and node with the same index share a host.
+fn host(index: usize) -> String {
+    format!("host{}", index + 1)
+}

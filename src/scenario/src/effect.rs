@@ -1,0 +1,91 @@
+//! Whether the cluster of a scenario has what an operation acts on.
+
+use crate::{Action, Operation, ProcessNames, ProcessSelector, Scenario, ScenarioError};
+
+const OWN_MODEL: &str = "--model leasehold: it is not simulated for Ignite";
+
+impl Scenario {
+    /// This scenario with the timings and the detection time that `scale-timings` sets.
+    #[doc(hidden)]
+    pub fn scaled(&self, percent: u32) -> Self {
+        let mut scaled = self.clone();
+        let timings = &mut scaled.timings;
+        for time in [
+            &mut timings.lease_interval_ms,
+            &mut timings.tick_ms,
+            &mut timings.max_skew_ms,
+            &mut timings.heartbeat_ms,
+            &mut timings.takeover_ms,
+            &mut timings.acceptance_limit_ms,
+            &mut scaled.failures.detection_ms,
+        ] {
+            *time = time.saturating_mul(percent.into()) / 100;
+        }
+        scaled
+    }
+
+    /// Checks that a valid operation can have its effect. It may still find its process down when it runs.
+    #[doc(hidden)]
+    pub fn check_effect(
+        &self,
+        operation: &Operation,
+        names: &ProcessNames,
+    ) -> Result<(), ScenarioError> {
+        let (action, rules) = (operation.action, self.rules());
+        let [target, from, to] = [&operation.target, &operation.from, &operation.to]
+            .map(|name| names.select_or_all(name.as_deref()));
+        let covers = |it: ProcessSelector, kind| [ProcessSelector::All, kind].contains(&it.kind());
+        let has_packets = |node, driver| {
+            covers(node, ProcessSelector::Nodes) && covers(driver, ProcessSelector::Drivers)
+        };
+        let needed = match action {
+            Action::RestoreStore | Action::DeleteKeys | Action::DamageKey
+                if !rules.waits_for_lost_leases =>
+            {
+                "--model leasehold: what Ignite does if its metastorage loses writes is not simulated"
+            }
+            _ if action.node_command().is_some() && !rules.hands_over_leases => OWN_MODEL,
+            Action::LongRequests
+            | Action::WrongClock
+            | Action::FreezeNode
+            | Action::FailService
+            | Action::ScaleTimings
+            | Action::ZombieNode
+            | Action::WrongStore
+            | Action::RecreateCluster
+            | Action::CorruptPackets
+                if rules.nodes_watch_store =>
+            {
+                OWN_MODEL
+            }
+            Action::ScaleTimings
+                if self
+                    .scaled(operation.percent())
+                    .cluster_settings()
+                    .validate(0)
+                    .is_err() =>
+            {
+                "a percentage with which the timings are valid"
+            }
+            Action::LeaveNode if !rules.nodes_watch_store => {
+                "the membership service of --model ignite-3: use `partition` instead"
+            }
+            Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
+                "tables with leases of their own, but in this cluster only zones have leases"
+            }
+            Action::Hotspot if self.load.requests == 0 => {
+                "clients: set `requests` in [load], or start `leasehold run` with `--requests N`"
+            }
+            Action::CorruptPackets if !has_packets(from, to) && !has_packets(to, from) => {
+                "a link between a driver and a node"
+            }
+            Action::LagWatch | Action::CutWatch
+                if target.kind() == ProcessSelector::Nodes && !rules.nodes_watch_store =>
+            {
+                "a target that watches the store, as nodes do only in --model ignite-3: use `cut` or `slow-link` instead"
+            }
+            _ => return Ok(()),
+        };
+        Err(ScenarioError(format!("`{operation}` needs {needed}")))
+    }
+}

@@ -1,0 +1,382 @@
+//! [`Incident`]: faults that belong together. Independent draws would almost never combine them.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::Action::{
+    *, {self},
+};
+use crate::generator::Generator;
+use crate::process::{ACTIVE, STANDBY};
+use crate::{Operation, Scenario, Trigger};
+
+/// The operations of one incident. Their times count from its begin.
+pub(crate) struct Incident<'a> {
+    generator: &'a mut Generator,
+    scenario: &'a Scenario,
+    /// The nodes. The incident is about the first.
+    nodes: Vec<String>,
+    operations: Vec<Operation>,
+}
+
+const BEGIN: Duration = Duration::ZERO;
+
+impl<'a> Incident<'a> {
+    /// Draws an incident that begins at a time, or at the next batch. The cluster may lack what some operations need.
+    pub(crate) fn draw(
+        generator: &'a mut Generator,
+        scenario: &'a Scenario,
+        at: Duration,
+        kind: fn(&mut Self),
+    ) -> Vec<Operation> {
+        let mut nodes: Vec<_> = scenario
+            .process_names()
+            .nodes()
+            .iter()
+            .map(|it| it.to_string())
+            .collect();
+        nodes.rotate_left(generator.rng.random_range(0..scenario.cluster.nodes) as usize);
+        let waits_for_batch = !generator.is_one_in(4);
+        let mut incident = Self {
+            generator,
+            scenario,
+            nodes,
+            operations: Vec::new(),
+        };
+        kind(&mut incident);
+        let waits_for_batch =
+            waits_for_batch && incident.operations.iter().all(|it| it.on.is_none());
+        let delay = incident.time(0..=2)
+            + Duration::from_micros(scenario.network.max_request_us().next_multiple_of(10_000));
+        for operation in &mut incident.operations {
+            match waits_for_batch {
+                true => {
+                    (operation.at, operation.on, operation.after) =
+                        (at, Some(Trigger::Write), Some(operation.at + delay))
+                }
+                false => operation.at += at,
+            }
+        }
+        incident.operations
+    }
+
+    /// An incident of any kind.
+    pub(crate) fn any(&mut self) {
+        match self.generator.rng.random_range(0..16) {
+            0..5 => self.split(),
+            5 => self.lost_takeover(),
+            6..8 => self.power_failure(),
+            8..10 => self.impaired_driver(),
+            10 => self.slow_node(),
+            11..13 => self.fault_during_recovery(),
+            13..15 => self.flapping(),
+            _ => self.wrong_clock(),
+        }
+    }
+
+    /// An incident that is over within a few lease intervals.
+    pub(crate) fn short(&mut self) {
+        match self.generator.rng.random_range(0..4) {
+            0 => self.lost_renewal(),
+            1 => self.contended_writes(),
+            _ => self.split(),
+        }
+    }
+
+    /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time to become even.
+    pub(crate) fn routine(&mut self) {
+        let action = self.one_of(&[
+            RestartNode,
+            RestartNode,
+            RestartDriver,
+            RestartDriver,
+            RollingRestart,
+        ]);
+        let down = self.time(2..=300);
+        self.add(action, BEGIN, down);
+    }
+
+    /// The store loses the last batch, while leases move or are removed.
+    fn lost_renewal(&mut self) {
+        let (age, down) = (self.time(10..=60), self.time(1..=2));
+        self.add(RestoreStore, BEGIN, down).age = Some(age);
+        let action = self.one_of(&[RemoveNode, RemoveNode, RollingRestart, DrainNode]);
+        let node = self.nodes.first().cloned();
+        self.add(action, 2 * down, down).node = node.filter(|_| action != RollingRestart);
+        self.add(CreateTables, 2 * down, BEGIN);
+    }
+
+    /// Two drivers get commands at once, while one gets no replies. The store loses the record before the last ones.
+    pub(crate) fn racing_commands(&mut self) {
+        let (cut, down) = (self.time(20..=60), self.time(1..=2));
+        let lost_at = self.time(0..=150);
+        self.link(Action::Drop, ["store", STANDBY], BEGIN, cut)
+            .percent = Some(50);
+        for at in [BEGIN, cut / 4, lost_at + self.time(0..=60)] {
+            for target in [STANDBY, ACTIVE] {
+                let action = self.one_of(&[
+                    CreateTables,
+                    CreateTables,
+                    CreateTables,
+                    Action::DropTables,
+                    DrainNode,
+                    Action::ResumeNode,
+                    RemoveNode,
+                    Action::AddNode,
+                ]);
+                let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
+                let command = self.add(action, at, BEGIN);
+                (command.target, command.node) =
+                    (Some(target.to_owned()), action.node_command().map(|_| node));
+            }
+        }
+        match self.one_of(&[RestoreStore, RestoreStore, DeleteKeys]) {
+            RestoreStore => self.add(RestoreStore, lost_at, down).age = Some(lost_at + down),
+            action => self.add(action, lost_at, down).prefix = Some("cluster/".to_owned()),
+        }
+    }
+
+    /// A mistake or a repair of an operator.
+    pub(crate) fn operator_work(&mut self) {
+        let (nodes, down, later) = (self.nodes.clone(), self.time(1..=20), self.time(20..=600));
+        let (first, new) = (nodes.first().cloned(), |index| {
+            Some(format!("node{}", nodes.len() + 1 + index))
+        });
+        match self.generator.rng.random_range(0..4) {
+            // A node is replaced while it hangs. A driver restarts before the old process continues.
+            0 => {
+                self.add(RestartNode, BEGIN, down).node = first.clone();
+                self.add(CrashDriver, later / 2, down).target =
+                    Some(self.one_of(&[ACTIVE, STANDBY]).to_owned());
+                self.add(Action::ZombieNode, later, BEGIN).node = first;
+            }
+            1 => {
+                self.add(Action::WrongStore, BEGIN, later).target =
+                    Some(self.one_of(&[ACTIVE, STANDBY]).to_owned());
+                self.add(RestartNode, later / 2, down).node = first;
+            }
+            // The cluster is brought back without its newest node. An old driver starts again.
+            2 => {
+                self.add(Action::AddNode, BEGIN, BEGIN).node = new(0);
+                self.add(Action::RecreateCluster, later, down);
+                self.link(Partition, [&nodes[0], "drivers"], later, later / 2);
+                self.add(Action::WrongStore, later + later / 2, down);
+            }
+            // A rolling update in which each process has a new name.
+            _ => {
+                for (index, node) in nodes.iter().enumerate().take(3) {
+                    let (at, action) = (
+                        later / 2 * index as u32,
+                        self.one_of(&[Action::StopNode, Action::StopNode, Action::CrashNode]),
+                    );
+                    self.add(Action::AddNode, at, BEGIN).node = new(index);
+                    self.add(action, at + down, Duration::from_secs(86_400))
+                        .node = Some(node.clone());
+                }
+            }
+        }
+    }
+
+    /// Other writes overtake several batches, and acknowledgements are lost.
+    fn contended_writes(&mut self) {
+        let mut at = BEGIN;
+        for _ in 0..4 {
+            let action = self.one_of(&[ConcurrentWrite, ConcurrentWrite, DropAck]);
+            self.add(action, at, BEGIN);
+            self.add(Resign, at, BEGIN).count = Some(2);
+            at += self.time(0..=30);
+        }
+    }
+
+    /// The active driver is cut off from the store, and each node from some drivers. When the driver is back, the store loses the
+    /// writes of that time, or its leases.
+    fn split(&mut self) {
+        let outlasts_leases = self.scenario.cluster.drivers > 1 && self.generator.is_one_in(2);
+        let end = self.time(if outlasts_leases { 110..=140 } else { 10..=110 });
+        let down = self.time(1..=2);
+        if self.scenario.cluster.drivers > 1 {
+            let action = self.one_of(&[Cut, Clog]);
+            self.link(action, [ACTIVE, "store"], BEGIN, end + 2 * down);
+            self.link(Cut, ["store", ACTIVE], BEGIN, end + down);
+        }
+        let affected = self.one_of(&[1, 1, 2, self.nodes.len()]);
+        for node in self.nodes.clone().into_iter().take(affected) {
+            let (short, long) = (self.time(90..=105), self.time(10..=200));
+            match self.generator.rng.random_range(0..5) {
+                0 => self.link(Partition, [&node, "drivers"], end, long),
+                1 => self.link(Partition, [&node, ACTIVE], BEGIN, end + long),
+                2 => self.link(Partition, [&node, STANDBY], BEGIN, end + long),
+                _ => self.link(Partition, [&node, STANDBY], BEGIN, short),
+            };
+        }
+        let at = self.time(0..=100).min(end);
+        match self.one_of(&[Resign, RemoveNode]) {
+            Resign => self.add(Resign, at, BEGIN).count = Some(4),
+            action => self.add(action, at, BEGIN).node = self.nodes.last().cloned(),
+        }
+        let action = self.one_of(&[RestoreStore, RestoreStore, RestoreStore, DeleteKeys]);
+        self.add(action, end, down).age = Some(end).filter(|_| action == RestoreStore);
+    }
+
+    /// The active driver crashes. Its successor is paused while the store loses the takeover.
+    fn lost_takeover(&mut self) {
+        let (end, pause, down) = (self.time(50..=150), self.time(50..=150), self.time(1..=2));
+        self.add(RestartDriver, BEGIN, end);
+        self.add(PauseDriver, end, pause);
+        self.add(RestoreStore, end, down).age = Some(end);
+    }
+
+    /// All processes restart and the store loses writes, while one node is cut off and keeps running for some time.
+    fn power_failure(&mut self) {
+        let (nodes, down) = (self.nodes.clone(), self.time(1..=2));
+        let restarts = self.generator.is_one_in(2);
+        let end = self.time(if restarts { 20..=90 } else { 100..=200 });
+        self.link(Partition, [&nodes[0], "drivers"], BEGIN, end);
+        for (index, node) in nodes.into_iter().enumerate().skip(usize::from(!restarts)) {
+            self.add(RestartNode, if index == 0 { end } else { BEGIN }, down)
+                .node = Some(node);
+        }
+        for driver in 1..=self.scenario.cluster.drivers {
+            self.add(CrashDriver, BEGIN, down).target = Some(format!("driver{driver}"));
+        }
+        let action = self.one_of(&[RestoreStore, DeleteKeys, DeleteKeys]);
+        self.add(action, BEGIN, down);
+    }
+
+    /// The active driver keeps running, but can't do its work for longer than any budget.
+    fn impaired_driver(&mut self) {
+        let (length, delay) = (self.time(700..=1_000), self.time(60..=200));
+        let (action, mut ends) = self.one_of(&[
+            (Cut, [ACTIVE, "nodes"]),
+            (Partition, [ACTIVE, "nodes"]),
+            (Cut, [ACTIVE, "store"]),
+            (SlowLink, [ACTIVE, "store"]),
+        ]);
+        ends.rotate_left(self.one_of(&[0, 1]));
+        self.link(action, ends, BEGIN, length).delay = Some(delay).filter(|_| action == SlowLink);
+    }
+
+    /// A node and the store are nearly too slow for renewals. Afterwards that node has to take all leases.
+    fn slow_node(&mut self) {
+        let (nodes, length) = (self.nodes.clone(), self.time(200..=1_200));
+        let mut ends = [&nodes[0], "drivers"];
+        ends.rotate_left(self.one_of(&[0, 1]));
+        self.link(SlowLink, ends, BEGIN, length).delay = Some(self.time(35..=50));
+        self.add(SlowStore, BEGIN, length).delay = Some(self.time(10..=25));
+        for node in nodes.into_iter().skip(1) {
+            self.add(DrainNode, length, BEGIN).node = Some(node);
+        }
+    }
+
+    /// A fault costs all leases, and returns while they are granted again. The standby may be down.
+    fn fault_during_recovery(&mut self) {
+        let action = self.one_of(&[
+            FillStore,
+            FillStore,
+            FillStore,
+            StallStore,
+            CrashStore,
+            BlockBatches,
+            PauseDriver,
+        ]);
+        let (first, second) = (self.time(110..=200), self.time(180..=350));
+        if !self.generator.is_one_in(5) {
+            let down = self.time(1_200..=2_000);
+            self.add(CrashDriver, BEGIN, down).target = Some(STANDBY.to_owned());
+        }
+        self.add(action, BEGIN, first);
+        self.add(action, first, second).on = Some(self.one_of(&[
+            Trigger::Grant,
+            Trigger::Grant,
+            Trigger::Grant,
+            Trigger::Write,
+            Trigger::Publish,
+        ]));
+    }
+
+    /// Nodes fail again and again for about the detection time, while they hand leases over.
+    fn flapping(&mut self) {
+        let action = self.one_of(&[PauseNode, Clog, Clog, SlowLink, FreezeNode]);
+        let mut at = BEGIN;
+        for _ in 0..16 {
+            let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
+            let length =
+                Duration::from_millis(self.scenario.failures.detection_ms) + self.time(0..=30);
+            self.add(Resign, at, BEGIN).count = Some(3);
+            at += self.time(0..=40);
+            match action {
+                Clog | SlowLink => {
+                    self.link(action, [&node, "drivers"], at, length).delay =
+                        Some(length).filter(|_| action == SlowLink)
+                }
+                _ => self.add(action, at, length).node = Some(node),
+            }
+        }
+    }
+
+    /// A wall clock is far beyond the maximum skew: on one machine, or on all machines of a cluster with one driver. Drivers
+    /// restart, and read it.
+    pub(crate) fn wrong_clock(&mut self) {
+        // Nodes with slow links can't measure a smaller error.
+        let timings = &self.scenario.timings;
+        let step_ms = self
+            .generator
+            .log_uniform(timings.lease_interval_ms + 4 * timings.max_skew_ms..=3_600_000)
+            .cast_signed();
+        let (down, length) = (self.time(10..=400), self.time(400..=1_000));
+        if self.scenario.cluster.drivers == 1 && !self.generator.is_one_in(4) {
+            self.add(WrongClock, BEGIN, Duration::from_secs(86_400))
+                .step_ms = Some(-step_ms);
+            self.add(RestartDriver, BEGIN, down);
+            return;
+        }
+        let (node, sign) = (self.nodes[0].clone(), self.one_of(&[1, -1]));
+        let target = Some(self.one_of(&[&node, ACTIVE, STANDBY]).to_owned());
+        let clock = self.add(WrongClock, BEGIN, length);
+        (clock.target, clock.step_ms) = (target.clone(), Some(sign * step_ms));
+        self.add(CrashDriver, BEGIN, down / 10).target = target;
+        self.add(RestartDriver, down, down / 2);
+    }
+
+    /// Adds an operation. `length` is its duration or its downtime, if it has one.
+    fn add(&mut self, action: Action, at: Duration, length: Duration) -> &mut Operation {
+        let setting = |name| action.settings().contains(&name).then_some(length);
+        let index = self.operations.len();
+        self.operations.push(Operation {
+            duration: setting("for"),
+            down: setting("down"),
+            ..Operation::new(at, action)
+        });
+        &mut self.operations[index]
+    }
+
+    fn link(
+        &mut self,
+        action: Action,
+        [from, to]: [&str; 2],
+        at: Duration,
+        length: Duration,
+    ) -> &mut Operation {
+        let operation = self.add(action, at, length);
+        (operation.from, operation.to) = (Some(from.to_owned()), Some(to.to_owned()));
+        operation
+    }
+
+    /// A time in this range of percentages of the lease interval, in tens of milliseconds.
+    fn time(&mut self, percent: RangeInclusive<u64>) -> Duration {
+        let tens =
+            |percent: &u64| (self.scenario.timings.lease_interval_ms * percent).div_ceil(1_000);
+        Duration::from_millis(
+            10 * self
+                .generator
+                .rng
+                .random_range(tens(percent.start())..=tens(percent.end())),
+        )
+    }
+
+    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.generator.rng.random_range(0..choices.len())]
+    }
+}

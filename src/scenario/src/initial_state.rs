@@ -1,0 +1,66 @@
+//! [`InitialState`]: the tables, replicas and leases of an existing cluster, from which a simulation continues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::lease::LeaseId;
+
+/// The state of an existing cluster. All its nodes are up.
+#[derive(Clone, PartialEq, Debug)]
+pub struct InitialState {
+    /// Tables, members and replicas. The settings are those of the scenario.
+    pub catalog: Arc<Catalog>,
+    /// The leases.
+    pub leases: LeaseBatch,
+    /// Time of this state on the cluster's clocks.
+    pub time: HybridTimestamp,
+}
+
+impl InitialState {
+    /// The leases with the same ages at another time. Those that may be prolonged last until `renewed_until`.
+    pub fn leases_at(&self, now: HybridTimestamp, renewed_until: HybridTimestamp) -> LeaseBatch {
+        let shift = |time: HybridTimestamp| {
+            let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
+            HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
+        };
+        let rows = self.leases.rows().iter().map(|row| {
+            let expiration = row.expiration(self.leases.common_expiration());
+            let is_renewed = row.is_accepted() && row.is_prolongable() && expiration > self.time;
+            let expiration = if is_renewed {
+                renewed_until
+            } else {
+                shift(expiration)
+            };
+            let start = shift(row.start());
+            row.with_id(LeaseId { start, ..row.id() })
+                .with_expiration(expiration, renewed_until)
+        });
+        LeaseBatch::from_checked(
+            renewed_until,
+            self.leases.dictionary().clone(),
+            rows.collect(),
+        )
+    }
+}
+
+/// The id under which each holder has got its newest lease.
+pub fn holder_ids(leases: &LeaseBatch) -> BTreeMap<&NodeName, NodeId> {
+    let mut newest = BTreeMap::new();
+    for row in leases.rows() {
+        let start = newest.entry(row.holder()).or_insert(row.start());
+        *start = row.start().max(*start);
+    }
+    let mut holders: Vec<_> = newest
+        .into_iter()
+        .map(|(holder, start)| (start, leases.dictionary().node(holder)))
+        .collect();
+    holders.sort_unstable();
+    holders
+        .into_iter()
+        .map(|(_, (id, name))| (name, id))
+        .collect()
+}

@@ -1,0 +1,741 @@
+//! Operations of a scenario: what happens, when, and to which processes.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use leasehold_driver::catalog::command::NodeCommand;
+use leasehold_driver::catalog::duration::{millis_text, optional_text, text};
+use leasehold_driver::settings;
+use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
+use serde::{Deserialize, Serialize};
+
+use crate::process::{Process, ProcessNames, ProcessSelector};
+use crate::sections;
+use crate::sections::{ScenarioError, TableError, check_range, check_time, from_table};
+
+/// Minimum period of an operation.
+const MIN_PERIOD: Duration = Duration::from_millis(10);
+
+/// Maximum number of tables, groups or restarts of an operation.
+const MAX_COUNT: u32 = 100_000;
+
+/// Maximum delay that an operation adds.
+const MAX_DELAY: Duration = Duration::from_secs(60);
+
+/// Maximum step of a clock, milliseconds: one hour.
+const MAX_STEP_MS: u64 = 3_600_000;
+
+/// Maximum drift of a clock, parts per million.
+const MAX_PPM: i64 = 100_000;
+
+/// An operation: a fault, or a change that an operator could make. Each [`Action`] takes some of the settings.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Operation {
+    /// Cluster time since the start.
+    #[serde(with = "text")]
+    pub at: Duration,
+    /// Period of a repeated operation.
+    #[serde(
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub every: Option<Duration>,
+    /// The operation waits from its time on for this event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on: Option<Trigger>,
+    /// Time from that event until the operation.
+    #[serde(
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub after: Option<Duration>,
+    /// What happens.
+    #[serde(rename = "do")]
+    pub action: Action,
+    /// Name of the node. By default each node in turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The affected processes. For actions on one driver the default is the active one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// Senders on the affected links. By default all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Receivers on the affected links. By default all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// How long the fault lasts.
+    #[serde(
+        rename = "for",
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub duration: Option<Duration>,
+    /// Downtime of a process.
+    #[serde(
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub down: Option<Duration>,
+    /// Added delay.
+    #[serde(
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub delay: Option<Duration>,
+    /// Number of tables, groups, restarts or requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
+    /// Percentage of messages or requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub percent: Option<u32>,
+    /// Step of a clock, milliseconds. Negative: backwards.
+    #[serde(
+        rename = "step",
+        default,
+        with = "sections::signed_millis",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub step_ms: Option<i64>,
+    /// Drift of a clock, parts per million. Negative: slow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ppm: Option<i64>,
+    /// Point at which a driver crashes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub point: Option<CrashPoint>,
+    /// Newest exchange version of the new release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<Version>,
+    /// Age of a backup.
+    #[serde(
+        default,
+        with = "optional_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub age: Option<Duration>,
+    /// Prefix of keys of the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+}
+
+impl Operation {
+    /// Whether this operation freezes a machine whose wall clock the other one changes. If that hides the freeze, no clock of
+    /// the node shows that its leases have expired.
+    pub fn freezes_clock_set_by(&self, other: &Self, names: &ProcessNames) -> bool {
+        self.action == Action::FreezeNode
+            && matches!(
+                other.action,
+                Action::StepClock | Action::DriftClock | Action::WrongClock
+            )
+            && match names.select_or_all(self.node.as_deref()) {
+                ProcessSelector::One(node) => {
+                    names.select_or_all(other.target.as_deref()).covers(node)
+                }
+                _ => true,
+            }
+    }
+
+    /// An operation with default settings.
+    pub const fn new(at: Duration, action: Action) -> Self {
+        Self {
+            at,
+            every: None,
+            on: None,
+            after: None,
+            action,
+            node: None,
+            target: None,
+            from: None,
+            to: None,
+            duration: None,
+            down: None,
+            delay: None,
+            count: None,
+            percent: None,
+            step_ms: None,
+            ppm: None,
+            point: None,
+            version: None,
+            age: None,
+            prefix: None,
+        }
+    }
+
+    /// How long the fault lasts. The default is 5 s.
+    pub fn duration(&self) -> Duration {
+        self.duration.unwrap_or(Duration::from_secs(5))
+    }
+
+    /// Downtime of a process. The default is 10 s, or 1 s for each of several restarts.
+    pub fn down(&self) -> Duration {
+        let has_several = matches!(self.action, Action::RestartStorm | Action::Upgrade);
+        let default = if has_several { 1 } else { 10 };
+        self.down.unwrap_or(Duration::from_secs(default))
+    }
+
+    /// Drift of a clock. The default is 500.
+    pub fn ppm(&self) -> i64 {
+        self.ppm.unwrap_or(500)
+    }
+
+    /// Age of a backup. The default is 1 minute.
+    pub fn age(&self) -> Duration {
+        self.age.unwrap_or(Duration::from_secs(60))
+    }
+
+    /// Prefix of the keys to delete or damage. By default that of all keys of the leases.
+    pub fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or("lease/")
+    }
+
+    /// Added delay. The default is 200 ms.
+    pub fn delay(&self) -> Duration {
+        self.delay.unwrap_or(Duration::from_millis(200))
+    }
+
+    /// Number of tables, groups, restarts or requests. The default is 1, or 10 for a restart storm.
+    pub fn count(&self) -> u32 {
+        let is_storm = self.action == Action::RestartStorm;
+        self.count.unwrap_or(if is_storm { 10 } else { 1 })
+    }
+
+    /// Percentage of messages or requests. The default is 20; for timings it is 200.
+    pub fn percent(&self) -> u32 {
+        let is_scale = self.action == Action::ScaleTimings;
+        self.percent.unwrap_or(if is_scale { 200 } else { 20 })
+    }
+
+    /// Checks that the settings are valid, that the action takes them, and that it can act on the processes.
+    pub fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
+        let invalid = |reason: String| Err(ScenarioError(format!("operation: {reason}")));
+        let action = self.action;
+        let accepted = action.settings();
+        let mut given = self.given_settings().into_iter();
+        let unknown = given.find(|(name, value)| value.is_some() && !accepted.contains(name));
+        if let Some((name, _)) = unknown {
+            let accepted = match accepted {
+                [] => "only `at` and `every`".to_owned(),
+                accepted => format!("`at`, `every`, `{}`", accepted.join("`, `")),
+            };
+            return invalid(format!("`{action}` has no `{name}`: it takes {accepted}"));
+        }
+        for (name, value) in self.given_settings() {
+            let may_be_zero = ["node", "target", "from", "to", "down", "version"].contains(&name);
+            if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s" | "0ms")) {
+                return invalid(format!("`{self}` has no effect: `{name}` must not be 0"));
+            }
+        }
+        if self.every.is_some_and(|every| every < MIN_PERIOD) {
+            let min = humantime::format_duration(MIN_PERIOD);
+            return invalid(format!("`every` must be at least {min}"));
+        }
+        if self.after.is_some() && self.on.is_none() {
+            return invalid(
+                "`after` is the time after an event: add `on`, or write `at`".to_owned(),
+            );
+        }
+        if self.delay() > MAX_DELAY {
+            let max = humantime::format_duration(MAX_DELAY);
+            return invalid(format!("`delay` is at most {max}"));
+        }
+        if !self.prefix().starts_with("lease/")
+            && !["cluster/", "outage/", "sizes/"].contains(&self.prefix())
+        {
+            return invalid(
+                "`prefix` must be cluster/, outage/ or sizes/, or begin with lease/".to_owned(),
+            );
+        }
+        check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
+        // The clocks and delays of a scenario may not fit shorter timings.
+        let percentages = match action {
+            Action::ScaleTimings => 100..=10_000,
+            _ => 1..=100,
+        };
+        check_range("operation.percent", self.percent(), percentages)?;
+        check_range(
+            "operation.version",
+            self.version.unwrap_or(0),
+            0..=SUPPORTED_VERSIONS.max,
+        )?;
+        let step_ms = self.step_ms.unwrap_or(0).unsigned_abs();
+        check_time("operation.step", step_ms, 0..=MAX_STEP_MS, millis_text)?;
+        check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
+        self.validate_processes(names).or_else(invalid)
+    }
+
+    fn validate_processes(&self, names: &ProcessNames) -> Result<(), String> {
+        match (&self.node, self.action) {
+            (Some(name), Action::AddNode) if !is_name(name) => return Err(NAME_RULES.to_owned()),
+            (Some(_), Action::AddNode) => {}
+            (Some(name), _) => {
+                names.node(name)?;
+            }
+            (None, action) if action.node_command().is_some() => {
+                return Err(format!(
+                    "`{action}` needs the name of a node: write `{action} node2`"
+                ));
+            }
+            (None, _) => {}
+        }
+        let select = |name: &Option<String>| names.select(name.as_deref().unwrap_or("all"));
+        let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
+        let needed = match select(&self.target)? {
+            ProcessSelector::One(Process::Driver(_)) => return Ok(()),
+            _ if (self.action.targets_driver() || self.action.is_command())
+                && self.target.is_some() =>
+            {
+                "one driver: write driver1, or no target for the active one"
+            }
+            ProcessSelector::One(Process::Store) => "nodes or drivers as its target",
+            _ if from == to && from != ProcessSelector::All => {
+                "a link with messages: processes of the same kind exchange none. Write `to all`"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("`{self}` needs {needed}"))
+    }
+
+    /// Checks that the operation does not need a simulated store.
+    pub fn validate_for_real_store(&self) -> Result<(), ScenarioError> {
+        match self.action {
+            action if action.needs_simulated_store() => Err(ScenarioError(format!(
+                "`{action}` needs a simulated store: use `leasehold check`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Names and values of all settings except `at` and `every`, as in a scenario file.
+    fn given_settings(&self) -> [(&'static str, Option<String>); 15] {
+        fn text<T: ToString>(value: &Option<T>) -> Option<String> {
+            value.as_ref().map(T::to_string)
+        }
+        let time = |value: Option<Duration>| {
+            value.map(|time| humantime::format_duration(time).to_string())
+        };
+        [
+            ("node", self.node.clone()),
+            ("target", text(&self.target)),
+            ("from", text(&self.from)),
+            ("to", text(&self.to)),
+            ("for", time(self.duration)),
+            ("down", time(self.down)),
+            ("delay", time(self.delay)),
+            ("count", text(&self.count)),
+            ("percent", text(&self.percent)),
+            ("step", self.step_ms.map(|step| format!("{step}ms"))),
+            ("ppm", text(&self.ppm)),
+            ("point", self.point.map(|point| point.name().to_owned())),
+            ("version", text(&self.version)),
+            ("age", time(self.age)),
+            ("prefix", self.prefix.clone()),
+        ]
+    }
+}
+
+/// Action and settings, for example `drop from store to drivers for 10s percent 50`.
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.action.name())?;
+        for (name, value) in self.given_settings() {
+            match value {
+                Some(value) if name == "node" => write!(f, " {value}")?,
+                Some(value) => write!(f, " {name} {value}")?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Parses an action and its settings, such as `restart-node node2 down 30s at 1m`. The default of `at` is 0.
+impl FromStr for Operation {
+    type Err = ScenarioError;
+
+    fn from_str(text: &str) -> Result<Self, ScenarioError> {
+        let mut words: Vec<_> = text.split_whitespace().collect();
+        let action = Action::ALL
+            .iter()
+            .find(|it| words.first() == Some(&it.name()));
+        // The name of the first setting can be left out if that is a process.
+        let first = action.map_or(Some(&"node"), |action| action.settings().first());
+        if let Some(name @ (&"node" | &"target" | &"from")) = first
+            && !words.is_empty()
+            && words.len() % 2 == 0
+        {
+            words.insert(1, name);
+        }
+        words.splice(..0, ["do"]);
+        let mut table = serde_json::Map::new();
+        for pair in words.chunks(2) {
+            let (name, value) = match *pair {
+                // No setting has a digit in its name, so such a word is a value.
+                [name, value] if !name.contains(|it: char| it.is_ascii_digit()) => (name, value),
+                _ => {
+                    let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
+                    return Err(ScenarioError(reason.to_owned()));
+                }
+            };
+            let number = value.parse::<i64>().ok();
+            let number = number.filter(|_| ["count", "percent", "ppm", "version"].contains(&name));
+            let value = number.map_or(value.into(), Into::into);
+            if table.insert(name.to_owned(), value).is_some() {
+                return Err(ScenarioError(match name {
+                    "do" => "an operation has one action: repeat --do for another".to_owned(),
+                    _ => format!("`{name}` is given twice: remove one"),
+                }));
+            }
+        }
+        table.entry("at").or_insert("0s".into());
+        from_table(&table).map_err(|TableError { key, reason }| {
+            ScenarioError(
+                match key.filter(|key| key != "do" && !reason.starts_with("unknown field")) {
+                    Some(key) => format!("{key}: {reason}"),
+                    None => reason,
+                },
+            )
+        })
+    }
+}
+
+/// An event of the protocol that an operation can wait for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trigger {
+    /// The store commits or refuses a takeover.
+    Takeover,
+    /// A driver becomes active.
+    Active,
+    /// A batch arrives at the store.
+    Write,
+    /// A batch with granted leases is acknowledged.
+    Grant,
+    /// A batch with new accepted leases is acknowledged.
+    Publish,
+    /// A batch with denied leases is acknowledged.
+    Denial,
+    /// A successor is ready.
+    Ready,
+    /// A holder is done.
+    Done,
+}
+
+impl Trigger {
+    /// All events.
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Takeover,
+        Self::Active,
+        Self::Write,
+        Self::Grant,
+        Self::Publish,
+        Self::Denial,
+        Self::Ready,
+        Self::Done,
+    ];
+}
+
+/// Point at which a driver crashes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CrashPoint {
+    /// At once.
+    #[default]
+    Now,
+    /// After it has taken the epoch, before it reads the stored leases.
+    AfterTakeover,
+    /// After it has read the stored leases, before it acts on them.
+    AfterRead,
+    /// Before it sends a batch write.
+    BeforeWrite,
+    /// After it has sent a batch write.
+    AfterWrite,
+    /// After a batch write was acknowledged, before it sends a message.
+    AfterAck,
+}
+
+impl CrashPoint {
+    /// All points.
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Now,
+        Self::AfterTakeover,
+        Self::AfterRead,
+        Self::BeforeWrite,
+        Self::AfterWrite,
+        Self::AfterAck,
+    ];
+
+    /// Name in scenarios and reports.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Now => "now",
+            Self::AfterTakeover => "after-takeover",
+            Self::AfterRead => "after-read",
+            Self::BeforeWrite => "before-write",
+            Self::AfterWrite => "after-write",
+            Self::AfterAck => "after-ack",
+        }
+    }
+}
+
+macro_rules! actions {
+    ($($(#[$doc:meta])* $variant:ident $name:literal [$($field:literal),*] ,)*) => {
+        /// What an operation does. Random draws depend on the order.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum Action {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl Action {
+            /// All actions.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// Name in scenarios and reports.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// Names of the settings that the action takes, except `at` and `every`.
+            pub const fn settings(self) -> &'static [&'static str] {
+                match self { $(Self::$variant => &[$($field),*],)* }
+            }
+        }
+    };
+}
+
+actions! {
+    /// A node crashes, and comes back under a new id.
+    RestartNode "restart-node" ["node", "down"],
+    /// A node crashes, and stays down.
+    CrashNode "crash-node" ["node"],
+    /// A node that is down comes back under a new id.
+    StartNode "start-node" ["node"],
+    /// All nodes are stopped and started again, one after the other.
+    RollingRestart "rolling-restart" ["down"],
+    /// A node restarts `count` times in a row.
+    RestartStorm "restart-storm" ["node", "down", "count"],
+    /// A node is paused, as in a long garbage collection.
+    PauseNode "pause-node" ["node", "for"],
+    /// All messages from and to a node are delayed.
+    SlowNode "slow-node" ["node", "for", "delay"],
+    /// A node leaves the topology, and joins it again under the same id.
+    LeaveNode "leave-node" ["node", "for"],
+    /// Messages are lost and streams wait, in one direction.
+    Cut "cut" ["from", "to", "for"],
+    /// Messages are lost and streams wait, in both directions.
+    Partition "partition" ["from", "to", "for"],
+    /// Some messages are lost.
+    Drop "drop" ["from", "to", "for", "percent"],
+    /// Some messages arrive twice.
+    Duplicate "duplicate" ["from", "to", "for", "percent"],
+    /// Messages arrive in another order: each has an extra delay of up to `delay`.
+    Reorder "reorder" ["from", "to", "for", "delay"],
+    /// Messages and streams are delayed.
+    SlowLink "slow-link" ["from", "to", "for", "delay"],
+    /// Messages are held back, and arrive together at the end.
+    Clog "clog" ["from", "to", "for"],
+    /// Clocks step, within the bound on clocks.
+    StepClock "step-clock" ["target", "step"],
+    /// Clocks run fast or slow, within the bound on clocks.
+    DriftClock "drift-clock" ["target", "ppm"],
+    /// The store crashes, loses what it had not synced, and comes back.
+    CrashStore "crash-store" ["down"],
+    /// The store needs more time for each request.
+    SlowStore "slow-store" ["for", "delay"],
+    /// The store process is paused.
+    StallStore "stall-store" ["for"],
+    /// The store has no space left, and rejects writes.
+    FillStore "fill-store" ["for"],
+    /// Another writer stores the leases again: unchanged or with one denied, in full or as a delta.
+    ConcurrentWrite "concurrent-write" [],
+    /// The outcome of the next `count` batch writes is lost.
+    DropAck "drop-ack" ["count"],
+    /// Watchers receive revisions late.
+    LagWatch "lag-watch" ["target", "for", "delay"],
+    /// Watchers receive nothing, and resume at the end.
+    CutWatch "cut-watch" ["target", "for"],
+    /// The store's history is compacted.
+    Compact "compact" [],
+    /// The next `count` reads from the store have a flipped bit or are truncated.
+    CorruptReads "corrupt-reads" ["count"],
+    /// A driver crashes at a point of its work, and comes back without its state.
+    CrashDriver "crash-driver" ["target", "point", "down"],
+    /// The active driver crashes, and comes back without its state.
+    RestartDriver "restart-driver" ["down"],
+    /// Nodes and drivers restart, one after the other, with a release that has another exchange version.
+    Upgrade "upgrade" ["target", "version", "down"],
+    /// A driver is paused.
+    PauseDriver "pause-driver" ["target", "for"],
+    /// Tables are created.
+    CreateTables "create-tables" ["count", "target"],
+    /// The oldest tables are dropped.
+    DropTables "drop-tables" ["count", "target"],
+    /// The replicas of `count` groups move to other nodes. The move takes `for`.
+    MoveAssignments "move-assignments" ["count", "for"],
+    /// A node gives up `count` of the groups that it serves.
+    Resign "resign" ["node", "count"],
+    /// Some packets between drivers and nodes arrive corrupted.
+    CorruptPackets "corrupt-packets" ["from", "to", "for", "percent"],
+    /// A node announces its stop, hands its leases over when they expire, stops, and comes back.
+    StopNode "stop-node" ["node", "down"],
+    /// `count` groups of a node get a percentage of all client requests.
+    Hotspot "hotspot" ["node", "count", "percent", "for"],
+    /// The batch writes of a driver don't reach the store; its heartbeats do.
+    BlockBatches "block-batches" ["target", "for"],
+    /// The store stops, and comes back with a backup that is `age` old.
+    RestoreStore "restore-store" ["age", "down"],
+    /// The keys with a prefix are deleted from the store.
+    DeleteKeys "delete-keys" ["prefix"],
+    /// The leases of a node move to other nodes, and it gets no new ones.
+    DrainNode "drain-node" ["node", "target"],
+    /// A node that is draining gets leases again.
+    ResumeNode "resume-node" ["node", "target"],
+    /// A new node starts, and gets replicas.
+    AddNode "add-node" ["node", "target"],
+    /// The replicas and leases of a node move to other nodes. Then it stops for good.
+    RemoveNode "remove-node" ["node", "target"],
+    /// A node begins a request to each group that it serves, which takes `for`.
+    LongRequests "long-requests" ["node", "for"],
+    /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock does not.
+    FreezeNode "freeze-node" ["node", "for"],
+    /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver reads it when it starts.
+    WrongClock "wrong-clock" ["target", "step", "for"],
+    /// The timings of the running cluster change to a percentage of those at its start.
+    ScaleTimings "scale-timings" ["percent"],
+    /// The value of one key with a prefix gets a flipped bit, or is truncated.
+    DamageKey "damage-key" ["prefix"],
+    /// The service next to a node fails its health checks.
+    FailService "fail-service" ["node", "for"],
+    /// The previous process of a node has only hung, and connects again. Without an earlier restart nothing happens.
+    ZombieNode "zombie-node" ["node"],
+    /// A driver runs on the store of another cluster, or of an earlier generation.
+    WrongStore "wrong-store" ["target", "for"],
+    /// The store is lost and all drivers stop. They come back with a new generation of the cluster as it was at the start.
+    RecreateCluster "recreate-cluster" ["down"],
+}
+
+impl Action {
+    /// Whether the action needs a simulated store.
+    pub const fn needs_simulated_store(self) -> bool {
+        matches!(
+            self,
+            Self::CrashStore
+                | Self::ConcurrentWrite
+                | Self::Compact
+                | Self::CorruptReads
+                | Self::RestoreStore
+                | Self::DeleteKeys
+                | Self::DamageKey
+                | Self::RecreateCluster
+        )
+    }
+
+    /// Whether the action needs a store that can go back to an earlier revision.
+    pub const fn needs_store_in_memory(self) -> bool {
+        matches!(self, Self::CrashStore | Self::RestoreStore)
+    }
+
+    /// Whether the action affects one driver.
+    pub const fn targets_driver(self) -> bool {
+        matches!(
+            self,
+            Self::CrashDriver
+                | Self::RestartDriver
+                | Self::PauseDriver
+                | Self::BlockBatches
+                | Self::WrongStore
+        )
+    }
+
+    /// Whether the action is a command to one driver.
+    pub(crate) const fn is_command(self) -> bool {
+        matches!(self, Self::CreateTables | Self::DropTables) || self.node_command().is_some()
+    }
+
+    /// Whether the action is a fault. Otherwise it is a change that an operator could make.
+    pub const fn is_fault(self) -> bool {
+        !matches!(
+            self,
+            Self::StartNode
+                | Self::StopNode
+                | Self::CreateTables
+                | Self::DropTables
+                | Self::MoveAssignments
+                | Self::Upgrade
+                | Self::Resign
+                | Self::Hotspot
+                | Self::ScaleTimings
+                | Self::RollingRestart
+        ) && self.node_command().is_none()
+    }
+
+    /// The change of a node's state that the action makes, if it makes one.
+    pub const fn node_command(self) -> Option<NodeCommand> {
+        match self {
+            Self::DrainNode => Some(NodeCommand::Drain),
+            Self::ResumeNode => Some(NodeCommand::Resume),
+            Self::AddNode => Some(NodeCommand::Add),
+            Self::RemoveNode => Some(NodeCommand::Remove),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+settings! {
+    /// Faults and settings that each seed draws for itself.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Swarm in "swarm" {
+        /// Earliest start of a fault.
+        #[serde(with = "text")]
+        from: Duration = Duration::from_secs(20) => key("swarm-from", Time, Check);
+        /// Latest start of a fault.
+        #[serde(with = "text")]
+        until: Duration = Duration::from_secs(9 * 60) => key("swarm-until", Time, Check);
+        /// Maximum number of faults of one kind.
+        max_per_kind: u32 = 4 => key("swarm-max-per-kind", Number, Check).range(1, 1_000);
+        /// Whether each seed has one operation only, of any kind.
+        single: bool = false => key("swarm-single", Plain, Check);
+        /// Kinds that are never drawn.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        without: Vec<Action> = Vec::new() => key("swarm-without", Plain, Check);
+        /// Kinds that every seed has.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        always: Vec<Action> = Vec::new() => key("swarm-always", Plain, Check);
+        /// Whether delays, clocks, layout, format and replicas are drawn, too.
+        settings: bool = true => key("swarm-settings", Plain, Check);
+        /// Names of the settings that keep the scenario's value nevertheless.
+        #[serde(skip)]
+        fixed: Vec<&'static str> = Vec::new();
+    }
+}
+
+impl Swarm {
+    pub(crate) fn validate(&self, heal: Option<Duration>) -> Result<(), ScenarioError> {
+        let invalid = |reason: &str| Err(ScenarioError(format!("swarm: {reason}")));
+        if self.from >= self.until {
+            return invalid("`from` must be before `until`");
+        }
+        if heal.is_some_and(|heal| heal <= self.until) {
+            return invalid("`until` must be before the scenario's `heal`");
+        }
+        let mut always = self.always.iter();
+        if let Some(action) = always.find(|action| self.without.contains(action)) {
+            return invalid(&format!("`{action}` is in `always` and in `without`"));
+        }
+        Ok(())
+    }
+}

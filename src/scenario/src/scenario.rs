@@ -1,0 +1,457 @@
+//! [`Scenario`]: all settings of a cluster, and the simulated world around it.
+//!
+//! Its serialized form is that of JSON reports. For files see [`settings`](crate::settings).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_driver::catalog::duration::optional_text;
+use leasehold_driver::catalog::rules::{Model, Rules, StoreMajority};
+use leasehold_driver::catalog::setting::{Key, check_ranges};
+use leasehold_driver::catalog::settings::{
+    BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings,
+};
+use leasehold_driver::catalog::tables::Objects;
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::settings;
+use leasehold_format::model::ids::NodeName;
+
+use crate::expectation::Expectation;
+use crate::initial_state::{InitialState, holder_ids};
+use crate::operation::{Action, Operation, Swarm};
+use crate::process::ProcessNames;
+use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
+
+/// Shortest detection time of a driver process, milliseconds.
+const MIN_PROCESS_DETECTION_MS: u64 = 100;
+
+/// All settings, in the order of a written file.
+pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
+    [
+        Scenario::KEYS,
+        ClusterShape::KEYS,
+        Timings::KEYS,
+        Failures::KEYS,
+        StoreSettings::KEYS,
+        NetworkSettings::KEYS,
+        Clocks::KEYS,
+        Exchange::KEYS,
+        Load::KEYS,
+        BalanceConfig::KEYS,
+        Swarm::KEYS,
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// The setting with this name.
+pub fn key_named(name: &str) -> Option<&'static Key> {
+    keys().find(|key| key.name == name)
+}
+
+settings! {
+    /// A scenario.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Scenario in "" {
+        /// Purpose of the scenario, in one line.
+        description: String = String::new() => key("description", Plain, Process);
+        /// Length of the run in cluster time. By default it does not end.
+        #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
+        duration: Option<Duration> = None => key("duration", Time, World);
+        /// Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows
+        /// ignite-3,leasehold side by side.
+        model: Model = Model::default() => key("model", Plain, Cluster);
+        /// Seed of the random numbers.
+        seed: u64 = 1 => key("seed", Number, World);
+        /// Time at which all faults end. The cluster must then recover within a bound.
+        #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
+        heal: Option<Duration> = None => key("heal", Time, Workload);
+        /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        crash_at_heal: bool = false => key("crash-at-heal", Plain, World);
+        /// Names of the first nodes. The others are numbered.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        node_names: Vec<NodeName> = Vec::new() => key("node-names", Plain, World);
+        /// Size of the cluster.
+        cluster: ClusterShape = ClusterShape::default();
+        /// Timings of the protocol.
+        timings: Timings = Timings::default();
+        /// How batches are stored, and for how long.
+        store: StoreSettings = StoreSettings::default();
+        /// Delays of messages and of store requests.
+        network: NetworkSettings = NetworkSettings::default();
+        /// Packets between drivers and nodes.
+        exchange: Exchange = Exchange::default();
+        /// Requests of clients.
+        load: Load = Load::default();
+        /// Balancing of leases.
+        balance: BalanceConfig = BalanceConfig::default();
+        /// Clocks of nodes and drivers.
+        clocks: Clocks = Clocks::default();
+        /// Times that follow a failure.
+        failures: Failures = Failures::default();
+        /// Faults and settings that each seed draws for itself.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        swarm: Option<Swarm> = None;
+        /// What happens.
+        #[serde(rename = "operation", skip_serializing_if = "Vec::is_empty")]
+        operations: Vec<Operation> = Vec::new() => key("operation", Plain, Workload).fields(&["operation"]);
+        /// What the measured values of a simulation must fulfil.
+        #[serde(rename = "expect", skip_serializing_if = "Vec::is_empty")]
+        expectations: Vec<Expectation> = Vec::new() => key("expect", Plain, Check).fields(&["expect"]);
+        /// The tables and leases that a simulation begins with. By default the cluster is new.
+        #[serde(skip)]
+        initial_state: Option<Arc<InitialState>> = None;
+        /// Replaces the [nodes that drivers run on](Self::driver_hosts). Drivers beyond the list run alone.
+        #[serde(skip)]
+        chosen_driver_hosts: Option<Vec<NodeName>> = None;
+    }
+}
+
+impl Scenario {
+    /// The default settings of a model, for a cluster with this number of nodes.
+    pub fn of_model(model: Model, nodes: u32) -> Self {
+        let defaults = model.defaults(nodes);
+        let mut scenario = Self {
+            model,
+            ..Self::default()
+        };
+        scenario.cluster.nodes = nodes;
+        scenario.cluster.replicas = scenario.cluster.replicas.min(nodes);
+        scenario.cluster.drivers = defaults.drivers;
+        scenario.failures.detection_ms = defaults.detection_ms;
+        scenario.failures.election_ms = defaults.election_ms;
+        scenario.store.format = defaults.storage.format;
+        scenario.store.retain = defaults.retain;
+        if !model.rules().hands_over_leases {
+            scenario.balance.by = BalancePolicy::Off;
+            scenario.failures.replace_after_ms = None;
+        }
+        if defaults.storage.snapshot_every == 1 {
+            scenario.store.layout = Layout::Full;
+        }
+        scenario
+    }
+
+    /// The rules of the model.
+    pub const fn rules(&self) -> Rules {
+        self.model.rules()
+    }
+
+    /// Time without a heartbeat after which a driver takes over, milliseconds. A single voter elects itself at once.
+    #[doc(hidden)]
+    pub const fn takeover_ms(&self) -> u64 {
+        match self.rules().store_elects_driver && self.cluster.drivers == 1 {
+            true => 0,
+            false => self.timings.takeover_ms,
+        }
+    }
+
+    /// Whether the store can write while this number of nodes is down.
+    pub fn store_majority(&self, down: usize) -> StoreMajority {
+        (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+    }
+
+    /// The same for these nodes, which is certain if the voters are known.
+    pub fn store_majority_without(&self, down: &[NodeName]) -> StoreMajority {
+        let Some(voters) = self.known_voters() else {
+            return self.store_majority(down.len());
+        };
+        let down = voters.iter().filter(|it| down.contains(it)).count();
+        self.rules()
+            .store_majority(self.cluster.drivers, self.cluster.drivers, down)
+    }
+
+    /// Whether another driver can become active while one is down.
+    pub fn can_replace_driver(&self) -> bool {
+        let drivers = self.cluster.drivers;
+        drivers > 1 && self.rules().store_majority(drivers, drivers, 1) == StoreMajority::Kept
+    }
+
+    /// The voters of an imported cluster, unless its number of drivers was changed.
+    pub fn known_voters(&self) -> Option<&[NodeName]> {
+        let voters = &self.initial_state.as_ref()?.catalog.record().ignite.voters;
+        (voters.len() == self.cluster.drivers as usize).then_some(voters)
+    }
+
+    /// The node that each driver runs on: the voters if they are known, otherwise the first nodes. The first of these
+    /// drivers is active at the start. Empty if the drivers are processes of their own.
+    pub fn driver_hosts(&self) -> Vec<NodeName> {
+        if !self.rules().store_runs_on_nodes {
+            return Vec::new();
+        }
+        let names = self.process_names();
+        let hosts = self
+            .chosen_driver_hosts
+            .as_deref()
+            .or(self.known_voters())
+            .unwrap_or(names.nodes());
+        hosts
+            .iter()
+            .take(self.cluster.drivers as usize)
+            .cloned()
+            .collect()
+    }
+
+    /// The number of partitions of each table and zone at the start.
+    pub fn objects(&self) -> Objects {
+        match &self.initial_state {
+            Some(state) => state.catalog.tables().iter().collect(),
+            None => self.cluster.objects(),
+        }
+    }
+
+    /// Whether new tables get no leases, because they share those of their zones.
+    pub const fn has_only_zone_leases(&self) -> bool {
+        self.rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
+    }
+
+    /// The names of the nodes and drivers.
+    pub fn process_names(&self) -> ProcessNames {
+        ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
+    }
+
+    /// The same, followed by the nodes that operations add.
+    #[doc(hidden)]
+    pub fn all_process_names(&self) -> ProcessNames {
+        let mut names = self.process_names();
+        let additions = self
+            .operations
+            .iter()
+            .filter(|it| it.action == Action::AddNode);
+        for name in additions.filter_map(|it| it.node.as_deref()) {
+            names.add_node(name);
+        }
+        names
+    }
+
+    /// Whether any operation has one of these actions.
+    #[doc(hidden)]
+    pub fn has_any(&self, actions: &[Action]) -> bool {
+        self.operations
+            .iter()
+            .any(|it| actions.contains(&it.action))
+    }
+
+    /// Maximum offset between a clock and cluster time, milliseconds.
+    pub fn clock_bound_ms(&self) -> u64 {
+        let default = self.timings.max_skew_ms.max(self.clocks.max_offset_ms);
+        self.clocks.bound_ms.unwrap_or(default)
+    }
+
+    /// The [margin of a renewal](Timings::margin_us) in this scenario, microseconds. If holders always stop `max-skew`
+    /// before the expiration, `clock-skew` is subtracted too.
+    pub fn margin_us(&self, until_expiration_us: i64) -> i64 {
+        let early_stop_ms = if self.rules().stops_serving_early {
+            self.clocks.max_offset_ms
+        } else {
+            0
+        };
+        self.timings.margin_us(until_expiration_us, early_stop_ms)
+    }
+
+    /// Checks the settings that the drivers share.
+    #[doc(hidden)]
+    pub fn validate_cluster_settings(&self) -> Result<(), ScenarioError> {
+        self.cluster_settings()
+            .validate(self.cluster.zones as usize)
+            .map_err(ScenarioError)
+    }
+
+    /// Checks ranges, and settings that depend on each other.
+    pub fn validate(&self) -> Result<(), ScenarioError> {
+        let invalid = |reason: String| Err(ScenarioError(reason));
+        check_ranges(keys(), self).map_err(ScenarioError)?;
+        self.cluster.validate()?;
+        self.validate_cluster_settings()?;
+
+        self.network.validate()?;
+        if self.duration.is_some_and(|duration| duration.is_zero()) {
+            return invalid("duration must not be 0".to_owned());
+        }
+        if let (Some(heal), Some(duration)) = (self.heal, self.duration)
+            && heal >= duration
+        {
+            return invalid(format!(
+                "heal = {} must be before the end, duration = {}",
+                humantime::format_duration(heal),
+                humantime::format_duration(duration)
+            ));
+        }
+        self.exchange.validate()?;
+        if let Some(swarm) = &self.swarm {
+            swarm.validate(self.heal)?;
+        }
+        let mut seen = BTreeSet::new();
+        for name in &self.node_names {
+            if name.is_empty() || name.contains(char::is_control) || !seen.insert(name) {
+                return invalid(format!(
+                    "node_names: {name:?} is empty, has a control character, or occurs twice"
+                ));
+            }
+        }
+        let (mut ids, mut seen) = (
+            self.initial_state
+                .iter()
+                .flat_map(|state| holder_ids(&state.leases).into_values()),
+            BTreeSet::new(),
+        );
+        if let Some(id) = ids.find(|id| !seen.insert(*id)) {
+            return invalid(format!("several nodes have the id {id}"));
+        }
+        for (expectation, number) in self.expectations.iter().zip(1..) {
+            if let Err(reason) = expectation.limits() {
+                return invalid(format!("[[expect]] number {number}: {reason}"));
+            }
+        }
+        let names = self.all_process_names();
+        for operation in &self.operations {
+            let result = operation.validate(&names);
+            let result = result.and_then(|()| self.check_effect(operation, &names));
+            result.map_err(|error| match self.operations.len() {
+                1 => error,
+                _ => ScenarioError(format!("{error} (in `{operation}`)")),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Checks that nodes or drivers can run in processes of their own.
+    ///
+    /// # Errors
+    /// If the model needs one process, or the detection time is too short.
+    pub fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
+        if self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
+            return Err(ScenarioError(format!(
+                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
+            )));
+        }
+        match self.rules() == Rules::default() {
+            true => Ok(()),
+            false => Err(ScenarioError(format!(
+                "the model {} needs all nodes and drivers in one process: for real processes, add --model leasehold",
+                self.model.name()
+            ))),
+        }
+    }
+
+    /// Checks that no operation needs a simulated store.
+    ///
+    /// # Errors
+    /// If one does, or if the scenario draws faults, which may need one.
+    pub fn validate_for_real_store(&self) -> Result<(), ScenarioError> {
+        if self.swarm.is_some() {
+            return Err(ScenarioError(
+                "`swarm` draws faults of a simulated store: use `leasehold check`".into(),
+            ));
+        }
+        let mut operations = self.operations.iter();
+        operations.try_for_each(Operation::validate_for_real_store)
+    }
+
+    /// Checks that no operation needs a store that can lose writes.
+    ///
+    /// # Errors
+    /// If the store is to crash, or to be restored.
+    pub fn validate_for_durable_store(&self) -> Result<(), ScenarioError> {
+        let mut actions = self.operations.iter().map(|operation| operation.action);
+        match actions.find(|action| action.needs_store_in_memory()) {
+            Some(action) => Err(ScenarioError(format!(
+                "`{action}` needs a store in memory, which can lose writes"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_file_is_the_default_scenario() {
+        assert_eq!(Scenario::parse("").unwrap(), Scenario::default());
+    }
+
+    #[test]
+    fn written_scenario_parses_to_the_same() {
+        let text = "description = 'x'\nseed = 7\nheal = '13m'\nduration = '14m'\n[clocks]\nclock-bound = '9ms'\n\
+                    [store]\nformat = 'naive'\n[swarm]\n[[operation]]\nat = '1500ms'\n\
+                    do = 'drop'\nfrom = 'driver1'\nfor = '2s'\npercent = 30\n";
+        let scenario = Scenario::parse(text).unwrap();
+        let written = scenario.to_toml().unwrap();
+        let mut parsed = Scenario::parse(&written).unwrap();
+        // The written file has all settings, so its swarm would draw none.
+        parsed.swarm.as_mut().unwrap().fixed = scenario.swarm.clone().unwrap().fixed;
+        assert_eq!(parsed, scenario, "{written}");
+    }
+
+    #[test]
+    fn unknown_names_hint_at_the_nearest() {
+        for (text, hint) in [
+            ("[cluster]\ntabels = 3", "did you mean `tables`?"),
+            ("[timing]\ntick = '3ms'", "did you mean `timings`?"),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'restart'",
+                "did you mean `restart-node`?",
+            ),
+        ] {
+            let message = Scenario::parse(text).unwrap_err().to_string();
+            assert!(message.contains(hint), "{message}");
+            assert!(message.contains("line"), "{message}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_errors() {
+        for (text, reason) in [
+            (
+                "operation = [{at = '1s', do = 'crash-node'}, {at = '2s', do = 'crash-node', node = 'n9'}]",
+                "node3 (in `",
+            ),
+            (
+                "[cluster]\nnodes = 2\nreplicas = 3",
+                "replicas = 3 is more than nodes = 2",
+            ),
+            ("[timings]\nlease-interval = '2s'", "at least 3750ms"),
+            (
+                "lease-interval = '2m'\nmax-skew = '20s'\nacceptance-limit = '5s'",
+                "above 2 x max-skew",
+            ),
+            ("duration = '5 parsecs'", "not a duration"),
+            (
+                "[cluster]\nzones = 1\n[store]\nformat = 'naive'",
+                "carries tables only",
+            ),
+            (
+                "[network]\nnetwork-delay = '20s'",
+                "network-delay = 20s must be from 0s to 15s",
+            ),
+            (
+                "[[operation]]\nat = '1s'\nevery = '1ns'\ndo = 'resign'",
+                "at least 10ms",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ncount = 4000000000\ndo = 'create-tables'",
+                "outside 1..=100000",
+            ),
+            ("[store]\nformat = 'zip'", "not a format"),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'crash-node'\nnode = 'n1'",
+                "no node `n1`",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'cut'\nfrom = 'node4'",
+                "no `node4` among 3 nodes and 1 drivers",
+            ),
+            (
+                "[[operation]]\nat = '1s'\ndo = 'compact'\nfor = '3s'",
+                "`compact` has no `for`: it takes only `at` and `every`",
+            ),
+        ] {
+            let message = Scenario::parse(text).unwrap_err().to_string();
+            assert!(message.contains(reason), "{message}");
+        }
+    }
+}

@@ -1,0 +1,745 @@
+//! Swarm testing: each seed draws the kinds of its faults, their number and strength, and the settings of the
+//! cluster, so that rare combinations occur. The result is a scenario with a fixed schedule, which can be
+//! written to a file, replayed and shortened.
+//!
+//! Most bugs need several faults within seconds. So most operations belong to a **burst**, which begins at a time or at an
+//! event of the protocol. Each seed also has one or two [`Incident`]s. One seed in seven has only an everyday fault.
+//!
+//! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find more than tests
+//! that have them all.
+
+use std::time::Duration;
+
+use leasehold_driver::catalog::settings::{BalancePolicy, Layout, has_tables_only};
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_exchange::compression::CompressionLevel;
+use leasehold_exchange::config::MIN_QUEUE_BYTES;
+use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_format::codec::Format;
+use leasehold_format::model::time::MAX_DRIFT_PPM;
+use rand::RngExt;
+
+use crate::generator::Generator;
+use crate::incident::Incident;
+use crate::{
+    Action, CrashPoint, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm, Trigger,
+};
+
+/// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
+const DELETED_PREFIXES: [&str; 7] = [
+    "lease/",
+    "lease/",
+    "lease/batch",
+    "lease/delta/",
+    "lease/delta/00000002",
+    "lease/epoch",
+    "lease/beat",
+];
+
+/// What `damage-key` damages.
+const DAMAGED_PREFIXES: &[&str] = &[
+    "lease/",
+    "lease/batch",
+    "lease/delta/",
+    "lease/epoch",
+    "lease/beat",
+    "lease/waits",
+    "outage/",
+    "sizes/",
+    "cluster/",
+];
+
+/// The kinds that [`Generator::draw_around`] adds to a schedule, each with the seed of its own generator.
+const ADDED_KINDS: &[(Action, u64)] = &[
+    (Action::DamageKey, 0x4461_6D61_6765_0000),
+    (Action::FailService, 0x5365_7276_6963_6500),
+];
+
+/// Only an incident has these operations, unless each seed must have them.
+const MISTAKES: [Action; 3] = [
+    Action::ZombieNode,
+    Action::WrongStore,
+    Action::RecreateCluster,
+];
+
+/// The operations after which a driver may start without its memory.
+const DRIVER_RESTARTS: &[Action] = &[
+    Action::CrashDriver,
+    Action::RestartDriver,
+    Action::Upgrade,
+    Action::CorruptReads,
+    Action::WrongStore,
+];
+
+/// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
+const TIMINGS: [(u64, u64); 5] = [
+    (1_000, 50),
+    (2_500, 100),
+    (5_000, 50),
+    (8_000, 1_000),
+    (20_000, 200),
+];
+
+/// The settings that follow from the lease interval. They are drawn together or not at all.
+const TIMING_NAMES: [&str; 6] = [
+    "lease-interval",
+    "max-skew",
+    "tick",
+    "heartbeat",
+    "takeover",
+    "safe-time",
+];
+
+macro_rules! drawn_settings {
+    ($($name:literal: $($section:ident.$field:ident),+;)*) => {
+        impl Swarm {
+            /// Whether each seed draws the setting with this name.
+            pub fn draws(&self, name: &str) -> bool {
+                let is_free = |name| self.settings && !self.fixed.contains(&name);
+                match TIMING_NAMES.contains(&name) {
+                    true => TIMING_NAMES.into_iter().all(is_free),
+                    false => [$($name),*].contains(&name) && is_free(name),
+                }
+            }
+
+            /// Fixed settings are drawn too and then restored, so that they don't change the other draws.
+            fn restore_fixed(&self, original: &Scenario, drawn: &mut Scenario) {
+                $(if !self.draws($name) {
+                    $(drawn.$section.$field = original.$section.$field;)+
+                })*
+            }
+        }
+    };
+}
+
+drawn_settings! {
+    "replicas": cluster.replicas;
+    "drivers": cluster.drivers;
+    "exchange-version": cluster.exchange_version;
+    "acceptance-limit": timings.acceptance_limit_ms;
+    "detection": failures.detection_ms;
+    "replace-after": failures.replace_after_ms;
+    "join": failures.join_ms;
+    "election": failures.election_ms;
+    "catch-up": failures.catch_up_ms;
+    "format": store.format;
+    "layout": store.layout;
+    "snapshot-every": store.snapshot_every;
+    "retain": store.retain;
+    "network-delay": network.min_us, network.max_us;
+    "store-latency": network.store_us, network.store_p99_us, network.store_max_us;
+    "store-timeout": network.timeout_ms;
+    "clock-skew": clocks.max_offset_ms;
+    "clock-drift": clocks.drift_ppm;
+    "exchange-compression": exchange.compression;
+    "exchange-flush": exchange.flush_ms;
+    "exchange-queue": exchange.queue_bytes;
+    "balance": balance.by;
+    "balance-max-latency": balance.max_latency_ms;
+}
+
+impl Swarm {
+    /// Connections time out if messages take much longer than the detection of a failure. If only one of these two
+    /// times is drawn, it follows the other.
+    fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
+        let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
+        match (self.draws("detection"), self.draws("network-delay")) {
+            (true, true) if !scenario.model.rules().nodes_watch_store => {
+                *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms)
+            }
+            (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
+            (false, true) => {
+                network.max_us = (network.max_us.min(*detection_ms * 1_000)).max(network.min_us);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Scenario {
+    /// The scenario with this seed, and with the faults and settings that its swarm draws.
+    #[must_use]
+    pub fn for_seed(&self, seed: u64) -> Self {
+        let mut scenario = self.clone();
+        scenario.seed = seed;
+        let Some(swarm) = scenario.swarm.take() else {
+            return scenario;
+        };
+        scenario.crash_at_heal = scenario.heal.is_some();
+        // Exchange and store have generators of their own: their draws don't change the others.
+        let mut generator = Generator::new(seed ^ 0x5377_6172_6D00_0000);
+        if swarm.settings {
+            if swarm.draws("lease-interval") {
+                Generator::new(seed ^ 0x5469_6D69_6E67_7300).draw_timings(&mut scenario);
+            }
+            generator.draw_settings(&mut scenario);
+            Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
+            Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
+            if Generator::new(seed ^ 0x4261_6C61_6E63_6500)
+                .rng
+                .random_range(0..4)
+                == 0
+            {
+                scenario.balance.by = BalancePolicy::Off;
+            }
+            // Most seeds move leases on a slow store too.
+            if !Generator::new(seed ^ 0x4C61_7465_6E63_7900).is_one_in(4) {
+                scenario.balance.max_latency_ms = 600_000;
+            }
+            Generator::new(seed ^ 0x5265_706C_6163_6500).draw_replacement(&mut scenario);
+            shorten_drawn_times(&mut scenario);
+            swarm.restore_fixed(self, &mut scenario);
+            swarm.fit_detection_and_delay(&mut scenario);
+        }
+        let percent = generator.rng.random_range(3..=21);
+        let bursts: Vec<_> = (0..generator.rng.random_range(1..=swarm.max_per_kind))
+            .map(|_| generator.draw_burst(&swarm))
+            .collect();
+        let names = scenario.process_names();
+        let mut drawn = Vec::new();
+        let is_valid = |it: &Operation| {
+            it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
+        };
+        for action in Action::ALL
+            .iter()
+            .filter(|it| ![Action::WrongClock, Action::ScaleTimings].contains(it))
+            .filter(|it| {
+                ADDED_KINDS.iter().all(|(added, _)| added != *it) && !MISTAKES.contains(it)
+            })
+        {
+            // Drawn for all kinds, so that leaving one out does not change the others.
+            let is_drawn = generator.rng.random_range(0..100) < percent;
+            let count = generator.rng.random_range(1..=swarm.max_per_kind);
+            let operations: Vec<_> = (0..count)
+                .map(|_| generator.draw_operation(&scenario, &names, &swarm, *action))
+                .filter(is_valid)
+                .collect();
+            let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
+            if is_included && !swarm.without.contains(action) {
+                drawn.extend(Some(operations).filter(|it| !it.is_empty()));
+            }
+        }
+        if swarm.single && !drawn.is_empty() {
+            let mut kind = drawn.swap_remove(generator.rng.random_range(0..drawn.len()));
+            kind.truncate(1);
+            drawn = vec![kind];
+        }
+        let mut drawn = drawn.concat();
+        if !swarm.single {
+            for operation in &mut drawn {
+                generator.move_to_burst(operation, &bursts, &scenario.timings);
+            }
+            // An incident begins early enough to show its effects before all faults end.
+            let (mut at, _) = generator.draw_burst(&swarm);
+            at = match bursts.first() {
+                Some((burst, _)) if generator.is_one_in(3) => *burst,
+                _ => (swarm.from + at) / 2,
+            };
+            let (at, late) = (whole_millis(at), whole_millis((at + 3 * swarm.until) / 4));
+            if swarm.always.contains(&Action::WrongClock) {
+                drawn.extend(Incident::draw(
+                    &mut generator,
+                    &scenario,
+                    at,
+                    Incident::wrong_clock,
+                ));
+            } else if swarm.always.is_empty() && generator.is_one_in(7) {
+                drawn = Incident::draw(&mut generator, &scenario, at, Incident::routine);
+            } else {
+                drawn.extend(Incident::draw(&mut generator, &scenario, at, Incident::any));
+                if generator.is_one_in(2) {
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        late,
+                        Incident::short,
+                    ));
+                }
+                // Its own generator leaves the other draws as they are.
+                let mut generator = Generator::new(seed ^ 0x5265_636F_7264_0000);
+                if generator.is_one_in(4) {
+                    let (at, _) = generator.draw_burst(&swarm);
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        at,
+                        Incident::racing_commands,
+                    ));
+                }
+                let mut generator = Generator::new(seed ^ 0x4F70_6572_6174_6F72);
+                if generator.is_one_in(4) && scenario.rules().hands_over_leases {
+                    let (at, _) = generator.draw_burst(&swarm);
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        whole_millis((swarm.from + at) / 2),
+                        Incident::operator_work,
+                    ));
+                }
+                for action in MISTAKES.into_iter().filter(|it| swarm.always.contains(it)) {
+                    drawn.push(generator.draw_operation(&scenario, &names, &swarm, action));
+                }
+            }
+            if drawn
+                .iter()
+                .any(|it| it.action == Action::WrongClock && it.target.is_none())
+            {
+                // Without any right clock, cluster time depends on the store.
+                drawn.retain(|it| {
+                    !matches!(
+                        it.action,
+                        Action::RestoreStore
+                            | Action::DeleteKeys
+                            | Action::ConcurrentWrite
+                            | Action::RecreateCluster
+                    )
+                });
+            }
+            drawn.retain(|it| is_valid(it) && !swarm.without.contains(&it.action));
+            let all = drawn.clone();
+            drawn.retain(|it| {
+                !all.iter()
+                    .any(|other| it.freezes_clock_set_by(other, &names))
+            });
+            drawn
+                .iter_mut()
+                .for_each(|it| it.at = it.at.min(swarm.until));
+        }
+        let changes = Generator::new(seed ^ 0x5363_616C_6500_0000)
+            .draw_timing_changes(&scenario, &swarm, &drawn);
+        drawn.extend(changes.into_iter().filter(is_valid));
+        for (action, own_seed) in ADDED_KINDS {
+            let added =
+                Generator::new(seed ^ own_seed).draw_around(&scenario, &swarm, *action, &drawn);
+            drawn.extend(added.into_iter().filter(is_valid));
+        }
+        scenario.operations.extend(drawn);
+        scenario.operations.sort_by_key(|operation| operation.at);
+        scenario
+    }
+}
+
+fn whole_millis(time: Duration) -> Duration {
+    Duration::from_millis(time.as_millis() as u64)
+}
+
+/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion. Any unit.
+fn shortened(time: u64, timings: &Timings) -> u64 {
+    let usual_ms = Timings::default().lease_interval_ms;
+    (time * timings.lease_interval_ms.min(usual_ms)).div_ceil(usual_ms)
+}
+
+fn shorten_drawn_times(scenario: &mut Scenario) {
+    let timings = scenario.timings;
+    let (network, failures) = (&mut scenario.network, &mut scenario.failures);
+    for time in [
+        &mut network.min_us,
+        &mut network.max_us,
+        &mut network.store_us,
+        &mut network.timeout_ms,
+        &mut scenario.exchange.flush_ms,
+        &mut failures.join_ms,
+        &mut failures.election_ms,
+        &mut failures.catch_up_ms,
+    ] {
+        *time = shortened(*time, &timings);
+    }
+    failures.detection_ms = timings.scaled(failures.detection_ms);
+}
+
+impl Generator {
+    fn draw_timings(&mut self, scenario: &mut Scenario) {
+        let Some((interval_ms, skew_ms)) = self.one_of(&TIMINGS) else {
+            return;
+        };
+        let timings = scenario.timings.with_lease_interval(interval_ms, skew_ms);
+        if self.is_one_in(2)
+            && timings
+                .validate_with(scenario.rules().restricts_timings)
+                .is_ok()
+        {
+            scenario.timings = timings;
+        }
+    }
+
+    /// Makes the timings longer and shorter again, around some of the `others`.
+    fn draw_timing_changes(
+        &mut self,
+        scenario: &Scenario,
+        swarm: &Swarm,
+        others: &[Operation],
+    ) -> Vec<Operation> {
+        use Action::*;
+        let has = |actions: &[Action]| {
+            scenario.has_any(actions) || others.iter().any(|it| actions.contains(&it.action))
+        };
+        // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
+        // by more than the first lease interval.
+        let is_beyond_assumptions = has(&[WrongClock, RecreateCluster])
+            || (has(&[RestoreStore, DeleteKeys]) && has(DRIVER_RESTARTS));
+        let is_drawn = swarm.always.contains(&ScaleTimings)
+            || (swarm.draws("lease-interval") && self.is_one_in(4));
+        if !is_drawn
+            || is_beyond_assumptions
+            || swarm.single
+            || swarm.without.contains(&ScaleTimings)
+        {
+            return Vec::new();
+        }
+        let interval_ms = scenario.timings.lease_interval_ms;
+        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        let mut times = [(); 2].map(|()| {
+            let at = self.one_of(&times).unwrap_or(swarm.until) + self.millis(1..=interval_ms);
+            (at.saturating_sub(self.millis(interval_ms / 10..=4 * interval_ms)))
+                .clamp(swarm.from, swarm.until)
+        });
+        times.sort();
+        let percents = [self.one_of(&[120, 200, 400]), Some(100)];
+        let change = |(at, percent)| Operation {
+            percent,
+            ..Operation::new(at, ScaleTimings)
+        };
+        times.into_iter().zip(percents).map(change).collect()
+    }
+
+    /// Operations of one kind, each shortly before or after one of the `others`.
+    fn draw_around(
+        &mut self,
+        scenario: &Scenario,
+        swarm: &Swarm,
+        action: Action,
+        others: &[Operation],
+    ) -> Vec<Operation> {
+        use Action::*;
+        let all = || scenario.operations.iter().chain(others);
+        let has = |actions: &[Action]| all().any(|it| actions.contains(&it.action));
+        // As for other losses: the store may be the only source of the time, or of longer timings.
+        let is_beyond_assumptions = action == DamageKey
+            && (all().any(|it| it.action == WrongClock && it.target.is_none())
+                || (has(&[ScaleTimings]) && has(DRIVER_RESTARTS)));
+        let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
+        if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
+            return Vec::new();
+        }
+        let (names, interval_ms) = (scenario.process_names(), scenario.timings.lease_interval_ms);
+        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        (0..self.rng.random_range(1..=swarm.max_per_kind))
+            .map(|_| {
+                let operation = self.draw_operation(scenario, &names, swarm, action);
+                let at = self.one_of(&times).unwrap_or(operation.at)
+                    + self.millis(interval_ms / 50..=2 * interval_ms);
+                let at = at
+                    .saturating_sub(self.millis(1..=interval_ms))
+                    .clamp(swarm.from, swarm.until);
+                Operation { at, ..operation }
+            })
+            .collect()
+    }
+
+    fn draw_settings(&mut self, scenario: &mut Scenario) {
+        let skew = scenario.timings.max_skew_ms;
+        scenario.clocks.max_offset_ms = self.one_of(&[0, skew / 4, skew, skew]).unwrap_or(0);
+        scenario.clocks.drift_ppm = self
+            .one_of(&[0, MAX_DRIFT_PPM / 10, MAX_DRIFT_PPM])
+            .unwrap_or(0);
+        scenario.cluster.drivers = self.one_of(&[1, 2, 2, 2, 3]).unwrap_or(2);
+        scenario.network.min_us = self.log_uniform(50..=2_000);
+        scenario.network.max_us = scenario.network.min_us + self.log_uniform(100..=200_000);
+        scenario
+            .network
+            .set_store_us(self.log_uniform(100..=50_000));
+        let limit = scenario.timings.acceptance_limit_ms;
+        // The shortest limit covers the wait for the previous lease, an election and the catch-up.
+        let shortest = (2 * skew + 4_000)
+            .max(5_000)
+            .max(scenario.timings.lease_interval_ms);
+        let limits = [limit, shortest, shortest + 5_000];
+        scenario.timings.acceptance_limit_ms = self.one_of(&limits).unwrap_or(limit);
+        let has_zones = scenario.cluster.zones > 0;
+        let formats: Vec<_> = Format::ALL
+            .into_iter()
+            .filter(|format| !(has_zones && has_tables_only(*format)))
+            .collect();
+        let format = self.one_of(&formats);
+        scenario.store.format = format.unwrap_or(scenario.store.format);
+        let layouts = [Layout::Full, Layout::Delta, Layout::Delta, Layout::Delta];
+        let layout = self.one_of(&layouts);
+        scenario.store.layout = layout.unwrap_or(scenario.store.layout);
+        scenario.store.snapshot_every = self.log_uniform(2..=64) as u32;
+        scenario.store.retain = self.millis(5_000..=600_000);
+        let nodes = scenario.cluster.nodes;
+        scenario.cluster.replicas = self.rng.random_range(nodes.min(2)..=nodes);
+        scenario.cluster.exchange_version = match self.rng.random_range(0..4) {
+            0 => self.rng.random_range(0..=SUPPORTED_VERSIONS.max),
+            _ => scenario.cluster.exchange_version,
+        };
+        let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
+        scenario.failures.detection_ms = match self.is_one_in(30) {
+            true => self.log_uniform(100..=usual_detection_ms),
+            false => self.log_uniform(usual_detection_ms..=4 * usual_detection_ms),
+        };
+        scenario.failures.join_ms = self.log_uniform(10..=1_000);
+        scenario.failures.election_ms = self.log_uniform(10..=2_000);
+        scenario.failures.catch_up_ms = self.log_uniform(1..=2_000);
+    }
+
+    /// For one of three seeds the store is always slow. Requests then time out before or after their replies.
+    fn draw_store(&mut self, scenario: &mut Scenario) {
+        let network = &mut scenario.network;
+        network.timeout_ms = self.log_uniform(20..=4_000);
+        if self.rng.random_range(0..3) == 0 {
+            network.store_us = self.log_uniform(50_000..=1_400_000);
+        }
+    }
+
+    /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a single replica.
+    fn draw_replacement(&mut self, scenario: &mut Scenario) {
+        if self.is_one_in(4) && scenario.rules().hands_over_leases {
+            scenario.failures.replace_after_ms = Some(self.log_uniform(1_000..=60_000));
+            if self.is_one_in(4) {
+                scenario.cluster.replicas = 1;
+            }
+        }
+    }
+
+    fn draw_exchange(&mut self, scenario: &mut Scenario) {
+        let exchange = &mut scenario.exchange;
+        exchange.compression = self.one_of(&CompressionLevel::ALL).unwrap_or_default();
+        exchange.flush_ms = self.log_uniform(1..=200);
+        exchange.queue_bytes = self.log_uniform(MIN_QUEUE_BYTES..=1 << 20);
+    }
+
+    /// The time of a burst, and the event that it waits for.
+    fn draw_burst(&mut self, swarm: &Swarm) -> (Duration, Option<Trigger>) {
+        let at = self
+            .rng
+            .random_range(swarm.from.as_millis() as u64..=swarm.until.as_millis() as u64);
+        (Duration::from_millis(at), self.one_of(&Trigger::ALL))
+    }
+
+    fn move_to_burst(
+        &mut self,
+        operation: &mut Operation,
+        bursts: &[(Duration, Option<Trigger>)],
+        timings: &Timings,
+    ) {
+        // Operations that are no faults also have to work in a cluster without any.
+        let odds = if operation.action.is_fault() { 8 } else { 2 };
+        let Some((at, trigger)) = self.one_of(bursts).filter(|_| !self.is_one_in(odds)) else {
+            return;
+        };
+        let interval_ms = timings.lease_interval_ms;
+        (operation.at, operation.on) = match self.is_one_in(3) && operation.every.is_none() {
+            true => (at, trigger),
+            false => (at + self.millis(interval_ms / 50..=2 * interval_ms), None),
+        };
+    }
+
+    fn draw_operation(
+        &mut self,
+        scenario: &Scenario,
+        names: &ProcessNames,
+        swarm: &Swarm,
+        action: Action,
+    ) -> Operation {
+        let (from, until) = (swarm.from.as_millis(), swarm.until.as_millis());
+        let at = self.rng.random_range(from as u64..until as u64);
+        let mut operation = Operation::new(Duration::from_millis(at), action);
+        let name = |selector| names.name(selector);
+        for setting in action.settings() {
+            match *setting {
+                "node" => {
+                    // An added node is a new one, or one that may have been removed.
+                    let count = scenario.cluster.nodes + u32::from(action == Action::AddNode);
+                    let number = self.rng.random_range(1..=count.max(1));
+                    operation.node = Some(name(ProcessSelector::One(Process::Node(
+                        number as usize - 1,
+                    ))));
+                }
+                // An incident sends commands to standbys.
+                "target" if action.is_command() => {}
+                "target" => {
+                    let target = match action {
+                        Action::Upgrade => self.upgrade_target(scenario),
+                        _ if action.targets_driver() => self.driver(scenario),
+                        _ => Some(ProcessSelector::One(self.process(scenario, false))),
+                    };
+                    operation.target = target.map(name);
+                }
+                // Draws `to` as well.
+                "from" => {
+                    let (from, to) = self.link_ends(scenario);
+                    (operation.from, operation.to) = (from.map(name), to.map(name));
+                }
+                // Some faults outlast the time in which the cluster has to work around them.
+                "for" if self.rng.random_range(0..8) == 0 => {
+                    operation.duration = Some(self.millis(20_000..=90_000))
+                }
+                "for" if action == Action::FailService => {
+                    operation.duration = Some(self.millis(1_000..=60_000))
+                }
+                "for" => operation.duration = Some(self.millis(100..=20_000)),
+                "age" => operation.age = Some(self.millis(500..=120_000)),
+                "prefix" if action == Action::DamageKey => {
+                    operation.prefix = self.one_of(DAMAGED_PREFIXES).map(str::to_owned)
+                }
+                "prefix" => operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned),
+                "down" => {
+                    let max = match action {
+                        Action::RestartStorm | Action::Upgrade => 500,
+                        _ => 15_000,
+                    };
+                    operation.down = Some(self.millis(10..=max));
+                }
+                "delay" => {
+                    let delay_ms =
+                        shortened(self.millis(5..=4_000).as_millis() as u64, &scenario.timings);
+                    operation.delay = Some(Duration::from_millis(delay_ms));
+                }
+                "count" => {
+                    operation.count = Some(match action {
+                        Action::CreateTables | Action::DropTables => 1,
+                        Action::RestartStorm => self.rng.random_range(2..=10),
+                        Action::DropAck | Action::CorruptReads => self.rng.random_range(1..=3),
+                        _ => self.rng.random_range(1..=8),
+                    });
+                }
+                "percent" => operation.percent = Some(self.rng.random_range(5..=90)),
+                "step" => {
+                    let bound = scenario.clock_bound_ms().max(1) as i64;
+                    // Half of the steps take the clock to a limit.
+                    operation.step_ms = Some(
+                        self.rng
+                            .random_range(-2 * bound..=2 * bound)
+                            .clamp(-bound, bound),
+                    );
+                }
+                "ppm" => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
+                "version" => {
+                    operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max))
+                }
+                "point" => operation.point = self.one_of(&CrashPoint::ALL),
+                _ => {}
+            }
+        }
+        // Handovers are short, so only frequent ones meet the other faults.
+        if action == Action::Resign
+            && scenario.rules().hands_over_leases
+            && !swarm.single
+            && at % 2 == 0
+        {
+            operation.every = Some(Duration::from_millis(500 + at % 3_000));
+        }
+        operation
+    }
+
+    fn process(&mut self, scenario: &Scenario, with_store: bool) -> Process {
+        let (nodes, drivers) = (scenario.cluster.nodes, scenario.cluster.drivers);
+        let drawn = (self.rng).random_range(0..nodes + drivers + u32::from(with_store));
+        if drawn < nodes {
+            Process::Node(drawn as usize)
+        } else if drawn < nodes + drivers {
+            Process::Driver((drawn - nodes) as usize)
+        } else {
+            Process::Store
+        }
+    }
+
+    /// Senders and receivers of links: one process, and another one or several.
+    fn link_ends(
+        &mut self,
+        scenario: &Scenario,
+    ) -> (Option<ProcessSelector>, Option<ProcessSelector>) {
+        let one = ProcessSelector::One(self.process(scenario, true));
+        let other = match self.rng.random_range(0..6) {
+            0 | 1 => ProcessSelector::All,
+            2 => ProcessSelector::Nodes,
+            3 => ProcessSelector::Drivers,
+            4 => ProcessSelector::One(Process::Store),
+            _ => ProcessSelector::One(self.process(scenario, true)),
+        };
+        let (from, to) = match self.rng.random_range(0..4) {
+            0 => (other, one),
+            _ => (one, other),
+        };
+        (Some(from), Some(to))
+    }
+
+    /// A driver; in half of all cases none, which means the active one.
+    fn driver(&mut self, scenario: &Scenario) -> Option<ProcessSelector> {
+        let drivers = scenario.cluster.drivers;
+        let index = self.rng.random_range(0..2 * drivers.max(1));
+        (index < drivers).then_some(ProcessSelector::One(Process::Driver(index as usize)))
+    }
+
+    /// One process, or all of a kind.
+    fn upgrade_target(&mut self, scenario: &Scenario) -> Option<ProcessSelector> {
+        let one = ProcessSelector::One(self.process(scenario, false));
+        self.one_of(&[
+            one,
+            one,
+            ProcessSelector::All,
+            ProcessSelector::Nodes,
+            ProcessSelector::Drivers,
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn swarm() -> Scenario {
+        Scenario::parse(
+            "heal = '9m30s'\n[cluster]\ntables = 4\npartitions = 5\ndrivers = 2\n\
+             [load]\nrequests = 10\n[swarm]",
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn drawn_scenarios_are_valid_reproducible_and_writable() {
+        let swarm = swarm();
+        for seed in 0..200 {
+            let drawn = swarm.for_seed(seed);
+            drawn.validate().unwrap();
+            assert_eq!(drawn, swarm.for_seed(seed));
+            let written = drawn.to_toml().unwrap();
+            assert_eq!(Scenario::parse(&written).unwrap(), drawn, "{written}");
+        }
+        assert_ne!(swarm.for_seed(1).operations, swarm.for_seed(2).operations);
+    }
+
+    #[test]
+    fn each_action_is_drawn_by_a_part_of_the_seeds_with_all_its_settings() {
+        let swarm = swarm();
+        let mut with_watchers = swarm.clone();
+        with_watchers.model = leasehold_driver::catalog::rules::Model::Ignite3;
+        let drawn: Vec<_> = (0..500)
+            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
+            .collect();
+        for action in Action::ALL {
+            let with_action = |scenario: &&Scenario| {
+                let mut operations = scenario.operations.iter();
+                operations.any(|operation| operation.action == *action)
+            };
+            let count = drawn.iter().filter(with_action).count();
+            assert!((20..=700).contains(&count), "{action}: {count}");
+            let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
+            let texts = operations
+                .filter(|operation| operation.action == *action)
+                .map(|operation| operation.to_string() + " ");
+            let text: String = texts.collect();
+            for setting in action
+                .settings()
+                .iter()
+                .filter(|setting| **setting != "node")
+            {
+                assert!(
+                    text.contains(&format!(" {setting} ")),
+                    "{action}: {setting}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
+
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::{Action, Scenario};
+
+/// Number of leases that a driver must grant in one round.
+const GRANTS_PER_ROUND: u64 = 25_000;
+
+/// Number of heartbeat intervals after which a silent connection must be replaced.
+const IDLE_HEARTBEATS: u64 = 20;
+
+/// Time without a message after which a node must count as unreachable, unless a lease interval is longer.
+const UNREACHABLE: Micros = 5_000_000;
+
+/// Allowance for timers and clocks that count in whole milliseconds.
+const ROUNDING: Micros = 10_000;
+
+/// The budgets of a cluster, in microseconds. docs/SIMULATION.md has their default values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Budgets {
+    /// A round trip to the store.
+    pub request: Micros,
+    /// From the expiration of a lease that ends as planned until its successor serves.
+    pub handover: Micros,
+    /// For a lease that has to be offered: that of a new table, or one without a prepared successor.
+    pub grant: Micros,
+    /// After a step of a node's wall clock.
+    pub clock_step: Micros,
+    /// From the end of a link's fault until a connection that it has broken is replaced, and the standbys know that.
+    pub reconnect: Micros,
+    /// From the end of a fault until the last lease has expired whose renewal it has prevented.
+    pub last_expiry: Micros,
+    /// After the crash of a node.
+    pub crash: Micros,
+    /// After any other fault that stops a process or the store, or makes the store lose writes.
+    pub recovery: Micros,
+    /// After a fault that only time-outs show, such as that of a link, and after faults that overlap.
+    pub slow_recovery: Micros,
+    /// Whether the store and the network are fast enough to renew leases before they expire.
+    pub can_renew: bool,
+    /// Whether they are fast enough for that during a takeover.
+    pub can_renew_in_takeover: bool,
+    /// Whether their latency varies so little that heartbeats are never missed.
+    pub is_latency_steady: bool,
+}
+
+impl Budgets {
+    /// The budgets of a scenario at its start.
+    pub fn of(scenario: &Scenario) -> Self {
+        let groups = scenario.objects().values().map(|it| u64::from(*it)).sum();
+        Self::new(scenario, groups, 0, 0)
+    }
+
+    /// The budgets while these timings or the longer ones may be in force.
+    pub(crate) fn or_longer(self, longer: Self) -> Self {
+        Self {
+            handover: self.handover.max(longer.handover),
+            crash: self.crash.max(longer.crash),
+            can_renew: self.can_renew,
+            can_renew_in_takeover: self.can_renew_in_takeover,
+            is_latency_steady: self.is_latency_steady,
+            ..longer
+        }
+    }
+
+    /// The budgets for a number of groups, if faults add these delays to each request of the store and to each message.
+    pub(crate) fn new(
+        scenario: &Scenario,
+        groups: u64,
+        store_delay: Micros,
+        link_delay: Micros,
+    ) -> Self {
+        let (timings, failures, network, rules) = (
+            &scenario.timings,
+            &scenario.failures,
+            &scenario.network,
+            scenario.rules(),
+        );
+        let [
+            lease,
+            tick,
+            skew,
+            takeover,
+            detection,
+            catch_up,
+            heartbeat,
+            flush,
+        ] = [
+            timings.lease_interval_ms,
+            timings.tick_ms,
+            timings.max_skew_ms,
+            timings.takeover_ms,
+            failures.detection_ms,
+            failures.catch_up_ms,
+            scenario.cluster_settings().connection_heartbeat_ms(),
+            scenario.exchange.flush_ms,
+        ]
+        .map(|ms| ms * MICROS_PER_MILLI);
+        let message = network.max_us + link_delay;
+        let request = 2 * message + network.store_max_us() + store_delay;
+
+        // A write may wait for the one before it. The messages are Done, the batch, and the error of two clock estimates.
+        let write = 2 * request + 4 * message + ROUNDING;
+        // One round of offers: from the grant until the holder serves.
+        let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
+        let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
+        let preparation = 2 * tick + catch_up + write;
+        let mut membership = 0;
+        if rules.nodes_watch_store {
+            // They elect leaders, redirect offers, and have a membership service.
+            round += failures.election_ms * MICROS_PER_MILLI;
+            rounds += 1;
+            membership = failures.join_ms * MICROS_PER_MILLI;
+        }
+        let grant = rounds * round;
+        let is_prepared = rules.hands_over_leases && preparation + skew <= lease / 2;
+        let handover = if is_prepared { write } else { grant + skew };
+        let crash = detection + heartbeat + lease + skew + tick + handover;
+
+        // A request is repeated, and two drivers take over. The second waits for lost leases, and then repeats the offers of that time.
+        let restart = lease / 2 + 2 * (takeover + request) + lease + 2 * skew + round + grant;
+        let recovery = restart.max(crash) + membership;
+        let timeouts =
+            (lease + lease.max(timings.scaled(UNREACHABLE))).max(IDLE_HEARTBEATS * heartbeat);
+        let lost_offer =
+            u64::from(!rules.repeats_offers) * timings.acceptance_limit_ms * MICROS_PER_MILLI;
+
+        let do_clocks_change = scenario.has_any(&[Action::StepClock, Action::DriftClock]);
+        let clocks = if do_clocks_change {
+            skew
+        } else {
+            scenario.clocks.max_offset_ms * MICROS_PER_MILLI
+        };
+        // A node can stop serving by this time before the expiration.
+        let early_stop = clocks + u64::from(rules.stops_serving_early) * skew;
+        let left_at_renewal = lease.saturating_sub((lease / 2).next_multiple_of(tick));
+        // If the driver's clock is set back, a renewal becomes due one tick later.
+        let late_tick = u64::from(do_clocks_change) * tick;
+        // The driver dies before a renewal, or after storing one that it has not sent. A standby acts only at its ticks.
+        let replacement =
+            takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
+        let jitter = network.store_max_us() - network.store_us + 2 * (message - network.min_us);
+        Self {
+            request,
+            handover,
+            grant,
+            reconnect: IDLE_HEARTBEATS * heartbeat + tick + takeover + 2 * request,
+            clock_step: heartbeat
+                + 2 * message
+                + timings.safe_time_ms * MICROS_PER_MILLI
+                + ROUNDING,
+            last_expiry: lease + detection.max(takeover) + write,
+            crash,
+            recovery,
+            slow_recovery: recovery + timeouts + lost_offer,
+            can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
+                && (message <= detection || rules.nodes_watch_store),
+            can_renew_in_takeover: !rules.store_elects_driver && replacement <= left_at_renewal,
+            is_latency_steady: scenario.cluster.drivers == 1
+                || jitter + tick + timings.heartbeat_ms * MICROS_PER_MILLI < takeover,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_budgets_are_those_of_the_documentation() {
+        let budgets = Budgets::of(&Scenario::default());
+        let times = [
+            budgets.handover,
+            budgets.clock_step,
+            budgets.grant,
+            budgets.crash,
+            budgets.recovery,
+            budgets.slow_recovery,
+        ];
+        assert_eq!(
+            times.map(|it| it / 1_000),
+            [28, 514, 1_586, 7_278, 14_682, 24_682]
+        );
+        assert!(budgets.can_renew_in_takeover);
+        assert!(Budgets::new(&Scenario::default(), 1, 1_500_000, 0).can_renew);
+    }
+}

@@ -1,0 +1,503 @@
+//! [`Clients`]: take request guards at the nodes, and write with their tokens to a fenced register for each group.
+//!
+//! A client could keep any guard until its deadline. So a guard counts as valid until then, in true time, unless its node ends,
+//! or reports Done while no request runs.
+//!
+//! An event of one node changes only what that node serves. So that node is asked first, and the previous servers about the
+//! groups that it serves. All nodes are also asked regularly about a few groups, whether they hold them or not.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
+use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::tracker::route;
+use leasehold_metastorage::store::Revision;
+use leasehold_node::replica::{
+    Replica, {self},
+};
+use leasehold_scenario::{Action, Process, ProcessSelector};
+
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
+    format_true_time,
+};
+use crate::cluster::Cluster;
+use crate::cluster::event::Event;
+use crate::cluster::serving::Guard;
+use crate::transcript::format_time;
+
+/// Number of groups in each sample.
+const GROUPS_PER_SAMPLE: usize = 3;
+
+/// Deadlines are converted between clocks, and may be late by this rounding error.
+const ROUNDING: Micros = 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    node_views: BTreeMap<usize, NodeView>,
+    /// All groups that have ever had a lease.
+    groups: GroupSet,
+    /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
+    added_changes: LeaseChanges,
+    added_batch: LeaseBatch,
+    scope: Scope,
+    /// The node that the current event is for, if it concerns no other.
+    node: Option<usize>,
+    /// Last group of the previous sample.
+    last_sampled: Option<GroupId>,
+    registers: GroupMap<Register>,
+    /// Whether the event is the periodic one, after which the cluster knows which groups are served.
+    is_sample: bool,
+    /// Whether cluster time may fall behind true time, because drivers have only wrong clocks to go by.
+    may_time_lag: bool,
+}
+
+/// The storage of a group. It refuses a token below one that it has seen.
+#[derive(Clone, Copy, Debug)]
+struct Register {
+    /// The highest token, with the latest deadline and expiration of its guards.
+    guard: Guard,
+    /// Index of the node that gave them.
+    node: usize,
+    node_id: NodeId,
+    /// True time of the last write.
+    written_at: Micros,
+    /// End of the longest request with such a guard, or its deadline if that is earlier. Done does not end such a guard.
+    kept_until: Micros,
+}
+
+/// The latest batch that a node has received.
+#[derive(Debug, Default)]
+struct NodeView {
+    id: Option<NodeId>,
+    revision: Revision,
+    batch: LeaseBatch,
+    done_until: Option<HybridTimestamp>,
+    /// How far its time was behind true time at its last guard.
+    lag: Option<Micros>,
+    /// Group, token and end of the long requests that it has begun.
+    requests: Vec<(GroupId, HybridTimestamp, Micros)>,
+}
+
+/// What to check after the current event.
+#[derive(Debug, Default)]
+enum Scope {
+    #[default]
+    Nothing,
+    Groups(Vec<GroupId>),
+    Changes(LeaseChanges),
+    All,
+}
+
+impl Clients {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
+        let scenario = cluster.scenario();
+        let mut wrong = scenario
+            .operations
+            .iter()
+            .filter(|it| it.action == Action::WrongClock);
+        let is_all = |target| {
+            !matches!(
+                scenario.all_process_names().select_or_all(target),
+                ProcessSelector::One(_)
+            )
+        };
+        Self {
+            may_time_lag: wrong.any(|it| is_all(it.target.as_deref())),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        (self.node, self.is_sample) = (None, matches!(event, Event::SafeTime));
+        self.scope = match event {
+            Event::Node { index, inputs, .. } => {
+                self.node = Some(*index);
+                Scope::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
+            }
+            // A clock that steps or drifts may change which nodes serve.
+            Event::Operation(index) => {
+                let operation = cluster.scenario().operations.get(*index);
+                match operation.map(|operation| operation.action) {
+                    Some(Action::StepClock | Action::DriftClock) => Scope::All,
+                    _ => Scope::Groups(self.next_sample()),
+                }
+            }
+            Event::Heal => Scope::All,
+            Event::SafeTime => Scope::Groups(self.next_sample()),
+            _ => Scope::Nothing,
+        };
+        if self.groups.len() <= MAX_EXHAUSTIVE_LEASES
+            && !matches!(self.scope, Scope::Nothing)
+            && !self.is_sample
+        {
+            self.scope = Scope::All;
+        }
+    }
+
+    /// Updates the view of a node that has applied a batch.
+    pub(crate) fn on_applied(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        id: NodeId,
+        update: &LeaseUpdate,
+    ) {
+        let view = self.node_views.entry(index).or_default();
+        if view.id != Some(id) {
+            *view = NodeView {
+                id: Some(id),
+                ..NodeView::default()
+            };
+        }
+
+        let is_next = update.previous_revision == view.revision;
+        // If the leases had expired on the node's clock, all of them may become valid again.
+        let physical = cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
+        let common = view.batch.common_expiration();
+        let had_expired = common.physical() <= physical && !view.batch.is_empty();
+        view.revision = update.revision;
+        view.batch = update.batch.clone();
+        if !update.changes.is_empty() && !update.changes.is_shared_with(&self.added_changes) {
+            self.groups.extend(update.changed_groups());
+            self.added_changes = update.changes.clone();
+        }
+        if (!is_next || had_expired) && !update.batch.shares_rows_with(&self.added_batch) {
+            (self.groups).extend(update.batch.rows().iter().map(|row| row.group()));
+            self.added_batch = update.batch.clone();
+        }
+        let is_only_change = matches!(self.scope, Scope::Nothing);
+        self.node = Some(index).filter(|_| is_only_change || self.node == Some(index));
+        self.scope = match is_only_change
+            && is_next
+            && !had_expired
+            && self.groups.len() > MAX_EXHAUSTIVE_LEASES
+        {
+            true => Scope::Changes(update.changes.clone()),
+            false => Scope::All,
+        };
+    }
+
+    /// Sends requests for the groups that the last event concerned.
+    pub(crate) fn send_requests(
+        &mut self,
+        cluster: &mut Cluster,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let groups = match mem::take(&mut self.scope) {
+            Scope::Nothing => return Ok(()),
+            Scope::Groups(groups) => groups,
+            Scope::Changes(changes) => changes.iter().filter_map(|it| it.group()).collect(),
+            Scope::All => self.groups.iter().copied().collect(),
+        };
+        for group in groups {
+            if let Some(node) = self.node {
+                let Some(guard) = cluster.request(node, group) else {
+                    continue;
+                };
+                // In a large cluster the register does not have the latest deadline of the previous server.
+                let previous = self
+                    .registers
+                    .get(&group)
+                    .map(|it| it.node)
+                    .filter(|it| *it != node);
+                if let Some(previous) = previous
+                    && let Some(guard) = cluster.request(previous, group)
+                {
+                    self.write(cluster, previous, (group, guard), 0, counts)?;
+                }
+                self.write(cluster, node, (group, guard), 0, counts)?;
+                continue;
+            }
+
+            let mut is_served = false;
+            for node in 0..cluster.nodes().len() {
+                if let Some(guard) = cluster.request(node, group) {
+                    self.write(cluster, node, (group, guard), 0, counts)?;
+                    is_served = true;
+                }
+            }
+            if self.is_sample
+                && !is_served
+                && cluster.catalog().contains(group)
+                && !cluster.serving().is_unserved(group)
+            {
+                return check_failed(
+                    Invariant::ServedInTime,
+                    Some(group),
+                    format!("a node has a valid lease of {group}"),
+                    "no node gives a guard",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A few groups that no event concerns, others each time.
+    fn next_sample(&mut self) -> Vec<GroupId> {
+        let groups: &mut dyn Iterator<Item = GroupId> = match self.last_sampled {
+            Some(last) => &mut self.groups.iter_from(last).filter(move |it| *it != last),
+            None => &mut self.groups.iter().copied(),
+        };
+        let sample: Vec<_> = groups.take(GROUPS_PER_SAMPLE).collect();
+        self.last_sampled = sample.last().copied();
+        sample
+    }
+
+    /// Writes to a group's register with a guard of the node with this index. The client keeps the guard until a time.
+    pub(crate) fn write(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        (group, guard): (GroupId, Guard),
+        kept_until: Micros,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let (now, Some(id)) = (
+            cluster.now(),
+            cluster.nodes().get(index).and_then(|it| it.id()),
+        ) else {
+            return Ok(());
+        };
+        self.check_right(cluster, (index, id), (group, guard), counts)?;
+        if self.may_time_lag {
+            self.check_lag(cluster, index, guard)?;
+        }
+        let new = Register {
+            guard,
+            node: index,
+            node_id: id,
+            written_at: now,
+            kept_until: kept_until.min(guard.deadline),
+        };
+        if kept_until > now {
+            self.node_views.entry(index).or_default().requests.push((
+                group,
+                guard.token,
+                kept_until,
+            ));
+        }
+        let register = self.registers.get_or_insert_with(group, || new);
+        let old = mem::replace(register, new);
+        counts.count(Invariant::OneServer);
+        if (old.node_id, old.guard.token) == (id, guard.token) {
+            register.guard.deadline = guard.deadline.max(old.guard.deadline);
+            register.guard.expiration = guard.expiration.max(old.guard.expiration);
+            register.kept_until = new.kept_until.max(old.kept_until);
+            return Ok(());
+        }
+        counts.count(Invariant::TokensGrow);
+        counts.count(Invariant::NotFenced);
+        self.check_succession(cluster, group, old, new)
+    }
+
+    /// Checks a write with another token or of another node than the last one: the last guard has ended, and the token is later.
+    fn check_succession(
+        &self,
+        cluster: &Cluster,
+        group: GroupId,
+        old: Register,
+        new: Register,
+    ) -> CheckResult {
+        let (now, guard) = (cluster.now(), new.guard);
+        let is_done = self
+            .node_views
+            .get(&old.node)
+            .is_some_and(|it| it.done_until >= Some(old.guard.expiration));
+        let valid_until = if is_done {
+            old.kept_until
+        } else {
+            old.guard.deadline
+        };
+        let is_running = cluster.nodes().get(old.node).and_then(|it| it.id()) == Some(old.node_id);
+        let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
+        // A token is the start of its lease, and no clock is behind true time. So it must not be before the last write.
+        let is_early =
+            !self.may_time_lag && guard.token.physical() < old.written_at / MICROS_PER_MILLI;
+        let (invariant, when, time) = match is_old_guard_valid {
+            true if old.node_id != new.node_id => {
+                (Invariant::OneServer, "valid until", valid_until)
+            }
+            true if guard.token > old.guard.token => {
+                (Invariant::NotFenced, "valid until", valid_until)
+            }
+            _ if guard.token <= old.guard.token || is_early => {
+                (Invariant::TokensGrow, "at", old.written_at)
+            }
+            _ => return Ok(()),
+        };
+        let name = |index| cluster.name_of(Process::Node(index));
+        check_failed(
+            invariant,
+            Some(group),
+            format!(
+                "{} gave a guard with token {}, {when} {}",
+                name(old.node),
+                format_time(old.guard.token),
+                format_true_time(time)
+            ),
+            format!(
+                "{} gave one with token {} at {}",
+                name(new.node),
+                format_time(guard.token),
+                format_true_time(now)
+            ),
+        )
+    }
+
+    /// Checks that a node's time has not gone back since its last guard, by more than it can measure.
+    fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
+        let timings = &cluster.first_scenario().timings;
+        let lag = guard
+            .deadline
+            .saturating_sub(guard.expiration.physical() * MICROS_PER_MILLI);
+        let last = self.node_views.entry(index).or_default().lag.replace(lag);
+        match lag.saturating_sub(last.unwrap_or(lag)) / MICROS_PER_MILLI {
+            back_ms if back_ms > timings.lease_interval_ms + 2 * timings.max_skew_ms => {
+                check_failed(
+                    Invariant::RightTime,
+                    None,
+                    format!(
+                        "{} has not restarted",
+                        cluster.name_of(Process::Node(index))
+                    ),
+                    format!("its time has gone back by {back_ms} ms"),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A node has reported that it is done with the leases that expire until a time.
+    pub(crate) fn on_done(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        until: HybridTimestamp,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let view = self.node_views.entry(index).or_default();
+        view.done_until = Some(until);
+        let Some((replica, _)) = cluster
+            .nodes()
+            .get(index)
+            .and_then(|it| it.replica(cluster.now()))
+        else {
+            return Ok(());
+        };
+        counts.count(Invariant::FinalDone);
+        view.requests.retain(|(.., end)| *end > cluster.now());
+        let is_covered = |(group, token, _): &&(GroupId, HybridTimestamp, Micros)| {
+            replica.batch().get(*group).is_some_and(|row| {
+                row.start() == *token
+                    && row.expiration(replica.batch().common_expiration()) <= until
+            })
+        };
+        let group = view
+            .requests
+            .iter()
+            .find(is_covered)
+            .map(|(group, ..)| *group);
+        let second = match group {
+            Some(_) => "a request runs under such a lease",
+            None if replica.time(0) < until => {
+                "its clock shows less if the machine's clock steps back"
+            }
+            None => return Ok(()),
+        };
+        let first = format!(
+            "{} was done with the leases that expire until {}",
+            replica.incarnation().name,
+            format_time(until)
+        );
+        check_failed(Invariant::FinalDone, group, first, second)
+    }
+
+    /// Checks that a node has received the lease of a guard, and that the guard does not outlast it on the slowest clock.
+    fn check_right(
+        &self,
+        cluster: &Cluster,
+        (index, id): (usize, NodeId),
+        (group, guard): (GroupId, Guard),
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        counts.count(Invariant::RightToServe);
+        let view = self
+            .node_views
+            .get(&index)
+            .filter(|view| view.id == Some(id));
+        let row = view.and_then(|view| Some((&view.batch, view.batch.get(group)?)));
+        let deadline = guard.deadline.max(cluster.now());
+        let is_valid = row.is_some_and(|(batch, row)| {
+            let expiration =
+                row.expiration(batch.common_expiration()).physical() * MICROS_PER_MILLI;
+            row.is_accepted()
+                && (batch.holder_id(row), row.start()) == (id, guard.token)
+                && (deadline <= expiration + ROUNDING || self.may_time_lag)
+        });
+        if !is_valid {
+            let lease = row.map(|(batch, row)| batch.lease(row));
+            return check_failed(
+                Invariant::RightToServe,
+                Some(group),
+                format!(
+                    "{} has received {}",
+                    cluster.name_of(Process::Node(index)),
+                    describe_lease(lease.as_ref())
+                ),
+                format!(
+                    "it gave a guard with token {}, valid until {}",
+                    format_time(guard.token),
+                    format_true_time(deadline)
+                ),
+            );
+        }
+        let replica = cluster
+            .nodes()
+            .get(index)
+            .and_then(|it| it.replica(cluster.now()));
+        replica.map_or(Ok(()), |(it, physical)| {
+            check_start_and_route(it, group, physical, counts)
+        })
+    }
+}
+
+/// Checks that the clock of a node that serves a group has reached the lease's start, and that requests find the node.
+fn check_start_and_route(
+    replica: &Replica,
+    group: GroupId,
+    physical: u64,
+    counts: &CheckCounts,
+) -> CheckResult {
+    let (batch, name, time) = (
+        replica.batch(),
+        &replica.incarnation().name,
+        replica.time(physical),
+    );
+    let fail = |invariant, first| {
+        let second = format!(
+            "{name} serves the group at {} on its clock",
+            format_time(time)
+        );
+        check_failed(invariant, Some(group), first, second)
+    };
+    if let Some(row) = batch.get(group).filter(|row| row.start() > time) {
+        return fail(
+            Invariant::RightToServe,
+            format!("its lease starts at {}", format_time(row.start())),
+        );
+    }
+    counts.count(Invariant::Routed);
+    match route(batch, group, time) {
+        Some(node) if node == name => Ok(()),
+        node => fail(
+            Invariant::Routed,
+            format!("the look-up names {}", node.map_or("no node", |it| it)),
+        ),
+    }
+}

@@ -1,0 +1,297 @@
+//! [`CommandCheck`]: each stored cluster record follows from the previous one by one command, or restores a later one.
+//!
+//! The check keeps its own tree of versions, from the order in which the store has had them.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::catalog::command::{
+    AdminCommand, AdminResult, CommandId, NodeCommand, RecordChange,
+};
+use leasehold_driver::catalog::members::MemberState;
+use leasehold_driver::catalog::record::{ClusterRecord, RecordVersion};
+use leasehold_driver::catalog::tables::{Objects, Tables};
+use leasehold_driver::records::cluster::read_catalog;
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::ids::{GroupKind, NodeName};
+use leasehold_format::model::time::Micros;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_scenario::Process;
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::faults::Health;
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
+use crate::cluster::Cluster;
+use crate::cluster::event::Event;
+
+/// Time in which a driver must have read the record, in addition to the budget of a recovery.
+const POLL: Micros = 10_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct CommandCheck {
+    commands: BTreeMap<CommandId, RecordChange>,
+    /// Each version that was ever stored, with the one that it replaced.
+    versions: BTreeMap<RecordVersion, (Option<RecordVersion>, Effects)>,
+    stored: Option<RecordVersion>,
+    /// The newest version that each generation of a driver has followed.
+    known: BTreeMap<usize, (u64, RecordVersion)>,
+    /// The generation of the stored record.
+    generation: u64,
+    /// The last table id of the stored record.
+    last_table: i32,
+    /// Whether the store is executing a swap of the record.
+    is_swap: bool,
+    /// When all drivers last had the stored version, or a command arrived.
+    agreed_at: Micros,
+}
+
+/// What the commands so far have done.
+#[derive(Clone, Debug, Default)]
+struct Effects {
+    tables: Tables,
+    nodes: BTreeMap<NodeName, NodeCommand>,
+    settings: serde_json::Map<String, serde_json::Value>,
+}
+
+impl Effects {
+    fn apply(&mut self, change: &RecordChange) {
+        let mut objects: Objects = self.tables.iter().collect();
+        match change {
+            RecordChange::CreateTables { tables, partitions } => objects.extend(
+                (self.tables.last_id + 1..)
+                    .take(*tables as usize)
+                    .map(|id| ((GroupKind::Table, id), *partitions)),
+            ),
+            RecordChange::DropTables(ids) => {
+                objects.retain(|(kind, id), _| *kind == GroupKind::Zone || !ids.contains(id))
+            }
+            RecordChange::Node(command, name) => self.nodes.extend([(name.clone(), *command)]),
+            RecordChange::Configure(values) => self.settings.extend(values.clone()),
+            RecordChange::StartMoves(_) | RecordChange::FinishMoves => {}
+        }
+        self.tables.set(&objects);
+    }
+
+    fn are_in(&self, record: &ClusterRecord) -> bool {
+        use MemberState::{Draining, Joining, Member, Removed, Removing};
+        let has_state = |(name, command): (&NodeName, &NodeCommand)| {
+            matches!(
+                (command, record.members.state_when_up(name)),
+                (NodeCommand::Drain, Some(Draining))
+                    | (
+                        NodeCommand::Resume | NodeCommand::Add,
+                        Some(Member | Joining)
+                    )
+                    | (NodeCommand::Remove, Some(Removing | Removed))
+            )
+        };
+        self.tables.iter().eq(record.tables.iter())
+            && self.nodes.iter().all(has_state)
+            && self
+                .settings
+                .iter()
+                .all(|(name, value)| record.settings.chosen.get(name) == Some(value))
+    }
+}
+
+impl CommandCheck {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
+        let (version, tables) = (
+            cluster.catalog().record().version(),
+            cluster.catalog().tables().clone(),
+        );
+        Self {
+            last_table: tables.last_id,
+            versions: [(
+                version,
+                (
+                    None,
+                    Effects {
+                        tables,
+                        ..Effects::default()
+                    },
+                ),
+            )]
+            .into(),
+            stored: Some(version),
+            generation: cluster.catalog().record().identity.generation,
+            ..Self::default()
+        }
+    }
+
+    /// A version and those before it, newest first.
+    fn ancestry(&self, version: Option<RecordVersion>) -> impl Iterator<Item = RecordVersion> {
+        std::iter::successors(version, |it| self.versions.get(it)?.0)
+    }
+
+    fn is_after(&self, version: RecordVersion, other: RecordVersion) -> bool {
+        self.ancestry(Some(version))
+            .skip(1)
+            .find(|it| it.number <= other.number)
+            == Some(other)
+    }
+
+    pub(crate) fn before_event(
+        &mut self,
+        cluster: &Cluster,
+        event: &Event,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        match event {
+            Event::Command { id, command, .. } => {
+                if let AdminCommand::Change(change) = &**command {
+                    self.commands.insert(*id, change.clone());
+                    self.agreed_at = cluster.now();
+                }
+                Ok(())
+            }
+            Event::SafeTime => self.check_drivers(cluster, availability),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that no driver goes back to an earlier version, and that without faults all get the stored one.
+    fn check_drivers(
+        &mut self,
+        cluster: &Cluster,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let mut differing = None;
+        for (index, driver) in cluster.environment().0.iter().enumerate() {
+            let Some(version) = driver
+                .running
+                .as_ref()
+                .map(|it| it.catalog().record().version())
+            else {
+                continue;
+            };
+            if let Some((generation, known)) =
+                self.known.insert(index, (driver.generation, version))
+                && generation == driver.generation
+                && self.is_after(known, version)
+            {
+                return failed(
+                    format!(
+                        "{} had version {} of the record",
+                        Process::Driver(index),
+                        known.number
+                    ),
+                    format!("it went back to version {}", version.number),
+                );
+            }
+            if Some(version) != self.stored
+                && availability.faults.driver(index).health == Health::Working
+            {
+                differing = Some((Process::Driver(index), version.number));
+            }
+        }
+        let Some((driver, number)) = differing else {
+            self.agreed_at = cluster.now();
+            return Ok(());
+        };
+        match cluster
+            .now()
+            .saturating_sub(self.agreed_at.max(availability.quiet_since()))
+            > POLL + availability.budgets.recovery
+        {
+            true => failed(
+                format!("{driver} works, and has version {number} of the record"),
+                "the store has had another one, or none, for longer than a recovery takes",
+            ),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn on_request(&mut self, call: &StoreCall) {
+        self.is_swap = matches!(call.request, StoreRequest::SwapRecord(..));
+    }
+
+    pub(crate) fn on_reply(
+        &mut self,
+        store: &dyn Metastorage,
+        reply: &StoreReply,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        if !self.is_swap || !matches!(reply, StoreReply::Committed(_)) {
+            return Ok(());
+        }
+        counts.count(Invariant::CommandsKept);
+        let Some(record) = read(store) else {
+            return failed("a record was stored", "it can't be read");
+        };
+        let version = record.version();
+        if std::mem::replace(&mut self.generation, record.identity.generation) < self.generation {
+            (self.stored, self.last_table) = (None, 0);
+        }
+        let previous = self.stored.replace(version);
+        let replaced = format!(
+            "version {} of the record was stored",
+            previous.map_or(0, |it| it.number)
+        );
+        if !self.versions.contains_key(&version) {
+            let (Some((_, effects)), Some(change)) = (
+                previous.and_then(|it| self.versions.get(&it)),
+                self.commands.get(&version.command),
+            ) else {
+                return failed(replaced, "the next one has no command");
+            };
+            if self
+                .ancestry(previous)
+                .take(1_000)
+                .any(|it| it.command == version.command)
+            {
+                return failed(format!("`{change}` was stored"), "it was applied again");
+            }
+            let mut effects = effects.clone();
+            effects.tables.last_id = self.last_table;
+            effects.apply(change);
+            self.versions.insert(version, (previous, effects));
+        } else if previous.is_some_and(|it| it != version && !self.is_after(version, it)) {
+            return failed(replaced, "one without its command has replaced it");
+        }
+        let last_table = std::mem::replace(&mut self.last_table, record.tables.last_id);
+        match last_table <= self.last_table
+            && self
+                .versions
+                .get(&version)
+                .is_some_and(|(_, it)| it.are_in(&record))
+        {
+            true => Ok(()),
+            false => failed(
+                replaced,
+                "the tables, nodes or settings of the next one don't follow from the commands",
+            ),
+        }
+    }
+
+    pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) {
+        let record = read(store);
+        self.stored = record.as_ref().map(ClusterRecord::version);
+        self.generation = record.as_ref().map_or(0, |it| it.identity.generation);
+        self.last_table = record.map_or(0, |it| it.tables.last_id);
+    }
+
+    pub(crate) fn on_acknowledged(&self, id: CommandId, result: &AdminResult) -> CheckResult {
+        let mut versions = self
+            .versions
+            .iter()
+            .rev()
+            .filter(|(it, _)| it.command == id);
+        let is_stored = versions.any(|(_, (_, it))| !matches!(result, AdminResult::Created(ids) if *ids.end() != it.tables.last_id));
+        match self.commands.get(&id) {
+            Some(change) if !is_stored => failed(
+                format!("`{change}` was acknowledged"),
+                "no stored record has that result",
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn read(store: &dyn Metastorage) -> Option<ClusterRecord> {
+    Some(read_catalog(store).ok()??.record().clone())
+}
+
+fn failed(first: impl Into<String>, second: impl Into<String>) -> CheckResult {
+    check_failed(Invariant::CommandsKept, None, first, second)
+}

@@ -1,0 +1,140 @@
+//! [`LeadershipCheck`]: checks the takeovers and heartbeats that the store commits.
+
+use leasehold_driver::records::request::StoreRequest;
+use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metastorage::store::Revision;
+use leasehold_scenario::Process;
+
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+use crate::transcript::format_time;
+
+/// A request that only the active driver may make, or that makes a driver active.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DriverRequest {
+    /// With the revision of the last heartbeat, if it replaces a driver because of its silence.
+    Takeover(Option<Revision>),
+    Heartbeat(HybridTimestamp),
+    Batch(HybridTimestamp),
+}
+
+impl DriverRequest {
+    pub(crate) fn of(call: &StoreCall) -> Option<Self> {
+        Some(match &call.request {
+            StoreRequest::TakeEpoch {
+                expected_epoch,
+                heartbeat,
+                ..
+            } => Self::Takeover(heartbeat.filter(|_| *expected_epoch > 0)),
+            StoreRequest::Heartbeat { time, .. } => Self::Heartbeat(*time),
+            StoreRequest::Write(write) => Self::Batch(write.time),
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct LeadershipCheck {
+    /// The revision and the driver of each takeover that the store has.
+    takeovers: Vec<(Revision, usize)>,
+    /// True time of the last request.
+    written_at: Option<Micros>,
+    /// The latest time in a heartbeat of this epoch.
+    heartbeat: Option<HybridTimestamp>,
+    /// The latest time of a batch of this epoch. After a restore, a copy of a lost batch can be stored again.
+    batch: Option<HybridTimestamp>,
+    /// The highest revision so far, and the highest that a restored store may use again.
+    revisions: (Revision, Option<Revision>),
+}
+
+impl LeadershipCheck {
+    /// The store has lost the revisions after `kept`, or keys.
+    pub(crate) fn on_writes_lost(&mut self, kept: Revision) {
+        self.takeovers.retain(|(revision, _)| *revision <= kept);
+        (self.written_at, self.heartbeat) = (None, None);
+        self.revisions.1 = Some(self.revisions.0);
+    }
+
+    pub(crate) fn on_revision(&mut self, revision: Revision) {
+        self.revisions.0 = self.revisions.0.max(revision);
+    }
+
+    pub(crate) fn on_committed(
+        &mut self,
+        cluster: &Cluster,
+        (driver, request): (usize, DriverRequest),
+        revision: Revision,
+        longest_skew_ms: u64,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let (now, name) = (cluster.now(), Process::Driver(driver));
+        let last = self.written_at.replace(now);
+        self.on_revision(revision);
+        match (request, self.takeovers.last()) {
+            (DriverRequest::Takeover(heartbeat), _) => {
+                self.takeovers.push((revision, driver));
+                (self.heartbeat, self.batch) = (None, None);
+                let Some(last) = last.filter(|_| heartbeat > self.revisions.1) else {
+                    return Ok(());
+                };
+                counts.count(Invariant::HealthyDriverKept);
+                // Drivers measure time in whole milliseconds.
+                if now + MICROS_PER_MILLI
+                    < last + cluster.first_scenario().takeover_ms() * MICROS_PER_MILLI
+                {
+                    let first = format!("a heartbeat was stored at {}", format_true_time(last));
+                    return check_failed(
+                        Invariant::HealthyDriverKept,
+                        None,
+                        first,
+                        format!("{name} took over"),
+                    );
+                }
+            }
+            (_, Some(&(_, active))) if active != driver => {
+                let first = format!("{} had taken over", Process::Driver(active));
+                return check_failed(
+                    Invariant::NoLostUpdate,
+                    None,
+                    first,
+                    format!("{name} stored revision {revision}"),
+                );
+            }
+            (DriverRequest::Heartbeat(time), _) => self.heartbeat = self.heartbeat.max(Some(time)),
+            (DriverRequest::Batch(time), _) => {
+                counts.count(Invariant::RightTime);
+                let scenario = cluster.first_scenario();
+                if time.physical()
+                    > now / MICROS_PER_MILLI + scenario.clock_bound_ms() + longest_skew_ms
+                {
+                    let first = format!("the true time is {}", format_true_time(now));
+                    return check_failed(
+                        Invariant::RightTime,
+                        None,
+                        first,
+                        format!("{name} stored a batch of {}", format_time(time)),
+                    );
+                }
+                let is_new = Some(time) > self.batch;
+                self.batch = self.batch.max(Some(time));
+                if let Some(heartbeat) = self.heartbeat.filter(|it| is_new && *it > time) {
+                    let first = format!(
+                        "a heartbeat said that all batches before {} were stored",
+                        format_time(heartbeat)
+                    );
+                    return check_failed(
+                        Invariant::PrimaryKept,
+                        None,
+                        first,
+                        format!("{name} stored one of {}", format_time(time)),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}

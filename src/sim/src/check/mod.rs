@@ -1,0 +1,385 @@
+//! [`Checker`]: checks the invariants at every event of a simulation.
+//!
+//! The checker trusts neither drivers nor nodes. It sends requests as a client does, reads each batch back from the store, records
+//! the messages that reach each process, and compares clocks with true time.
+//!
+//! | module | checks |
+//! |---|---|
+//! | `clients` | the guards that nodes give, and writes with their tokens |
+//! | `availability` | each time in which a partition is not served, against the injected `faults` and their `budgets` |
+//! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
+//! | `replicas` | which nodes have replicas in a cluster without faults |
+//! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
+//! | `transitions` | the change of each lease from one batch to the next |
+//! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
+//! | `commands` | each stored cluster record, and the answers to commands |
+//! | `tracker` | the order in which nodes see leases begin and end |
+//! | `leadership` | takeovers and heartbeats |
+
+mod availability;
+mod budgets;
+mod clients;
+mod commands;
+mod faults;
+mod leadership;
+mod messages;
+mod quiet;
+mod replicas;
+mod stored;
+mod tracker;
+mod transitions;
+mod violation;
+
+use leasehold_driver::catalog::rules::Rules;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::time::Micros;
+use leasehold_metastorage::store::{Metastorage, Revision};
+use leasehold_scenario::{Action, Process};
+
+use crate::check::availability::AvailabilityCheck;
+pub use crate::check::availability::PartitionTime;
+pub use crate::check::budgets::Budgets;
+use crate::check::clients::Clients;
+use crate::check::commands::CommandCheck;
+use crate::check::leadership::{DriverRequest, LeadershipCheck};
+use crate::check::messages::MessageLog;
+use crate::check::quiet::QuietCheck;
+use crate::check::replicas::ReplicaCheck;
+use crate::check::stored::StoreModel;
+use crate::check::tracker::TrackerLog;
+use crate::check::violation::{CheckCounts, CheckResult, check_failed};
+pub use crate::check::violation::{Invariant, Violation};
+use crate::cluster::Cluster;
+use crate::cluster::event::{ClusterEvent, Event};
+use crate::observer::Observer;
+
+/// What a run has not checked, although a user would expect it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Omission {
+    /// Even without faults, renewals may be too late.
+    SlowSettings,
+    /// No driver works at the end.
+    NoDriver,
+    /// An operation has not run.
+    NoTrigger,
+}
+
+impl Omission {
+    /// What was not checked, and why.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::SlowSettings => {
+                "availability, because store-latency, network-delay and clock-skew leave too little time for renewals"
+            }
+            Self::NoDriver => {
+                "availability at the end, because each driver is down, is cut off, or has a wrong clock"
+            }
+            Self::NoTrigger => "an operation with `on`, because its event did not occur",
+        }
+    }
+}
+
+/// The checker of one run. It keeps the first violation.
+#[derive(Debug, Default)]
+pub struct Checker {
+    rules: Rules,
+    store_model: StoreModel,
+    clients: Clients,
+    tracker_log: TrackerLog,
+    message_log: MessageLog,
+    /// Highest revision that the store has reported in a reply or a watch event.
+    acknowledged: Revision,
+    leadership: LeadershipCheck,
+    /// The request that the store is executing, and its driver.
+    request: Option<(usize, DriverRequest)>,
+    quiet: QuietCheck,
+    replicas: ReplicaCheck,
+    commands: CommandCheck,
+    availability: AvailabilityCheck,
+    counts: CheckCounts,
+    violation: Option<Violation>,
+}
+
+impl Checker {
+    /// The checker of a simulation that has not begun. It accepts the leases of the initial state.
+    pub fn new(cluster: &Cluster) -> Self {
+        Self {
+            rules: cluster.scenario().rules(),
+            store_model: cluster
+                .watched_batch()
+                .map(StoreModel::with_snapshot)
+                .unwrap_or_default(),
+            clients: Clients::new(cluster),
+            commands: CommandCheck::new(cluster),
+            availability: AvailabilityCheck::new(cluster),
+            ..Self::default()
+        }
+    }
+
+    /// The first violation.
+    pub fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    /// Converts the checker into the first violation.
+    pub fn into_violation(self) -> Option<Violation> {
+        self.violation
+    }
+
+    /// For each invariant that the model keeps, the number of checks that could have failed.
+    pub fn checks(&self) -> impl Iterator<Item = (Invariant, u64)> {
+        (self.counts.counts()).filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
+    }
+
+    /// For how much of the time with faults the checker has demanded service.
+    pub(crate) fn partition_time(&self) -> PartitionTime {
+        self.availability.partition_time
+    }
+
+    /// What the run has not checked. Call it at the end.
+    pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
+        let all = [
+            (!Budgets::of(cluster.first_scenario()).can_renew).then_some(Omission::SlowSettings),
+            (!self.availability.faults.has_driver() && cluster.unserved_count() > 0)
+                .then_some(Omission::NoDriver),
+            cluster
+                .has_untriggered_operation()
+                .then_some(Omission::NoTrigger),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    /// Records an error or a panic of the code under test.
+    pub fn fail(&mut self, elapsed_us: Micros, error: &str) {
+        self.violation.get_or_insert_with(|| Violation {
+            invariant: Invariant::NoFailure,
+            elapsed_us,
+            group: None,
+            first: "the simulation was running".to_owned(),
+            second: format!("it failed: {error}"),
+        });
+    }
+
+    fn record(&mut self, cluster: &Cluster, result: CheckResult) {
+        if let Err(failure) = result
+            && failure.invariant.exemption(self.rules).is_none()
+        {
+            self.violation.get_or_insert_with(|| Violation {
+                invariant: failure.invariant,
+                elapsed_us: cluster.now() - cluster.started_at(),
+                group: failure.group,
+                first: failure.first,
+                second: failure.second,
+            });
+        }
+    }
+}
+
+impl Observer for Checker {
+    fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.message_log.before_event(event);
+        let result = self
+            .commands
+            .before_event(cluster, event, &self.availability);
+        self.record(cluster, result);
+        self.clients.before_event(cluster, event);
+        self.availability.before_event(cluster, event);
+        match event {
+            Event::Replied {
+                reply: StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
+                ..
+            } => {
+                self.acknowledged = self.acknowledged.max(*revision);
+            }
+            Event::WatchSent { event, .. } => {
+                self.acknowledged = self.acknowledged.max(event.revision);
+                self.store_model.on_durable(self.acknowledged);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
+        self.store_model.on_request(store, call);
+        self.commands.on_request(call);
+        self.availability.on_request(cluster, call);
+        self.request = DriverRequest::of(call).map(|it| (call.driver, it));
+        if let StoreRequest::Write(write) = &call.request {
+            let result = self.quiet.on_write(
+                cluster,
+                write,
+                call.sent_at,
+                &self.availability,
+                &self.counts,
+            );
+            self.record(cluster, result);
+        }
+    }
+
+    fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
+        let result = self.commands.on_reply(store, reply, &self.counts);
+        self.record(cluster, result);
+        let result = (self.store_model).on_reply(store, reply, &self.counts);
+        self.record(cluster, result);
+        if let (
+            Some((driver, request)),
+            StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
+        ) = (self.request.take(), reply)
+        {
+            let mut result = self.leadership.on_committed(
+                cluster,
+                (driver, request),
+                *revision,
+                self.availability.timings.max_skew_ms,
+                &self.counts,
+            );
+            if matches!(request, DriverRequest::Takeover(_)) {
+                result = result.and(self.quiet.on_takeover(
+                    cluster,
+                    driver,
+                    &self.availability,
+                    &self.counts,
+                ));
+            }
+            self.record(cluster, result);
+            self.availability.on_driver_write(cluster, driver);
+        }
+    }
+
+    fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        self.store_model.longest_skew_ms = self.availability.timings.max_skew_ms;
+        let result = (self.store_model).on_stored(cluster, update, &self.message_log, &self.counts);
+        self.record(cluster, result);
+        let result = self.quiet.on_stored(
+            cluster,
+            update,
+            &self.availability,
+            &self.message_log,
+            &self.counts,
+        );
+        self.record(cluster, result);
+    }
+
+    fn on_concurrent_write(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        self.leadership.on_revision(store.revision().unwrap_or(0));
+        let result = self.store_model.on_concurrent_write(store);
+        self.record(cluster, result);
+    }
+
+    fn on_store_crash(&mut self, cluster: &Cluster, store: &dyn Metastorage, kept: Revision) {
+        self.leadership.on_writes_lost(kept);
+        self.commands.on_writes_lost(store);
+        self.counts.count(Invariant::NothingLost);
+        let result = if kept < self.acknowledged {
+            check_failed(
+                Invariant::NothingLost,
+                None,
+                format!("revision {} was acknowledged", self.acknowledged),
+                format!("after a crash the latest revision of the store is {kept}"),
+            )
+        } else {
+            self.store_model.on_store_crash(store, kept)
+        };
+        self.record(cluster, result);
+    }
+
+    fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        self.acknowledged = self.acknowledged.min(store.revision().unwrap_or(0));
+        self.leadership
+            .on_writes_lost(store.revision().unwrap_or(0));
+        self.store_model.on_writes_lost(cluster, store);
+        self.tracker_log.on_writes_lost(cluster);
+        self.commands.on_writes_lost(store);
+    }
+
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        self.message_log
+            .on_cluster_event(cluster, event, self.availability.faults.has_old_release);
+        match event {
+            ClusterEvent::OperationExecuted(operation) => {
+                if operation.action == Action::WrongStore {
+                    self.counts.count(Invariant::OneCluster);
+                }
+                self.replicas.on_operation(cluster.now(), operation);
+                self.quiet.on_operation(cluster.now(), operation)
+            }
+            ClusterEvent::NodeDown(name) => {
+                self.quiet.on_node_down(cluster, name, &self.availability)
+            }
+            ClusterEvent::DriverUp(_) => {
+                self.replicas.on_driver_up(cluster.now());
+                self.quiet.on_driver_up()
+            }
+            ClusterEvent::MemberState(..)
+            | ClusterEvent::ReplicasMoved
+            | ClusterEvent::TablesCreated(_)
+            | ClusterEvent::TablesDropped(_) => self.quiet.on_change(cluster.now()),
+            _ => {}
+        }
+        self.availability.on_cluster_event(cluster, event);
+        let result = match event {
+            ClusterEvent::LeasesApplied(index, id, update, changes) => {
+                let (node, counts) = ((*index, *id), &self.counts);
+                self.clients.on_applied(cluster, *index, *id, update);
+                let received =
+                    (self.store_model).check_received(cluster, *index, *id, update, counts);
+                received.and((self.tracker_log).on_changes(
+                    cluster,
+                    node,
+                    update.revision,
+                    changes,
+                    counts,
+                ))
+            }
+            ClusterEvent::Driver(driver, DriverEvent::BatchStored { revision, .. }) => {
+                self.store_model.on_acknowledged(*driver, *revision)
+            }
+            ClusterEvent::OfferAnswered(node, answer) => {
+                let previous = self
+                    .store_model
+                    .last_accepted_lease(answer.group, answer.start);
+
+                (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
+            }
+            ClusterEvent::StrayDriverFollowed(node) => check_failed(
+                Invariant::OneCluster,
+                None,
+                "a driver has the wrong store",
+                format!("{} follows it", cluster.name_of(Process::Node(*node))),
+            ),
+            ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
+            ClusterEvent::Done(node, _, until) => {
+                self.clients.on_done(cluster, *node, *until, &self.counts)
+            }
+            ClusterEvent::LongRequests(node, guards, end) => guards.iter().try_for_each(|guard| {
+                self.clients
+                    .write(cluster, *node, *guard, *end, &self.counts)
+            }),
+            _ => Ok(()),
+        };
+        self.record(cluster, result);
+    }
+
+    fn send_requests(&mut self, cluster: &mut Cluster) {
+        let result = self.clients.send_requests(cluster, &self.counts);
+        self.record(cluster, result);
+    }
+
+    fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
+        self.counts.count(Invariant::NoFailure);
+        let result = self.availability.after_step(cluster, &self.counts);
+        self.record(cluster, result);
+        let result = self
+            .replicas
+            .check(cluster, &self.availability, &self.counts);
+        self.record(cluster, result);
+        let result = self
+            .quiet
+            .check_moves(cluster, &self.availability, &self.counts);
+        self.record(cluster, result);
+    }
+}

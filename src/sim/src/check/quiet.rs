@@ -1,0 +1,381 @@
+//! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes nothing without a reason.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::catalog::members::MemberState;
+use leasehold_driver::catalog::settings::BalancePolicy;
+use leasehold_driver::records::request::BatchWrite;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::ids::{NodeId, ObjectId};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::{Action, Operation, Process};
+
+use crate::check::availability::{AvailabilityCheck, replicas_of};
+use crate::check::messages::MessageLog;
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+
+/// No lease may move for even shares to a node for this time after its crash.
+const DISTRUST: Micros = 60_000_000;
+
+/// Number of leases that a driver must move in one wave.
+const MOVES_PER_WAVE: u64 = 25_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct QuietCheck {
+    /// Time of the last operation.
+    changed_at: Micros,
+    /// How often each lease has moved since then.
+    moves: GroupMap<usize>,
+    /// The last crash of each node that all drivers have seen.
+    crashes: BTreeMap<usize, Micros>,
+    moves_checked_at: Micros,
+    /// The last leases whose tables were checked for even shares.
+    even_tables: LeaseBatch,
+    /// How often each node has stopped. Each stop doubles the time until it gets its share again.
+    stops: BTreeMap<usize, u32>,
+    /// Whether a fault has occurred that drivers may have taken for any number of stops.
+    has_unknown_stops: bool,
+}
+
+impl QuietCheck {
+    pub(crate) fn on_operation(&mut self, now: Micros, operation: &Operation) {
+        self.has_unknown_stops |=
+            operation.action.is_fault() && operation.action.settings().contains(&"for");
+        self.on_change(now);
+    }
+
+    /// An operation has run, or a command has taken effect.
+    pub(crate) fn on_change(&mut self, now: Micros) {
+        self.changed_at = now;
+        self.moves.clear();
+    }
+
+    /// Call it before `availability` has seen the event.
+    pub(crate) fn on_node_down(
+        &mut self,
+        cluster: &Cluster,
+        name: &str,
+        availability: &AvailabilityCheck,
+    ) {
+        if let Some(node) = cluster.node(name) {
+            *self.stops.entry(node.index).or_default() += 1;
+        }
+        let (drivers, ..) = cluster.environment();
+        let was_working = |index: usize| {
+            availability
+                .faults
+                .nodes
+                .get(index)
+                .is_some_and(|it| !it.is_paused)
+        };
+        let is_seen = availability.quiet_since() <= cluster.now()
+            && drivers.iter().all(|it| !it.mailbox.is_paused());
+        if let Some(node) = cluster.node(name).filter(|it| {
+            is_seen
+                && was_working(it.index)
+                && it.leaving_since.is_none()
+                && cluster.is_member(it.index)
+        }) {
+            self.crashes.insert(node.index, cluster.now());
+        }
+    }
+
+    pub(crate) fn on_driver_up(&mut self) {
+        self.crashes.clear();
+    }
+
+    pub(crate) fn on_takeover(
+        &self,
+        cluster: &Cluster,
+        driver: usize,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        counts.count(Invariant::Quiet);
+        match availability.quiet_since() {
+            since if since < cluster.now() => not_quiet(
+                since,
+                None,
+                format!("{} took over", Process::Driver(driver)),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a renewal is sent at the first tick after half of the lease interval.
+    pub(crate) fn on_write(
+        &self,
+        cluster: &Cluster,
+        write: &BatchWrite,
+        sent_at: Micros,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let (old, timings) = (write.delta_log.batch(), &cluster.first_scenario().timings);
+        if !old.shares_rows_with(&write.batch)
+            || write.batch.common_expiration() <= old.common_expiration()
+            || sent_at <= availability.quiet_since()
+        {
+            return Ok(());
+        }
+        counts.count(Invariant::RenewedInTime);
+        let left_ms = old
+            .common_expiration()
+            .physical()
+            .saturating_sub(write.time.physical());
+        let ticks = 1 + u64::from(
+            cluster
+                .scenario()
+                .has_any(&[Action::DriftClock, Action::StepClock]),
+        );
+        if left_ms + ticks * timings.tick_ms > timings.lease_interval_ms / 2 {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::RenewedInTime,
+            None,
+            format!(
+                "a renewal is due {} ms before the expiration",
+                timings.lease_interval_ms / 2
+            ),
+            format!("the driver sent it {left_ms} ms before"),
+        )
+    }
+
+    /// Checks the leases that a driver has denied in order to move them.
+    pub(crate) fn on_stored(
+        &mut self,
+        cluster: &Cluster,
+        update: &LeaseUpdate,
+        availability: &AvailabilityCheck,
+        log: &MessageLog,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let (now, scenario) = (cluster.now(), cluster.scenario());
+        if update.changes.is_empty() || scenario.balance.by == BalancePolicy::Load {
+            return Ok(());
+        }
+        // A move is planned before its successor prepares.
+        let since = availability
+            .quiet_since()
+            .max(self.changed_at)
+            .saturating_add(availability.budgets.grant);
+        let shares: BTreeMap<_, _> = update
+            .batch
+            .lease_counts()
+            .map(|(node, count)| (node.id, count))
+            .collect();
+        let share = |id| shares.get(&id).copied().unwrap_or(0);
+        let ids: Vec<_> = cluster.nodes().iter().filter_map(|it| it.id()).collect();
+        let up = ids.iter().copied().map(share);
+        let are_even = up.clone().max() <= up.min().map(|it| it + 1);
+        let is_settled =
+            now.saturating_sub(since) > availability.timings.lease_interval_ms * MICROS_PER_MILLI;
+        for change in update.changes.iter() {
+            let (Some(old), Some(new)) = (&change.old, &change.new) else {
+                continue;
+            };
+            if !old.prolongable
+                || new.prolongable
+                || log.is_stop_requested(old)
+                || log.has_drained(&old.holder_name)
+            {
+                continue;
+            }
+            counts.count(Invariant::Quiet);
+            let moves = self.moves.get_or_default(new.group);
+            *moves += usize::from(now >= since);
+            let successor = new
+                .proposed_candidate
+                .as_ref()
+                .and_then(|it| cluster.node(it));
+            let crash = successor.and_then(|it| self.crashes.get(&it.index));
+            if let Some((node, at)) = successor.zip(crash).filter(|(_, at)| now < **at + DISTRUST)
+                && node
+                    .id()
+                    .is_some_and(|id| log.ready_after(old).any(|it| it == id))
+            {
+                let first = format!("{} crashed at {}", node.name, format_true_time(*at));
+                return check_failed(
+                    Invariant::Quiet,
+                    Some(new.group),
+                    first,
+                    format!("the lease of {} moves to it", new.group),
+                );
+            }
+            let why = match () {
+                () if now < since => continue,
+                () if scenario.balance.by == BalancePolicy::Off => "although balancing is off",
+                () if are_even
+                    && is_settled
+                    && is_table_even(&update.batch, new.group.into(), &ids) =>
+                {
+                    "although the shares are even"
+                }
+                () if *moves > cluster.nodes().len() => "more often than there are nodes",
+                () => continue,
+            };
+            return not_quiet(
+                since,
+                Some(new),
+                format!("the lease of {} moves {why}", new.group),
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that a draining or stopping node serves only groups that no other node can take, and that shares become even.
+    pub(crate) fn check_moves(
+        &mut self,
+        cluster: &Cluster,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let (now, states, budgets) = (
+            cluster.now(),
+            cluster.member_states(),
+            &availability.budgets,
+        );
+        if now < self.moves_checked_at + budgets.grant {
+            return Ok(());
+        }
+        self.moves_checked_at = now;
+        self.has_unknown_stops |= availability.faults.has_old_release;
+        // A node of an older release never gets ready, which only a time-out shows.
+        let wave = if availability.faults.has_old_release {
+            budgets.slow_recovery
+        } else {
+            budgets.recovery
+        };
+        // Another wave may have begun just before.
+        let budget = wave * (1 + cluster.group_count().div_ceil(MOVES_PER_WAVE));
+        let since = availability.quiet_since().max(self.changed_at);
+        if now < since.saturating_add(budget) {
+            return Ok(());
+        }
+        let can_take = |index: &usize| {
+            availability
+                .faults
+                .nodes
+                .get(*index)
+                .is_some_and(|it| it.works_with(availability.active))
+                && cluster
+                    .nodes()
+                    .get(*index)
+                    .is_some_and(|it| states.of(&it.name) == MemberState::Member)
+        };
+        let stopping = cluster.nodes().iter().filter(|it| {
+            it.id().is_some()
+                && (it.is_service_down(now) || it.leaving_since.is_some_and(|at| at + budget < now))
+        });
+        for name in states
+            .draining()
+            .into_iter()
+            .chain(stopping.map(|it| it.name.clone()))
+        {
+            counts.count(Invariant::DrainsEnd);
+            let replica = cluster
+                .node(&name)
+                .filter(|it| !it.is_paused())
+                .and_then(|it| it.replica(now));
+            let mut served = replica
+                .into_iter()
+                .flat_map(|(it, time)| it.served_rows(time))
+                .map(|row| row.group());
+            if let Some(group) = served.find(|it| replicas_of(cluster, *it).iter().any(can_take)) {
+                let first = format!(
+                    "{name} is to hand its leases over, without faults since {}",
+                    format_true_time(since)
+                );
+                return check_failed(
+                    Invariant::DrainsEnd,
+                    Some(group),
+                    first,
+                    format!("it still serves {group}, which another node could take"),
+                );
+            }
+        }
+        let scenario = cluster.scenario();
+        let distrust =
+            (DISTRUST.max(2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI) / 2)
+                << self.stops.values().max().map_or(0, |it| *it.min(&16));
+        let can_be_even = scenario.balance.by == BalancePolicy::Count
+            && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
+            && scenario.initial_state.is_none()
+            && budgets.request < scenario.balance.max_latency_ms * MICROS_PER_MILLI
+            && budgets.handover < budgets.grant;
+        let Some(stored) = cluster
+            .watched_batch()
+            .filter(|_| can_be_even && !self.has_unknown_stops && now > since + budget + distrust)
+        else {
+            return Ok(());
+        };
+        counts.count(Invariant::EvenShares);
+        let share = |id| {
+            stored
+                .update
+                .batch
+                .lease_counts()
+                .filter(|(it, _)| it.id == id)
+                .map(|(_, count)| count)
+                .sum::<usize>()
+        };
+        let ids: Vec<_> = cluster
+            .nodes()
+            .iter()
+            .filter(|it| can_take(&it.index))
+            .filter_map(|it| it.id())
+            .collect();
+        let batch = &stored.update.batch;
+        if !std::mem::replace(&mut self.even_tables, batch.clone()).shares_rows_with(batch)
+            && let Some(row) = batch.rows().iter().find(|it| {
+                it.group().partition() == 0 && !is_table_even(batch, it.group().into(), &ids)
+            })
+        {
+            return check_failed(
+                Invariant::EvenShares,
+                None,
+                format!("there has been no fault since {}", format_true_time(since)),
+                format!("the shares of {} are not even", ObjectId::from(row.group())),
+            );
+        }
+        let shares = ids.iter().copied().map(share);
+        match shares.clone().min().zip(shares.max()) {
+            Some((min, max)) if max - min > (max / 50).max(1) => check_failed(
+                Invariant::EvenShares,
+                None,
+                format!("there has been no fault since {}", format_true_time(since)),
+                format!("nodes have from {min} to {max} leases"),
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn not_quiet(since: Micros, lease: Option<&Lease>, what: String) -> CheckResult {
+    let first = format!(
+        "the cluster has had no reason to change since {}",
+        format_true_time(since)
+    );
+    check_failed(Invariant::Quiet, lease.map(|it| it.group), first, what)
+}
+
+/// Whether the shares of these nodes in a table differ by at most two leases, or by a quarter.
+fn is_table_even(batch: &LeaseBatch, table: ObjectId, nodes: &[NodeId]) -> bool {
+    let mut shares: BTreeMap<_, _> = nodes.iter().map(|id| (*id, 0_usize)).collect();
+    for row in batch
+        .rows()
+        .iter_from_group(table.first_group())
+        .take_while(|it| ObjectId::from(it.group()) == table)
+    {
+        shares.entry(batch.holder_id(row)).and_modify(|it| *it += 1);
+    }
+    (shares.values().min().zip(shares.values().max()))
+        .is_none_or(|(min, max)| max - min <= (min / 4).max(2))
+}

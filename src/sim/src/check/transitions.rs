@@ -1,0 +1,320 @@
+//! Checks the change of each lease from one stored batch to the next.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::catalog::rules::Rules;
+use leasehold_driver::records::request::BatchWrite;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::Micros;
+use leasehold_scenario::Process;
+
+use crate::check::messages::MessageLog;
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed, describe_lease};
+use crate::transcript::{format_time, short_id};
+
+/// A driver's request to write a batch.
+#[derive(Debug)]
+pub(crate) struct DriverWrite {
+    pub driver: usize,
+    /// True time of the driver's decision.
+    pub sent_at: Micros,
+    pub write: Box<BatchWrite>,
+    /// The Done that the store has for the revision of this write.
+    pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
+}
+
+/// The previous leases of a group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupHistory {
+    /// Start of the previous lease.
+    pub latest_start: Option<HybridTimestamp>,
+    /// The last of them that was accepted.
+    pub last_accepted: Option<Lease>,
+}
+
+/// The groups to check: all, or only the changed ones.
+pub(crate) fn groups_to_check(
+    previous: &LeaseBatch,
+    update: &LeaseUpdate,
+    write: Option<&DriverWrite>,
+    is_exhaustive: bool,
+) -> Vec<GroupId> {
+    let mut groups: Vec<GroupId> = if is_exhaustive {
+        let rows = previous.rows().iter().chain(update.batch.rows());
+        rows.map(|row| row.group()).collect()
+    } else {
+        let written = write.iter().flat_map(|write| &write.write.changed).copied();
+        update.changed_groups().chain(written).collect()
+    };
+    // A stable sort merges the two ascending sequences in linear time.
+    groups.sort();
+    groups.dedup();
+    groups
+}
+
+/// Checks that a driver does not prolong the common expiration after it has passed on its clock.
+pub(crate) fn check_common_expiration(
+    previous: &LeaseBatch,
+    update: &LeaseUpdate,
+    write: Option<&DriverWrite>,
+    prolongable_until: HybridTimestamp,
+) -> CheckResult {
+    let Some(DriverWrite { driver, write, .. }) = write else {
+        return Ok(());
+    };
+    let (old, new) = (
+        previous.common_expiration(),
+        update.batch.common_expiration(),
+    );
+    let is_used = || {
+        let mut rows = previous.rows().iter();
+        rows.any(|row| row.own_expiration().is_none())
+    };
+    if new <= old
+        || prolongable_until > write.time
+        || !previous.shares_rows_with(&update.batch)
+        || !is_used()
+    {
+        return Ok(());
+    }
+    check_failed(
+        Invariant::LegalProlongation,
+        None,
+        format!("all leases expired at {}", format_time(old)),
+        format!(
+            "{} prolonged them to {} at {} on its clock",
+            Process::Driver(*driver),
+            format_time(new),
+            format_time(write.time)
+        ),
+    )
+}
+
+/// A group's lease in two successive batches.
+pub(crate) struct Transition<'a> {
+    pub group: GroupId,
+    pub old: &'a Option<Lease>,
+    pub new: &'a Option<Lease>,
+    pub history: Option<&'a GroupHistory>,
+    /// The write of the new batch; `None` if the writer was not a driver.
+    pub write: Option<&'a DriverWrite>,
+    pub message_log: &'a MessageLog,
+    /// Maximum skew between clocks, milliseconds.
+    pub skew: u64,
+    /// The largest one that drivers may assume after a change of the timings.
+    pub longest_skew: u64,
+    pub rules: Rules,
+    pub counts: &'a CheckCounts,
+}
+
+impl Transition<'_> {
+    pub(crate) fn check(&self) -> CheckResult {
+        self.check_declared()?;
+        match (self.old, self.new) {
+            (_, None) => self.check_removed(),
+            (Some(old), Some(new)) if old.start == new.start => self.check_kept(old, new),
+            (_, Some(new)) => self.check_granted(new),
+        }
+    }
+
+    fn fail(&self, invariant: Invariant) -> CheckResult {
+        let first = format!(
+            "the previous batch contained {}",
+            describe_lease(self.old.as_ref())
+        );
+        self.fail_because(invariant, first)
+    }
+
+    fn fail_because(&self, invariant: Invariant, first: String) -> CheckResult {
+        let writer = match self.write {
+            Some(DriverWrite { driver, write, .. }) => {
+                let driver = Process::Driver(*driver);
+                format!("{driver}, at {} on its clock,", format_time(write.time))
+            }
+            None => "another writer".to_owned(),
+        };
+        let second = format!("{writer} stored {}", describe_lease(self.new.as_ref()));
+        check_failed(invariant, Some(self.group), first, second)
+    }
+
+    /// Checks that only the groups changed that the driver's write declares as changed. All others
+    /// may only follow the common expiration. A writer that is not a driver may only deny leases.
+    fn check_declared(&self) -> CheckResult {
+        let is_declared = self.write.is_some_and(|write| {
+            let changed = &write.write.changed;
+            changed.binary_search(&self.group).is_ok()
+        });
+        if is_declared || self.old == self.new {
+            return Ok(());
+        }
+        if let (Some(old), Some(new)) = (self.old, self.new) {
+            let mut allowed = old.clone();
+            match self.write {
+                Some(_) => allowed.expiration = new.expiration,
+                None => allowed.prolongable = false,
+            }
+            if allowed == *new {
+                return Ok(());
+            }
+        }
+        self.fail(Invariant::NoLostUpdate)
+    }
+
+    fn check_removed(&self) -> CheckResult {
+        let (Some(old), Some(write)) = (self.old, self.write) else {
+            return Ok(());
+        };
+        if old.accepted && old.expiration > write.write.time {
+            return self.fail(Invariant::NoLostUpdate);
+        }
+        // The group's next lease may start at any later time.
+        if old.accepted && old.expiration.physical() + self.skew >= write.write.time.physical() {
+            return self.fail(Invariant::DisjointLeases);
+        }
+        Ok(())
+    }
+
+    fn check_kept(&self, old: &Lease, new: &Lease) -> CheckResult {
+        self.counts.count(Invariant::MonotonicLeases);
+        if old.holder_id != new.holder_id || old.holder_name != new.holder_name {
+            return self.fail(Invariant::StartsIncrease);
+        }
+        let is_denial_revoked = !old.prolongable && new.prolongable;
+        let is_denied_prolonged = !old.prolongable && old.expiration != new.expiration;
+        let is_shortened = old.accepted && (!new.accepted || new.expiration < old.expiration);
+        if is_denial_revoked || is_denied_prolonged || is_shortened {
+            return self.fail(Invariant::MonotonicLeases);
+        }
+        if old.prolongable && !new.prolongable && self.write.is_some() {
+            self.counts.count(Invariant::RequestedDenial);
+            let log = self.message_log;
+            if !log.is_stop_requested(old)
+                && !log.has_drained(&old.holder_name)
+                && !log
+                    .ready_after(old)
+                    .any(|node| log.name_of(node) == new.proposed_candidate.as_ref())
+            {
+                let first =
+                    "no node had requested the end of this lease, or was ready for the next one";
+                return self.fail_because(Invariant::RequestedDenial, first.to_owned());
+            }
+        }
+        if !old.accepted && new.accepted {
+            return self.check_accepted(new);
+        }
+        if new.expiration > old.expiration {
+            return self.check_prolonged(old, new);
+        }
+        Ok(())
+    }
+
+    fn check_prolonged(&self, old: &Lease, new: &Lease) -> CheckResult {
+        let Some(DriverWrite { write, .. }) = self.write else {
+            return self.fail(Invariant::NoLostUpdate);
+        };
+        self.counts.count(Invariant::LegalProlongation);
+        if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
+            return self.fail(Invariant::LegalProlongation);
+        }
+        self.check_holder_is_up(new, Invariant::LegalProlongation)
+    }
+
+    /// Checks that the writer's topology contained the holder of a lease.
+    fn check_holder_is_up(&self, lease: &Lease, invariant: Invariant) -> CheckResult {
+        let Some(DriverWrite {
+            driver, sent_at, ..
+        }) = self.write
+        else {
+            return Ok(());
+        };
+        let (name, id) = (&lease.holder_name, lease.holder_id);
+        if (self.message_log).topology_contained(*driver, *sent_at, name, id) {
+            return Ok(());
+        }
+        let first = format!(
+            "the last topology that {} received did not contain {name} with id {}",
+            Process::Driver(*driver),
+            short_id(id)
+        );
+        self.fail_because(invariant, first)
+    }
+
+    fn check_granted(&self, new: &Lease) -> CheckResult {
+        let latest = self.history.and_then(|history| history.latest_start);
+        let latest = latest.max(self.old.as_ref().map(|old| old.start));
+        if latest.is_some() {
+            self.counts.count(Invariant::StartsIncrease);
+        }
+        // A start moves the clock of its holder, so it must be a time that some clock can show.
+        let is_ahead = self
+            .write
+            .is_some_and(|it| new.start.physical() > it.write.time.physical() + self.longest_skew);
+        if is_ahead || latest.is_some_and(|latest| new.start <= latest) {
+            return self.fail(Invariant::StartsIncrease);
+        }
+        if let Some(last) = self.last_accepted() {
+            self.counts.count(Invariant::PrimaryKept);
+            if last.expiration.physical() > new.start.physical() + self.skew {
+                return self.fail_after(Invariant::PrimaryKept, last, "");
+            }
+        }
+        if !new.accepted {
+            return Ok(());
+        }
+        self.counts.count(Invariant::AnsweredAcceptance);
+        let mut ready = (self.old.iter()).flat_map(|old| self.message_log.ready_after(old));
+        if !ready.any(|node| node == new.holder_id) {
+            return self.fail(Invariant::AnsweredAcceptance);
+        }
+        self.check_holder_is_up(new, Invariant::AnsweredAcceptance)?;
+        self.check_disjoint(new)
+    }
+
+    fn check_accepted(&self, new: &Lease) -> CheckResult {
+        self.counts.count(Invariant::AnsweredAcceptance);
+        if !(self.message_log).has_accepted(self.group, new.start, new.holder_id) {
+            return self.fail(Invariant::AnsweredAcceptance);
+        }
+        self.check_disjoint(new)
+    }
+
+    fn check_disjoint(&self, new: &Lease) -> CheckResult {
+        let Some(last) = self.last_accepted() else {
+            return Ok(());
+        };
+        self.counts.count(Invariant::DisjointLeases);
+        let stored_done = self
+            .write
+            .and_then(|it| it.stored_done.get(&last.holder_id));
+        let why = if new.start.physical() > last.expiration.physical() + self.skew {
+            return Ok(());
+        } else if new.start <= last.expiration {
+            ""
+        } else if !self.message_log.is_done(last) {
+            ", whose holder was not done"
+        } else if stored_done < Some(&last.expiration) {
+            ", whose holder's Done is not stored"
+        } else {
+            return Ok(());
+        };
+        self.fail_after(Invariant::DisjointLeases, last, why)
+    }
+
+    /// The group's last accepted lease before a new one, or before one that is accepted now.
+    fn last_accepted(&self) -> Option<&Lease> {
+        let old = self.old.as_ref().filter(|old| old.accepted);
+        old.or(self.history.and_then(|it| it.last_accepted.as_ref()))
+    }
+
+    fn fail_after(&self, invariant: Invariant, last: &Lease, why: &str) -> CheckResult {
+        let last = describe_lease(Some(last));
+        self.fail_because(
+            invariant,
+            format!("the group's previous lease was {last}{why}"),
+        )
+    }
+}

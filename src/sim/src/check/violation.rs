@@ -1,0 +1,247 @@
+//! The invariants, and how the checks report a violation.
+
+use std::cell::Cell;
+use std::fmt;
+
+use leasehold_driver::catalog::rules::Rules;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use serde::{Serialize, Serializer};
+
+use crate::transcript::{format_clock, format_time, short_id};
+
+/// Up to this number of leases, each check covers all of them. Above it, a check covers the leases
+/// that an event concerns, and only samples the others.
+pub(crate) const MAX_EXHAUSTIVE_LEASES: usize = 256;
+
+macro_rules! invariants {
+    ($($variant:ident $name:literal $rule:literal,)*) => {
+        /// A property that must hold at every moment of a simulation.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Invariant {
+            $(#[doc = $rule] $variant,)*
+        }
+
+        impl Invariant {
+            /// All invariants.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// Name in reports.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// The property, in one sentence.
+            pub const fn rule(self) -> &'static str {
+                match self { $(Self::$variant => $rule,)* }
+            }
+        }
+    };
+}
+
+invariants! {
+    OneServer "one-server"
+        "guards of two nodes for one partition are never valid together",
+    TokensGrow "tokens-grow"
+        "a new token is later than the previous one, and than the last write with that one",
+    NotFenced "not-fenced"
+        "a write within the deadline of its guard is never fenced off",
+    ServedInTime "served-in-time"
+        "a partition is unserved only while faults leave no working driver, store and replica for it, \
+         plus their budget",
+    OneCluster "one-cluster"
+        "a node follows no driver of another cluster, or of an earlier generation",
+    ReplicasKept "replicas-kept"
+        "without faults, each running member has replicas, no node has any after it is down for replace-after, and a stopped \
+         node is not the last replica of a partition",
+    DrainsEnd "drains-end"
+        "without faults, a draining or stopping node gives up all leases that another node can take",
+    EvenShares "even-shares"
+        "without faults, nodes that have all replicas get even shares of the leases",
+    Quiet "quiet"
+        "without faults, no driver takes over, and leases move only on request or for even shares",
+    DisjointLeases "disjoint-leases"
+        "accepted leases of a group do not overlap: the time between them exceeds the maximum clock \
+         skew, unless the first holder was done and that is stored",
+    PrimaryKept "primary-kept"
+        "no lease starts at a time for which `primary` can have named the previous holder, or no holder",
+    FinalDone "final-done"
+        "a node is done with a lease only when no request runs under it, and no step of its clock can make it \
+         valid again",
+    RightToServe "right-to-serve"
+        "a node gives a guard only under an accepted lease of its own id that it has received and that \
+         has started, and the deadline is not after its expiration on any clock",
+    RightTime "right-time"
+        "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back",
+    Routed "routed"
+        "while a node serves a group, the look-up for requests names that node",
+    StartsIncrease "starts-increase"
+        "each new lease of a group starts after the previous one, and the holder of a lease never \
+         changes",
+    MonotonicLeases "monotonic-leases"
+        "an accepted lease stays accepted, its expiration never decreases, and a denied lease is never \
+         prolonged",
+    LegalProlongation "legal-prolongation"
+        "only accepted, unexpired leases are prolonged, and only if the holder is up under the same id",
+    RequestedDenial "requested-denial"
+        "a driver denies a lease only if its holder has requested that or is draining, or if a successor is \
+         ready",
+    AnsweredAcceptance "answered-acceptance"
+        "a lease is stored as accepted only after its holder has accepted the granted lease, or was ready \
+         for it and is still up",
+    AcceptanceWaits "acceptance-waits"
+        "a node accepts a lease only after the group's previous lease has expired on every clock",
+    NoLostUpdate "no-lost-update"
+        "each stored batch derives from the previous one and is written by the active driver",
+    EncodingRoundTrip "encoding-round-trip"
+        "the stored records decode to the leases that the driver encoded",
+    NodeViewMatchesStore "node-view-matches-store"
+        "the leases that a driver sends to their holder are those stored at the same revision",
+    ElectionsInOrder "elections-in-order"
+        "each node reports a lease as elected once, after the end of the previous lease",
+    NothingLost "nothing-lost"
+        "a crash of the store loses no acknowledged write",
+    CommandsKept "commands-kept"
+        "an acknowledged command is applied once and stays in effect, and no table id is used twice, unless a \
+         restored store gets another command before a driver that knows this one stores it again",
+    RenewedInTime "renewed-in-time"
+        "without faults, a renewal is sent at the first tick after half of the lease interval",
+    HealthyDriverKept "healthy-driver-kept"
+        "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
+         reaches more nodes",
+    NoFailure "no-failure"
+        "the code does not panic and can read everything that is stored",
+}
+
+impl Invariant {
+    /// Why these rules do not keep the invariant; `None` if they do. All rules keep the invariants of safety.
+    pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
+        match self {
+            Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
+                if !rules.hands_over_leases =>
+            {
+                Some("there is no handover")
+            }
+            Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
+                Some("the members are fixed")
+            }
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Invariant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl Serialize for Invariant {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+/// A violation of an invariant: two facts that contradict each other. Reports join them by "but".
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct Violation {
+    /// The invariant.
+    pub invariant: Invariant,
+    /// Simulated time since the start, microseconds.
+    pub elapsed_us: Micros,
+    /// The group, if the violation concerns a single one.
+    #[serde(serialize_with = "serialize_group")]
+    pub group: Option<GroupId>,
+    /// The expected state, or the earlier event.
+    pub first: String,
+    /// The event that contradicts it.
+    pub second: String,
+}
+
+fn serialize_group<S: Serializer>(
+    group: &Option<GroupId>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match group {
+        Some(group) => serializer.collect_str(group),
+        None => serializer.serialize_none(),
+    }
+}
+
+/// A [`Violation`] without its time.
+pub(crate) struct CheckFailure {
+    pub invariant: Invariant,
+    pub group: Option<GroupId>,
+    pub first: String,
+    pub second: String,
+}
+
+/// The result of a check.
+pub(crate) type CheckResult = Result<(), CheckFailure>;
+
+/// Returns a failed check.
+pub(crate) fn check_failed(
+    invariant: Invariant,
+    group: Option<GroupId>,
+    first: impl Into<String>,
+    second: impl Into<String>,
+) -> CheckResult {
+    Err(CheckFailure {
+        invariant,
+        group,
+        first: first.into(),
+        second: second.into(),
+    })
+}
+
+/// For each invariant, the number of checks that could have failed.
+#[derive(Debug)]
+pub(crate) struct CheckCounts([Cell<u64>; Invariant::ALL.len()]);
+
+impl Default for CheckCounts {
+    fn default() -> Self {
+        Self([const { Cell::new(0) }; Invariant::ALL.len()])
+    }
+}
+
+impl CheckCounts {
+    /// Counts one check.
+    pub(crate) fn count(&self, invariant: Invariant) {
+        if let Some(count) = self.0.get(invariant as usize) {
+            count.set(count.get() + 1);
+        }
+    }
+
+    /// The counts of all invariants.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (Invariant, u64)> {
+        let counts = self.0.iter().map(Cell::get);
+        Invariant::ALL.iter().copied().zip(counts)
+    }
+}
+
+/// Describes a lease in the text of a violation.
+pub(crate) fn describe_lease(lease: Option<&Lease>) -> String {
+    let Some(lease) = lease else {
+        return "no lease".to_owned();
+    };
+    let state = match (lease.accepted, lease.prolongable) {
+        (true, true) => "an accepted lease",
+        (true, false) => "an accepted, denied lease",
+        (false, true) => "a granted lease",
+        (false, false) => "a granted, denied lease",
+    };
+    format!(
+        "{state} of {} held by {} (id {}) from {} to {}",
+        lease.group,
+        lease.holder_name,
+        short_id(lease.holder_id),
+        format_time(lease.start),
+        format_time(lease.expiration)
+    )
+}
+
+/// A true time in the text of a violation.
+pub(crate) fn format_true_time(time: Micros) -> String {
+    format_clock(time / MICROS_PER_MILLI)
+}

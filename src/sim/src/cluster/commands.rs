@@ -1,0 +1,193 @@
+//! The administrator of a simulated cluster: sends commands to drivers, and starts and stops nodes as the record says.
+
+use std::sync::Arc;
+
+use leasehold_driver::Driver;
+use leasehold_driver::catalog::change::CatalogChange;
+use leasehold_driver::catalog::command::{
+    AdminCommand, AdminError, Answer, CommandId, RecordChange,
+};
+use leasehold_driver::catalog::members::MemberState;
+use leasehold_format::model::ids::{GroupKind, NodeName};
+use leasehold_format::model::time::{Micros, micros};
+use leasehold_scenario::{Action, Operation, Process};
+use rand::RngExt;
+
+use crate::cluster::Cluster;
+use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::process::{NodeProcess, ProcessClock};
+
+/// Time after which the command that completes the moves of replicas is repeated.
+const FINISH_RETRY: Micros = 5_000_000;
+
+impl Cluster {
+    /// Sends a command to a driver. It gets one [`ClusterEvent::Answered`].
+    pub(super) fn send_command(
+        &mut self,
+        driver: Option<usize>,
+        id: CommandId,
+        command: AdminCommand,
+    ) {
+        match driver.filter(|it| self.drivers[*it].running.is_some()) {
+            Some(index) => {
+                self.unanswered.insert(id, index);
+                let generation = self.drivers[index].generation;
+                self.ctx.schedule(
+                    self.ctx.now,
+                    Event::Command {
+                        index,
+                        generation,
+                        id,
+                        command: Box::new(command),
+                    },
+                );
+            }
+            None => self.on_answer(
+                id,
+                Err(AdminError::Unavailable("the driver is down".to_owned())),
+            ),
+        }
+    }
+
+    /// Sends the command of an operation of the scenario.
+    pub(super) fn send_operation(&mut self, operation: &Operation, change: RecordChange) {
+        let id = self.command_ids.next();
+        self.operation_names.insert(id, operation.to_string());
+        self.send_command(
+            self.select_driver(operation),
+            id,
+            AdminCommand::Change(change),
+        );
+    }
+
+    pub(super) fn on_answer(&mut self, id: CommandId, answer: Answer) {
+        self.unanswered.remove(&id);
+        if let (Some(name), Err(error)) = (self.operation_names.remove(&id), &answer) {
+            self.ctx
+                .emit(ClusterEvent::OperationRefused(format!("{name}: {error}")));
+        }
+        self.ctx.emit(ClusterEvent::Answered(id, answer));
+    }
+
+    /// Fails the commands of a driver that has stopped.
+    pub(super) fn fail_commands(&mut self, driver: usize) {
+        while let Some((&id, _)) = self.unanswered.iter().find(|(_, it)| **it == driver) {
+            self.on_answer(
+                id,
+                Err(AdminError::outcome_unknown("the driver has stopped")),
+            );
+        }
+    }
+
+    /// The change of the record that an operation requests, if it requests one.
+    pub(super) fn change_of(&mut self, operation: &Operation) -> Option<RecordChange> {
+        let count = operation.count();
+        Some(match operation.action {
+            Action::CreateTables => RecordChange::CreateTables {
+                tables: count,
+                partitions: self.ctx.scenario.cluster.partitions,
+            },
+            Action::ScaleTimings => {
+                let scaled = |percent| self.ctx.first_scenario.scaled(percent).cluster_settings();
+                // All scaled settings, because an earlier command may not have arrived yet.
+                RecordChange::Configure(scaled(operation.percent()).changes_since(&scaled(0)))
+            }
+            Action::DropTables => {
+                let mut oldest = self
+                    .catalog
+                    .tables()
+                    .of_kind(GroupKind::Table)
+                    .take(count as usize)
+                    .map(|(id, _)| id);
+                let first = oldest.next()?;
+                RecordChange::DropTables(first..=oldest.last().unwrap_or(first))
+            }
+            Action::MoveAssignments => {
+                let mut groups: Vec<_> = self.catalog.groups().collect();
+                let first = self.ctx.rng.random_range(0..groups.len().max(1));
+                groups.rotate_left(first);
+                groups.truncate(count as usize);
+                if !self.has_moves() {
+                    self.moves_end_at = self.ctx.now + micros(operation.duration());
+                }
+                RecordChange::StartMoves(groups)
+            }
+            action => {
+                let (command, name) = (action.node_command()?, operation.node.as_deref()?);
+                RecordChange::Node(
+                    command,
+                    self.names
+                        .node(name)
+                        .map_or(name.into(), |it| self.nodes[it].name.clone()),
+                )
+            }
+        })
+    }
+
+    fn has_moves(&self) -> bool {
+        self.catalog
+            .record()
+            .pinned
+            .values()
+            .any(|it| !it.pending.is_empty())
+    }
+
+    /// Completes the moves of replicas when their time is over.
+    pub(super) fn finish_moves(&mut self) {
+        if self.ctx.now >= self.moves_end_at {
+            self.moves_end_at = self.ctx.now + FINISH_RETRY;
+            if self.has_moves() {
+                let id = self.command_ids.next();
+                self.send_command(
+                    self.active_or_first_driver(),
+                    id,
+                    AdminCommand::Change(RecordChange::FinishMoves),
+                );
+            }
+        }
+    }
+
+    /// Makes the catalog of a driver that of clients and observers.
+    pub(super) fn adopt_catalog(&mut self, driver: usize) {
+        let new = self.drivers[driver].running.as_ref().map(Driver::catalog);
+        let Some(new) = new.filter(|it| !Arc::ptr_eq(it, &self.catalog)).cloned() else {
+            return;
+        };
+        let old = std::mem::replace(&mut self.catalog, new.clone());
+        self.ctx.scenario.set_cluster_settings(new.settings());
+        self.known_joins = self.known_joins.max(new.members().joins());
+        let dropped: Vec<_> = old.tables().groups_not_in(Some(new.tables())).collect();
+        dropped.iter().for_each(|group| self.leaders.remove(*group));
+        if let Some(outage) = self.serving.remove(&dropped, self.ctx.now) {
+            self.ctx.emit(ClusterEvent::AllServed(outage));
+        }
+        self.serving
+            .add(new.tables().groups_not_in(Some(old.tables())), self.ctx.now);
+        for change in CatalogChange::between(&old, &new) {
+            self.ctx.emit(change.into());
+        }
+        for (name, state) in new.members().iter() {
+            let was_out = matches!(old.members().get(name), None | Some(MemberState::Removed));
+            if was_out != (state == MemberState::Removed) {
+                let index = self.node_named(name);
+                self.ctx.schedule(self.ctx.now, Event::MemberChanged(index));
+            }
+        }
+    }
+
+    /// The index of a node. Creates its machine if the name is new.
+    fn node_named(&mut self, name: &NodeName) -> usize {
+        let index = self.names.add_node(name);
+        if index == self.nodes.len() {
+            let clock = ProcessClock::new(0, self.ctx.first_scenario.clock_bound_ms());
+            self.nodes.push(NodeProcess::new(
+                index,
+                name.clone(),
+                clock,
+                &self.ctx.scenario,
+            ));
+            self.network.add_receiver(Process::Node(index));
+        }
+        index
+    }
+}

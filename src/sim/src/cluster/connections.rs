@@ -1,0 +1,291 @@
+//! Simulated connections between a [`Driver`](leasehold_driver::Driver) and a [`Node`](leasehold_node::Node).
+//!
+//! A connection delivers packets in order until it is closed. Each direction takes a bounded number of bytes
+//! at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use leasehold_exchange::endpoint::ConnectionId;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::Process;
+use rand::RngExt;
+
+use crate::cluster::context::Context;
+use crate::cluster::event::{ConnectionEvent, Event};
+use crate::cluster::network::{Network, RETRANSMIT_DELAY};
+
+/// All connections.
+#[derive(Debug, Default)]
+pub(crate) struct Connections {
+    connections: BTreeMap<ConnectionId, Connection>,
+    /// The connections that are open at the node's end, by index of the node and of the driver.
+    at_nodes: BTreeMap<(usize, usize), ConnectionId>,
+    last_id: ConnectionId,
+}
+
+#[derive(Debug)]
+struct Connection {
+    driver: usize,
+    node: usize,
+    to_node: Channel,
+    to_driver: Channel,
+    /// Time at which the driver's timer is due.
+    timer_at: Option<Micros>,
+}
+
+/// One direction of a connection.
+#[derive(Debug, Default)]
+struct Channel {
+    /// Arrival time of the last packet that was sent.
+    last_arrival: Micros,
+    /// Number of bytes that were sent and have not arrived.
+    in_flight: usize,
+    /// Packets that wait until the link works.
+    waiting: VecDeque<Bytes>,
+    /// Whether the receiver has closed the connection.
+    is_closed: bool,
+}
+
+impl Connections {
+    /// Opens a connection from a node to a driver.
+    pub(crate) fn open(&mut self, node: usize, driver: usize) -> ConnectionId {
+        self.last_id += 1;
+        let connection = Connection {
+            driver,
+            node,
+            to_node: Channel::default(),
+            to_driver: Channel::default(),
+            timer_at: None,
+        };
+        self.connections.insert(self.last_id, connection);
+        self.at_nodes.insert((node, driver), self.last_id);
+        self.last_id
+    }
+
+    /// An id for a connection that is not on the network.
+    pub(crate) fn unused_id(&mut self) -> ConnectionId {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// The connection that a node has to a driver.
+    pub(crate) fn at_node(&self, node: usize, driver: usize) -> Option<ConnectionId> {
+        self.at_nodes.get(&(node, driver)).copied()
+    }
+
+    /// Indexes of the node and of the driver, if the connection is open at this end.
+    pub(crate) fn ends(&self, id: ConnectionId, at: Process) -> Option<(usize, usize)> {
+        let connection = self
+            .connections
+            .get(&id)
+            .filter(|it| !it.channel(at).is_closed)?;
+        Some((connection.node, connection.driver))
+    }
+
+    /// The connections that are open at a process.
+    pub(crate) fn at_process(&self, process: Process) -> Vec<ConnectionId> {
+        let is_end = |it: &Connection| {
+            [Process::Node(it.node), Process::Driver(it.driver)].contains(&process)
+                && !it.channel(process).is_closed
+        };
+        self.connections
+            .iter()
+            .filter(|(_, it)| is_end(it))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Number of bytes that one end has sent and that have not arrived.
+    pub(crate) fn in_flight(&self, id: ConnectionId, from: Process) -> usize {
+        self.connections
+            .get(&id)
+            .map_or(0, |it| it.channel(it.peer(from)).in_flight)
+    }
+
+    /// Whether a connection takes more bytes from one end.
+    pub(crate) fn has_room(&self, ctx: &Context, id: ConnectionId, from: Process) -> bool {
+        self.in_flight(id, from) < ctx.scenario.exchange.queue_bytes as usize
+    }
+
+    pub(crate) fn send(
+        &mut self,
+        ctx: &mut Context,
+        network: &Network,
+        id: ConnectionId,
+        from: Process,
+        bytes: Bytes,
+    ) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        let channel = connection.channel_mut(connection.peer(from));
+        channel.in_flight += bytes.len();
+        if channel.waiting.is_empty() {
+            connection.transmit(ctx, network, id, from, bytes);
+        } else {
+            channel.waiting.push_back(bytes);
+        }
+    }
+
+    /// Takes note that bytes have arrived at one end. Returns the other end if it had to wait for that.
+    pub(crate) fn on_arrived(
+        &mut self,
+        ctx: &Context,
+        id: ConnectionId,
+        at: Process,
+        bytes: usize,
+    ) -> Option<Process> {
+        let connection = self.connections.get_mut(&id)?;
+        let channel = connection.channel_mut(at);
+        let was_full = channel.in_flight >= ctx.scenario.exchange.queue_bytes as usize;
+        channel.in_flight = channel.in_flight.saturating_sub(bytes);
+        was_full.then(|| connection.peer(at))
+    }
+
+    /// Sends blocked packets again, until one is blocked again.
+    pub(crate) fn retransmit(
+        &mut self,
+        ctx: &mut Context,
+        network: &Network,
+        id: ConnectionId,
+        to: Process,
+    ) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        while let Some(bytes) = connection.channel_mut(to).waiting.pop_front() {
+            if !connection.transmit(ctx, network, id, connection.peer(to), bytes) {
+                return;
+            }
+        }
+    }
+
+    /// Closes a connection at one end. The other end detects it unless the link is cut.
+    pub(crate) fn close(
+        &mut self,
+        ctx: &mut Context,
+        network: &Network,
+        id: ConnectionId,
+        at: Process,
+    ) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        if let Process::Node(_) = at {
+            self.at_nodes.remove(&(connection.node, connection.driver));
+        }
+        connection.channel_mut(at).is_closed = true;
+        let peer = connection.peer(at);
+        let channel = connection.channel(peer);
+        if channel.is_closed {
+            self.connections.remove(&id);
+        } else if channel.waiting.is_empty() && !network.is_cut(at, peer) {
+            let detected_at = channel.last_arrival.max(ctx.now + ctx.draw_delay());
+            schedule(
+                ctx,
+                detected_at,
+                ConnectionEvent::Closed {
+                    connection: id,
+                    at: peer,
+                },
+            );
+        }
+    }
+
+    /// Sets the timer of the driver's end, unless it is due earlier.
+    pub(crate) fn set_driver_timer(&mut self, ctx: &mut Context, id: ConnectionId, when: Micros) {
+        let when = when.max(ctx.now + MICROS_PER_MILLI);
+        if let Some(connection) = self.connections.get_mut(&id)
+            && connection
+                .timer_at
+                .is_none_or(|due| due > when || due <= ctx.now)
+        {
+            connection.timer_at = Some(when);
+            schedule(
+                ctx,
+                when,
+                ConnectionEvent::DriverTimer {
+                    connection: id,
+                    driver: connection.driver,
+                },
+            );
+        }
+    }
+}
+
+impl Connection {
+    fn channel(&self, to: Process) -> &Channel {
+        match to {
+            Process::Driver(_) => &self.to_driver,
+            _ => &self.to_node,
+        }
+    }
+
+    fn channel_mut(&mut self, to: Process) -> &mut Channel {
+        match to {
+            Process::Driver(_) => &mut self.to_driver,
+            _ => &mut self.to_node,
+        }
+    }
+
+    /// The process at the other end.
+    fn peer(&self, process: Process) -> Process {
+        match process {
+            Process::Driver(_) => Process::Node(self.node),
+            _ => Process::Driver(self.driver),
+        }
+    }
+
+    /// Puts a packet on the network. If the link is blocked, the packet waits, and the result is false.
+    fn transmit(
+        &mut self,
+        ctx: &mut Context,
+        network: &Network,
+        id: ConnectionId,
+        from: Process,
+        mut bytes: Bytes,
+    ) -> bool {
+        let to = self.peer(from);
+        let channel = self.channel_mut(to);
+        let Some(delay) = network.draw_stream_delay(from, to, &mut ctx.rng) else {
+            channel.waiting.push_front(bytes);
+            schedule(
+                ctx,
+                ctx.now + RETRANSMIT_DELAY,
+                ConnectionEvent::Retransmit { connection: id, to },
+            );
+            return false;
+        };
+        if network.draw_corruption(from, to, &mut ctx.rng) {
+            bytes = corrupt_packet(ctx, &bytes);
+        }
+        channel.last_arrival = channel.last_arrival.max(ctx.now + ctx.draw_delay() + delay);
+        schedule(
+            ctx,
+            channel.last_arrival,
+            ConnectionEvent::Packet {
+                connection: id,
+                at: to,
+                bytes,
+            },
+        );
+        true
+    }
+}
+
+fn schedule(ctx: &mut Context, at: Micros, event: ConnectionEvent) {
+    ctx.schedule(at, Event::Connection(event));
+}
+
+/// Flips a bit, or truncates the packet.
+fn corrupt_packet(ctx: &mut Context, bytes: &Bytes) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    let at = ctx.rng.random_range(0..8 * bytes.len().max(1));
+    if ctx.rng.random_range(0..8) == 0 {
+        bytes.truncate(at / 8);
+    } else if let Some(byte) = bytes.get_mut(at / 8) {
+        *byte ^= 1 << (at % 8);
+    }
+    bytes.into()
+}

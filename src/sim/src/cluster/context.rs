@@ -1,0 +1,67 @@
+//! State that all components of the simulated cluster share.
+
+use leasehold_format::model::ids::NodeId;
+use leasehold_format::model::time::Micros;
+use leasehold_scenario::Scenario;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
+use crate::cluster::queue::{EventQueue, TraceHash};
+
+/// The scenario, cluster time, the random generator, the event queue, the trace and the outputs.
+///
+/// A trace depends on the order of random draws and of queued events: components must not change it.
+pub(crate) struct Context {
+    pub scenario: Scenario,
+    /// The same without the changes of its settings since the start.
+    pub first_scenario: Scenario,
+    /// Cluster time at the start.
+    pub started_at: Micros,
+    /// Time of the current event.
+    pub now: Micros,
+    pub rng: ChaCha8Rng,
+    pub queue: EventQueue<Event>,
+    pub trace: TraceHash,
+    /// Outputs of the current step, in order.
+    pub outputs: Vec<ClusterOutput>,
+}
+
+impl Context {
+    /// The context of a cluster that starts at a time.
+    pub(crate) fn new(scenario: Scenario, started_at: Micros) -> Self {
+        // A cluster that is restored from a store must not draw the ids of its earlier run again.
+        let seed = scenario.seed ^ started_at.rotate_left(32);
+        Self {
+            first_scenario: scenario.clone(),
+            scenario,
+            started_at,
+            now: started_at,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            queue: EventQueue::default(),
+            trace: TraceHash::default(),
+            outputs: Vec::new(),
+        }
+    }
+
+    /// Queues an event.
+    pub(crate) fn schedule(&mut self, at: Micros, event: Event) {
+        self.queue.push(at, event);
+    }
+
+    /// Reports an event to observers.
+    pub(crate) fn emit(&mut self, event: ClusterEvent) {
+        self.outputs.push(ClusterOutput::Event(event));
+    }
+
+    /// Draws the delay of a message.
+    pub(crate) fn draw_delay(&mut self) -> Micros {
+        let network = &self.scenario.network;
+        self.rng.random_range(network.min_us..=network.max_us)
+    }
+
+    /// Draws the id of a node's incarnation.
+    pub(crate) fn draw_node_id(&mut self) -> NodeId {
+        NodeId::from_halves(self.rng.random(), self.rng.random())
+    }
+}

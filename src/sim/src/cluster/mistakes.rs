@@ -1,0 +1,97 @@
+//! Operations that simulate the mistakes and repairs of operators.
+//!
+//! A process that does not belong to the cluster runs the real code, but only for its handshakes, and these take no time.
+
+use std::sync::Arc;
+
+use leasehold_driver::DriverInput;
+use leasehold_driver::catalog::Catalog;
+use leasehold_exchange::config::ConnectionConfig;
+use leasehold_exchange::endpoint::Endpoint;
+use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_node::Node;
+
+use crate::cluster::Cluster;
+use crate::cluster::context::Context;
+use crate::cluster::event::ClusterOutput;
+
+impl Cluster {
+    /// Lets the previous process of a node connect to the drivers again.
+    pub(super) fn wake_zombie(&mut self, index: usize) {
+        let Some(mut zombie) = self.nodes[index].previous.take() else {
+            return;
+        };
+        let (now, wall_clock) = (
+            self.nodes[index].monotonic.read(self.ctx.now),
+            self.nodes[index].clock.micros(self.ctx.now),
+        );
+        zombie.on_wall_clock(now, wall_clock);
+        for driver in 0..self.drivers.len() {
+            if self.drivers[driver].mailbox.is_paused() {
+                continue;
+            }
+            let id = self.connections.unused_id();
+            zombie.on_connected(now, driver, None);
+            let hello = zombie
+                .poll_transmit(now, wall_clock, driver)
+                .unwrap_or_default();
+            for input in [
+                DriverInput::Connected(id, None),
+                DriverInput::Received(id, &hello),
+                DriverInput::Closed(id),
+            ] {
+                self.step_driver(driver, input);
+            }
+        }
+    }
+
+    /// Stops all drivers and deletes the leases. They start again with a new generation of the first record, as after `restore`.
+    pub(super) fn recreate_cluster(&mut self, downtime: Micros) {
+        if !self.store.accepts_writes(self.ctx.now) {
+            return;
+        }
+        (0..self.drivers.len()).for_each(|driver| self.restart_driver(driver, downtime));
+        let mut record = self.first_catalog.record().clone();
+        record.begin_generation(self.ctx.now / MICROS_PER_MILLI);
+        (self.first_catalog, self.known_joins) =
+            (Arc::new(self.first_catalog.with_record(record)), 0);
+        self.ctx
+            .outputs
+            .push(ClusterOutput::DeleteKeys("lease/".to_owned()));
+    }
+}
+
+/// Connects a node to a driver of the generation before the node's, or else of another cluster. Returns whether it stays connected.
+pub(super) fn follows_stray_driver(
+    ctx: &Context,
+    own: &Catalog,
+    node: &mut Node,
+    now: u64,
+    index: usize,
+) -> bool {
+    let mut cluster = node.cluster().unwrap_or_default();
+    match &mut cluster {
+        ClusterIdentity { id, generation: 0 } => *id = ClusterId::from_halves(1, 1),
+        ClusterIdentity { generation, .. } => *generation -= 1,
+    }
+    let config = ctx
+        .scenario
+        .driver_config(index, SUPPORTED_VERSIONS.max)
+        .connections(own, ctx.scenario.timings);
+    let mut endpoint = Endpoint::new(ConnectionConfig { cluster, ..config });
+    endpoint.add_connection(ctx.now, 0);
+    node.on_connected(now, index, None);
+    let hello = node.poll_transmit(now, ctx.now, index).unwrap_or_default();
+    endpoint.receive(ctx.now, 0, &hello, &mut Vec::new());
+    // Only the `Welcome`: the node must not depend on the driver's refusal.
+    node.on_received(
+        now,
+        index,
+        &endpoint
+            .poll_transmit(ctx.now, ctx.now, 0)
+            .unwrap_or_default(),
+    );
+    node.close_reason(index).is_none()
+}

@@ -1,0 +1,258 @@
+//! A placement driver as a process: its clock, its requests to the store, and its crashes.
+
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::election::Role;
+use leasehold_driver::messages::{Input, Output, RequestId};
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::store_call::StoreCall;
+use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
+use leasehold_exchange::packet::Version;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::topology::Topology;
+use leasehold_scenario::{CrashPoint, Process};
+
+use crate::cluster::context::Context;
+use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::network::Network;
+use crate::cluster::process::{Mailbox, ProcessClock};
+
+#[derive(Debug)]
+pub(crate) struct SimulatedDriver {
+    index: usize,
+    /// The driver, if it is up.
+    pub running: Option<Driver>,
+    /// Number of starts and stops so far. Events for an earlier generation are dropped.
+    pub generation: u64,
+    pub clock: ProcessClock,
+    /// The error of the machine's clock when the process last read it, microseconds.
+    pub clock_error: i64,
+    /// Whether the process has halted and is about to start again.
+    pub has_failed: bool,
+    pub mailbox: Mailbox,
+    pub crash_trigger: Option<CrashTrigger>,
+    /// Batch writes don't reach the store until this time. Other requests do.
+    pub blocked_until: Micros,
+    /// While the driver is down, one with another store answers at its address until this time.
+    pub wrong_store_until: Micros,
+    /// Newest exchange version of the driver's release.
+    pub exchange_version: Version,
+    /// Time of the next tick. A tick that was queued for an earlier time is dropped.
+    pub next_tick_at: Micros,
+    /// The last batch write, and the time of its first attempt.
+    last_write: Option<(RequestId, Micros)>,
+}
+
+/// Makes a driver crash at a point of its work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CrashTrigger {
+    pub point: CrashPoint,
+    pub downtime: Micros,
+}
+
+/// Result of [`SimulatedDriver::step`].
+#[derive(Debug, Default)]
+pub(crate) struct DriverStep {
+    pub outputs: Vec<DriverOutput>,
+    /// Downtime, if the driver crashes after these outputs.
+    pub crash: Option<Micros>,
+}
+
+impl SimulatedDriver {
+    /// A driver that is down.
+    pub(crate) fn new(index: usize, clock: ProcessClock, exchange_version: Version) -> Self {
+        Self {
+            index,
+            running: None,
+            generation: 0,
+            clock,
+            clock_error: 0,
+            has_failed: false,
+            mailbox: Mailbox::default(),
+            crash_trigger: None,
+            blocked_until: 0,
+            wrong_store_until: 0,
+            exchange_version,
+            next_tick_at: 0,
+            last_write: None,
+        }
+    }
+
+    /// Role of the driver, if it is up.
+    pub(crate) fn role(&self) -> Option<Role> {
+        self.running
+            .as_ref()
+            .map(|driver| driver.placement().role())
+    }
+
+    /// Whether the driver considers itself the active one.
+    pub(crate) fn is_active(&self) -> bool {
+        self.role().is_some_and(Role::is_active)
+    }
+
+    /// An event that gives this generation an input.
+    pub(crate) fn event(&self, input: Input) -> Event {
+        Event::Driver {
+            index: self.index,
+            generation: self.generation,
+            input,
+        }
+    }
+
+    /// The clocks of the driver's machine.
+    pub(crate) fn clocks(&self, now: Micros) -> DriverClocks {
+        DriverClocks {
+            physical: now.saturating_add_signed(self.clock.ahead(now) + self.clock_error),
+            monotonic: now,
+        }
+    }
+
+    /// Starts a new generation.
+    pub(crate) fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, known_joins: usize) {
+        (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
+        let config = DriverConfig {
+            known_joins,
+            ..ctx
+                .scenario
+                .driver_config(self.index, self.exchange_version)
+        };
+        self.running = Some(Driver::new(catalog, config));
+        self.generation += 1;
+    }
+
+    /// Queues the first inputs of a generation. The driver reads the store after `delay`, or at its first tick.
+    pub(crate) fn schedule_first_inputs(
+        &mut self,
+        ctx: &mut Context,
+        topology: &Topology,
+        delay: Micros,
+    ) {
+        ctx.schedule(
+            ctx.now,
+            self.event(Input::Topology(topology.clone().into())),
+        );
+        ctx.schedule(ctx.now + delay, self.event(Input::Start));
+        self.schedule_tick(ctx);
+        ctx.emit(ClusterEvent::DriverUp(self.index));
+    }
+
+    /// Queues the next tick.
+    pub(crate) fn schedule_tick(&mut self, ctx: &mut Context) {
+        if let Some(driver) = &self.running {
+            let tick_ms = driver.placement().timings().tick_ms;
+            self.schedule_tick_after(ctx, tick_ms * MICROS_PER_MILLI);
+        }
+    }
+
+    /// Queues a tick instead of the next one. Further ticks count from it.
+    pub(crate) fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Micros) {
+        self.next_tick_at = ctx.now + delay;
+        let tick = Event::Tick {
+            index: self.index,
+            generation: self.generation,
+        };
+        ctx.schedule(self.next_tick_at, tick);
+    }
+
+    /// Stops the driver. It loses all state, and events that it has not handled.
+    pub(crate) fn stop(&mut self, ctx: &mut Context) {
+        ctx.emit(ClusterEvent::DriverDown(self.index));
+        self.running = None;
+        self.generation += 1;
+        self.mailbox = Mailbox::default();
+        self.crash_trigger = None;
+        self.last_write = None;
+    }
+
+    /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
+    pub(crate) fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
+        let mut step = DriverStep::default();
+        if matches!(input, DriverInput::Placement(Input::Tick))
+            && self
+                .running
+                .as_ref()
+                .is_some_and(Driver::must_read_wall_clock)
+        {
+            self.clock_error = self.clock.error(ctx.now);
+        }
+        let clocks = self.clocks(ctx.now);
+        let Some(driver) = &mut self.running else {
+            return step;
+        };
+        let Some(CrashTrigger { point, downtime }) = self.crash_trigger else {
+            driver.step(clocks, input, &mut step.outputs);
+            return step;
+        };
+        let is_triggered = is_triggered_by(point, &input);
+        let mut outputs = Vec::new();
+        driver.step(clocks, input, &mut outputs);
+        for output in outputs {
+            let is_write = matches!(
+                output,
+                DriverOutput::Placement(Output::Store(_, StoreRequest::Write(_)))
+            );
+            let is_event = matches!(output, DriverOutput::Placement(Output::Event(_)));
+            if (is_triggered && !is_event) || (is_write && point == CrashPoint::BeforeWrite) {
+                step.crash = Some(downtime);
+                return step;
+            }
+            step.outputs.push(output);
+            if is_write && point == CrashPoint::AfterWrite {
+                step.crash = Some(downtime);
+                return step;
+            }
+        }
+        step.crash = is_triggered.then_some(downtime);
+        step
+    }
+
+    /// Sends a request to the store, and schedules its time-out.
+    pub(crate) fn send_request(
+        &mut self,
+        ctx: &mut Context,
+        network: &mut Network,
+        id: RequestId,
+        request: StoreRequest,
+    ) {
+        let timeout_ms = ctx.scenario.network.timeout_ms;
+        let reply = StoreReply::Unknown(format!("no answer within {timeout_ms} ms"));
+        let timeout = self.event(Input::Reply(id, reply));
+        ctx.schedule(ctx.now + timeout_ms * MICROS_PER_MILLI, timeout);
+        let is_write = matches!(request, StoreRequest::Write(_));
+        let mut sent_at = ctx.now;
+        if is_write {
+            match self.last_write {
+                Some((last, first_sent_at)) if last == id => sent_at = first_sent_at,
+                _ => self.last_write = Some((id, ctx.now)),
+            }
+        }
+        if is_write && ctx.now < self.blocked_until {
+            return;
+        }
+        let call = StoreCall {
+            driver: self.index,
+            generation: self.generation,
+            id,
+            sent_at,
+            request,
+            corruption_seed: None,
+            is_ack_dropped: false,
+        };
+        let driver = Process::Driver(self.index);
+        network.send(ctx, driver, Process::Store, Event::Request(call));
+    }
+}
+
+/// Whether the driver crashes when it gets this input, before it sends anything.
+fn is_triggered_by(point: CrashPoint, input: &DriverInput<'_>) -> bool {
+    let DriverInput::Placement(Input::Reply(_, reply)) = input else {
+        return false;
+    };
+    match point {
+        CrashPoint::AfterTakeover => matches!(reply, StoreReply::Committed(_)),
+        CrashPoint::AfterRead => matches!(reply, StoreReply::Read(_)),
+        CrashPoint::AfterAck => matches!(reply, StoreReply::Written { .. }),
+        CrashPoint::Now | CrashPoint::BeforeWrite | CrashPoint::AfterWrite => false,
+    }
+}

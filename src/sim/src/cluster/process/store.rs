@@ -1,0 +1,313 @@
+//! The simulated store process. It serves requests one after the other, syncs, and can crash.
+//!
+//! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes the requests.
+
+use std::collections::VecDeque;
+
+use leasehold_driver::messages::Input;
+use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::store_call::{CallId, StoreCall};
+use leasehold_format::model::time::Micros;
+use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metastorage::store::Revision;
+use leasehold_scenario::{Action, Process};
+use rand::RngExt;
+
+use crate::cluster::context::Context;
+use crate::cluster::event::{ClusterOutput, Event, WatchedBatch};
+use crate::cluster::network::Network;
+use crate::cluster::process::Mailbox;
+
+#[derive(Debug, Default)]
+pub(crate) struct StoreProcess {
+    /// Number of crashes so far.
+    incarnation: u64,
+    is_down: bool,
+    /// When the last crash ends.
+    up_at: Micros,
+    /// Time at which all accepted requests have been served.
+    busy_until: Micros,
+    durable_revision: Revision,
+    /// Time at which the last change of the cluster record is durable.
+    record_durable_at: Micros,
+    compacted_revision: Revision,
+    /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
+    synced: VecDeque<(Micros, Revision)>,
+    /// Revisions of the changes of the epoch, ascending.
+    epochs: Vec<Revision>,
+    /// The last batch that watchers were sent.
+    latest: Option<WatchedBatch>,
+    pub mailbox: Mailbox,
+    pub faults: ActiveFaults,
+}
+
+/// Faults of the store, other than a pause or a crash.
+#[derive(Debug, Default)]
+pub(crate) struct ActiveFaults {
+    /// Extra time for each request, and when that ends.
+    pub slow: (Micros, Micros),
+    /// Writes fail until this time.
+    pub full_until: Micros,
+    /// Number of batch writes whose outcome is still to be lost.
+    pub dropped_acks: u32,
+    /// Number of reads that are still to be corrupted.
+    pub corrupt_reads: u32,
+}
+
+impl StoreProcess {
+    pub(crate) fn is_up(&self) -> bool {
+        !self.is_down
+    }
+
+    /// Whether the store has not crashed since it had this incarnation.
+    pub(crate) fn is_incarnation(&self, incarnation: u64) -> bool {
+        self.incarnation == incarnation
+    }
+
+    pub(crate) fn busy_until(&self) -> Micros {
+        self.busy_until
+    }
+
+    pub(crate) fn epoch(&self) -> Revision {
+        self.epochs.last().copied().unwrap_or(0)
+    }
+
+    pub(crate) fn compacted_revision(&self) -> Revision {
+        self.compacted_revision
+    }
+
+    /// The last batch that watchers were sent.
+    pub(crate) fn latest(&self) -> Option<&WatchedBatch> {
+        self.latest.as_ref()
+    }
+
+    /// Whether it would accept a write now.
+    pub(crate) fn accepts_writes(&self, now: Micros) -> bool {
+        self.is_up() && !self.mailbox.is_paused() && now >= self.faults.full_until
+    }
+
+    /// The time that a fault adds to each request.
+    pub(crate) fn injected_delay(&self, now: Micros) -> Micros {
+        let (delay, slow_until) = self.faults.slow;
+        if now < slow_until { delay } else { 0 }
+    }
+
+    /// Whether the store is up and has served all accepted requests.
+    pub(crate) fn is_idle(&self, now: Micros) -> bool {
+        self.is_up() && !self.mailbox.is_paused() && self.busy_until <= now
+    }
+
+    /// A request arrives. The caller of the cluster executes it unless a fault prevents that.
+    pub(crate) fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
+        if self.is_down {
+            // As after an election in etcd: the client finds that a write is lost when a later one gets a reply.
+            if matches!(call.request, StoreRequest::Write(_)) {
+                let lost = Event::Replied {
+                    incarnation: self.incarnation,
+                    call: call.call_id(),
+                    reply: connection_lost(),
+                };
+                ctx.schedule(self.up_at, lost);
+            }
+            return;
+        }
+        let is_batch = matches!(call.request, StoreRequest::Write(_));
+        let is_write = is_batch
+            || matches!(
+                call.request,
+                StoreRequest::Heartbeat { .. }
+                    | StoreRequest::TakeEpoch { .. }
+                    | StoreRequest::SwapRecord(..)
+                    | StoreRequest::WriteOutage { .. }
+            );
+        let store_us = ctx.scenario.network.store_us;
+        if is_write && ctx.now < self.faults.full_until {
+            let reply = StoreReply::Unavailable("no space is left".to_owned());
+            self.complete(ctx, store_us, call.call_id(), reply);
+            return;
+        }
+        if is_batch && self.faults.dropped_acks > 0 {
+            self.faults.dropped_acks -= 1;
+            call.is_ack_dropped = true;
+            let is_request_lost = ctx.rng.random::<bool>();
+            if is_request_lost {
+                self.complete(ctx, store_us, call.call_id(), connection_lost());
+                return;
+            }
+        }
+        let is_read = is_batch || matches!(call.request, StoreRequest::Read);
+        if is_read && self.faults.corrupt_reads > 0 {
+            self.faults.corrupt_reads -= 1;
+            call.corruption_seed = Some(ctx.rng.random());
+        }
+        ctx.outputs.push(ClusterOutput::Store(call));
+    }
+
+    /// Takes the reply to an executed request. Returns when the request is durable, which is when the reply
+    /// is sent.
+    pub(crate) fn complete(
+        &mut self,
+        ctx: &mut Context,
+        duration: Micros,
+        call: CallId,
+        reply: StoreReply,
+    ) -> Micros {
+        let revision = match &reply {
+            StoreReply::Committed(revision) if call.compact_revision.is_none() => Some(*revision),
+            StoreReply::Written { revision, .. } => Some(*revision),
+            _ => None,
+        };
+        let done = match reply {
+            // A read of the record and the writes of leases don't wait for each other.
+            StoreReply::Record(_) => self
+                .record_durable_at
+                .max(ctx.now + duration + self.injected_delay(ctx.now)),
+            _ => self.occupy(ctx, duration, revision),
+        };
+        if call.is_record_swap {
+            self.record_durable_at = done;
+        }
+        let sent_at = match bug_enabled(Bug::AckBeforeFlush) {
+            true => ctx.now,
+            false => done,
+        };
+        let replied = Event::Replied {
+            incarnation: self.incarnation,
+            call,
+            reply: match call.is_ack_dropped {
+                true => connection_lost(),
+                false => reply,
+            },
+        };
+        ctx.schedule(sent_at, replied);
+        done
+    }
+
+    /// Keeps the store busy for a duration, after which `revision` is durable. Returns when that is.
+    pub(crate) fn occupy(
+        &mut self,
+        ctx: &mut Context,
+        duration: Micros,
+        revision: Option<Revision>,
+    ) -> Micros {
+        let delay = self.injected_delay(ctx.now);
+        self.busy_until = self.busy_until.max(ctx.now + duration + delay);
+        if let Some(revision) = revision {
+            let synced = Event::Synced {
+                incarnation: self.incarnation,
+                revision,
+            };
+            ctx.schedule(self.busy_until, synced);
+        }
+        self.busy_until
+    }
+
+    /// Schedules when watchers are sent a revision.
+    pub(crate) fn schedule_watch_event(&self, ctx: &mut Context, at: Micros, event: &LeaseEvent) {
+        let sent = Event::WatchSent {
+            incarnation: self.incarnation,
+            event: Box::new(event.clone()),
+        };
+        ctx.schedule(at.max(ctx.now), sent);
+    }
+
+    /// All revisions up to this one are durable.
+    pub(crate) fn on_sync(&mut self, ctx: &Context, revision: Revision) {
+        self.durable_revision = self.durable_revision.max(revision);
+        if ctx
+            .scenario
+            .operations
+            .iter()
+            .any(|operation| operation.action == Action::RestoreStore)
+        {
+            self.synced.push_back((ctx.now, self.durable_revision));
+            while self
+                .synced
+                .front()
+                .is_some_and(|(_, revision)| *revision < self.compacted_revision)
+            {
+                self.synced.pop_front();
+            }
+        }
+    }
+
+    /// Sends a reply to its driver.
+    pub(crate) fn on_reply(
+        &mut self,
+        ctx: &mut Context,
+        network: &mut Network,
+        call: CallId,
+        reply: StoreReply,
+    ) {
+        if let (Some(revision), StoreReply::Committed(_)) = (call.compact_revision, &reply) {
+            self.compacted_revision = self.compacted_revision.max(revision);
+        }
+        let event = Event::Driver {
+            index: call.driver,
+            generation: call.generation,
+            input: Input::Reply(call.id, reply),
+        };
+        network.send(ctx, Process::Store, Process::Driver(call.driver), event);
+    }
+
+    /// Takes note of a revision that watchers are sent now. Returns its batch, if it has one.
+    pub(crate) fn on_watch(&mut self, event: &LeaseEvent) -> Option<WatchedBatch> {
+        self.durable_revision = self.durable_revision.max(event.revision);
+        if event.is_new_epoch {
+            self.epochs.push(event.revision);
+        }
+        let batch = WatchedBatch {
+            update: event.update.clone()?,
+        };
+        self.latest = Some(batch.clone());
+        Some(batch)
+    }
+
+    /// Crashes. Revisions that are not durable are lost, and so are all pending replies.
+    pub(crate) fn crash(&mut self, ctx: &mut Context, downtime: Micros) {
+        if !self.is_down {
+            self.incarnation += 1;
+            (self.is_down, self.up_at) = (true, ctx.now + downtime);
+            (self.busy_until, self.record_durable_at) = (0, 0);
+            self.mailbox = Mailbox::default();
+            let crashed = ClusterOutput::StoreCrashed(self.durable_revision);
+            ctx.outputs.push(crashed);
+            ctx.schedule(ctx.now + downtime, Event::StoreUp);
+        }
+    }
+
+    /// Stops, and comes back with the state of an earlier time, but not with one that is compacted.
+    pub(crate) fn restore(&mut self, ctx: &mut Context, age: Micros, downtime: Micros) {
+        if self.is_down {
+            return;
+        }
+        self.crash(ctx, downtime);
+        self.synced.retain(|(at, _)| at + age <= ctx.now);
+        let revision = self.synced.back().map_or(0, |(_, revision)| *revision);
+        self.durable_revision = revision
+            .max(self.compacted_revision)
+            .min(self.durable_revision);
+        self.epochs.retain(|it| *it <= self.durable_revision);
+        ctx.outputs
+            .push(ClusterOutput::RestoreStore(self.durable_revision));
+    }
+
+    /// Restarts after a crash. Returns whether it was down.
+    pub(crate) fn start(&mut self) -> bool {
+        std::mem::take(&mut self.is_down)
+    }
+
+    /// Compacts the history up to the last durable revision.
+    pub(crate) fn compact(&mut self, ctx: &mut Context) {
+        if self.is_up() && self.durable_revision > self.compacted_revision {
+            self.compacted_revision = self.durable_revision;
+            ctx.outputs
+                .push(ClusterOutput::Compact(self.durable_revision));
+        }
+    }
+}
+
+fn connection_lost() -> StoreReply {
+    StoreReply::Unknown("the connection was lost".to_owned())
+}

@@ -1,0 +1,126 @@
+//! Cluster time, the event queue, and the hash of all processed events.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use leasehold_format::model::time::Micros;
+
+/// A queue of events, ordered by time. Events with the same time leave it in insertion order.
+pub(crate) struct EventQueue<E> {
+    /// Time, sequence number, and index in `events`. Events are large: the heap moves only these.
+    heap: BinaryHeap<Reverse<(Micros, u64, usize)>>,
+    events: Vec<Option<E>>,
+    /// Indexes of the free places in `events`.
+    free: Vec<usize>,
+    sequence: u64,
+}
+
+impl<E> Default for EventQueue<E> {
+    fn default() -> Self {
+        Self {
+            heap: BinaryHeap::new(),
+            events: Vec::new(),
+            free: Vec::new(),
+            sequence: 0,
+        }
+    }
+}
+
+impl<E> EventQueue<E> {
+    /// Adds an event.
+    pub(crate) fn push(&mut self, at: Micros, event: E) {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
+        });
+        self.events[index] = Some(event);
+        self.sequence += 1;
+        self.heap.push(Reverse((at, self.sequence, index)));
+    }
+
+    /// Removes the events that match.
+    pub(crate) fn remove(&mut self, matches: impl Fn(&E) -> bool) {
+        self.heap.retain(|Reverse((.., index))| {
+            let removed = self.events[*index].take_if(|event| matches(event));
+            self.free.extend(removed.is_some().then_some(*index));
+            removed.is_none()
+        });
+    }
+
+    /// Time of the next event.
+    pub(crate) fn next_at(&self) -> Option<Micros> {
+        self.heap.peek().map(|Reverse((at, ..))| *at)
+    }
+
+    /// Removes the next event; returns it with its time.
+    pub(crate) fn pop(&mut self) -> Option<(Micros, E)> {
+        let Reverse((at, _, index)) = self.heap.pop()?;
+        self.free.push(index);
+        Some((at, self.events.get_mut(index)?.take()?))
+    }
+}
+
+/// Hash of the processed events. Equal traces have equal hashes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TraceHash(u64);
+
+impl Default for TraceHash {
+    fn default() -> Self {
+        Self(0xCBF2_9CE4_8422_2325)
+    }
+}
+
+impl TraceHash {
+    /// Adds a word.
+    pub(crate) fn add_word(&mut self, word: u64) {
+        self.0 = (self.0 ^ word)
+            .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+            .rotate_left(29);
+    }
+
+    /// Adds several words.
+    pub(crate) fn add_words(&mut self, words: &[u64]) {
+        words.iter().for_each(|word| self.add_word(*word));
+    }
+
+    /// Adds the length of a text and each of its bytes.
+    pub(crate) fn add_text(&mut self, text: &str) {
+        self.add_word(text.len() as u64);
+        for byte in text.bytes() {
+            self.add_word(u64::from(byte));
+        }
+    }
+
+    /// The hash so far.
+    pub(crate) fn value(self) -> u64 {
+        self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::{prop_assert_eq, proptest};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn order_is_that_of_a_stable_sort_by_time(steps in vec((0..20_u64, 0..3_usize), 0..300)) {
+            let mut queue = EventQueue::default();
+            let mut expected: Vec<(u64, usize)> = Vec::new();
+            let mut now = 0;
+            for (number, (delay, pops)) in steps.into_iter().enumerate() {
+                queue.push(now + delay, number);
+                expected.push((now + delay, number));
+                expected.sort_by_key(|(at, _)| *at);
+                for _ in 0..pops.min(expected.len()) {
+                    let next = expected.remove(0);
+                    now = next.0;
+                    prop_assert_eq!(queue.next_at(), Some(next.0));
+                    prop_assert_eq!(queue.pop(), Some(next));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
+
+use std::sync::Arc;
+
+use leasehold_driver::election::Role;
+use leasehold_driver::messages::{DriverEvent, Input, Output};
+use leasehold_driver::records::request::StoreRequest;
+use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::{DriverInput, DriverOutput};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::lease::LeaseGranted;
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::tracker::route;
+use leasehold_metastorage::store::Revision;
+use leasehold_node::replica::{
+    DelayedInputs, {self},
+};
+use leasehold_scenario::Process;
+use leasehold_sketch::statistics::KeySnapshot;
+use rand::RngExt;
+
+use crate::cluster::Cluster;
+use crate::cluster::context::Context;
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
+use crate::cluster::process::{NodeProcess, node_index};
+
+/// Time until a service manager starts a driver again that has halted, microseconds. As in docs/OPERATIONS.md.
+const RESTART_DELAY: u64 = 2_000_000;
+
+impl Cluster {
+    /// Gives a driver an input, and carries out its outputs.
+    pub(super) fn step_driver(&mut self, index: usize, input: DriverInput<'_>) {
+        let step = self.drivers[index].step(&self.ctx, input);
+        for output in step.outputs {
+            match output {
+                DriverOutput::Placement(output) => self.on_driver_output(index, output),
+                DriverOutput::Transmit(id) => self.transmit_from_driver(index, id),
+                DriverOutput::Topology(topology) => {
+                    self.ctx.emit(ClusterEvent::Topology(index, topology))
+                }
+                DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
+                DriverOutput::Catalog => {
+                    let is_main = match self.drivers[self.writing_driver].is_active() {
+                        true => index == self.writing_driver,
+                        false => Some(index) == self.active_or_first_driver(),
+                    };
+                    if is_main {
+                        self.adopt_catalog(index);
+                    }
+                }
+                DriverOutput::Answer(id, answer) => self.on_answer(id, answer),
+                DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
+                DriverOutput::Disconnected(node, reason) => {
+                    self.ctx.emit(ClusterEvent::Disconnected(node, reason))
+                }
+                DriverOutput::Clock(state) => {
+                    self.ctx.emit(ClusterEvent::DriverClock(index, state))
+                }
+                DriverOutput::ClockMoved(added_ms) => self
+                    .ctx
+                    .emit(ClusterEvent::DriverClockMoved(index, added_ms)),
+            }
+        }
+        if let Some(downtime) = step.crash {
+            self.restart_driver_with_host(index, downtime);
+        } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {
+            self.restart_driver(index, RESTART_DELAY);
+            self.drivers[index].has_failed = true;
+        }
+    }
+
+    /// Sends a message. That of a poll draws its delay from a generator of its own.
+    pub(super) fn send_with(&mut self, is_poll: bool, send: impl FnOnce(&mut Self)) {
+        if !is_poll {
+            return send(self);
+        }
+        std::mem::swap(&mut self.ctx.rng, &mut self.poll_rng);
+        send(self);
+        std::mem::swap(&mut self.ctx.rng, &mut self.poll_rng);
+    }
+
+    fn on_driver_output(&mut self, index: usize, output: Output) {
+        match output {
+            Output::Store(id, request) => {
+                self.send_with(matches!(request, StoreRequest::ReadRecord), |it| {
+                    it.drivers[index].send_request(&mut it.ctx, &mut it.network, id, request)
+                });
+            }
+            Output::Offers(id, offers) => self.offer_leases(index, id, offers),
+            // The node has no connection.
+            Output::Prepare(..) => {}
+            Output::Event(event) => {
+                if matches!(
+                    event,
+                    DriverEvent::Active { .. } | DriverEvent::BatchStored { .. }
+                ) {
+                    self.writing_driver = index;
+                    self.adopt_catalog(index);
+                }
+                if let DriverEvent::Active { epoch } = event {
+                    self.voters
+                        .on_active(epoch, index, self.drivers[index].generation);
+                    let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
+                    if is_takeover && self.ctx.scenario.rules().store_elects_driver {
+                        self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
+                    }
+                }
+                self.ctx.emit(ClusterEvent::Driver(index, event));
+            }
+        }
+    }
+
+    /// Offers leases to a node, each in a message of its own, if the node is up and watches the store.
+    fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
+        let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
+        let Some(index) = self.nodes.iter().position(is_receiver) else {
+            return;
+        };
+        let (from, to) = (Process::Driver(driver), Process::Node(index));
+        for offer in offers {
+            let leader = self.leader(offer.group);
+            let inputs = vec![replica::Input::Offered { offer, leader }];
+            self.network
+                .send(&mut self.ctx, from, to, Event::Node { index, id, inputs });
+        }
+    }
+
+    /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
+    pub(super) fn keep_offer_during_election(
+        &mut self,
+        index: usize,
+        id: NodeId,
+        offer: LeaseGranted,
+    ) {
+        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let leader = self.leader(offer.group);
+        let ends = (self.nodes.iter()).filter_map(|node| Some(node.away_since()? + election));
+        let next_end = ends
+            .filter(|end| leader.is_none() && *end > self.ctx.now)
+            .min();
+        let inputs = vec![replica::Input::Offered { offer, leader }];
+        match next_end {
+            Some(end) => self.ctx.schedule(end, Event::Node { index, id, inputs }),
+            None => self.step_node(index, id, inputs),
+        }
+    }
+
+    /// Gives a node a list of inputs, and carries out its outputs.
+    pub(super) fn step_node(&mut self, index: usize, id: NodeId, inputs: Vec<replica::Input>) {
+        let mut outputs = Vec::new();
+        for input in inputs {
+            match (self.nodes[index].watching(self.ctx.now), input) {
+                (Some((replica, physical)), input) => replica.step(physical, input, &mut outputs),
+                (None, replica::Input::Resign(group, candidate)) => {
+                    self.step_connected_node(index, |node, now| node.resign(now, group, candidate));
+                }
+                (None, _) => {}
+            }
+        }
+        let (mut answers, mut delayed) = (Vec::new(), DelayedInputs::default());
+        for output in outputs {
+            match output {
+                replica::Output::Answer(answer) => {
+                    self.ctx
+                        .emit(ClusterEvent::OfferAnswered(index, answer.clone()));
+                    answers.push(answer);
+                }
+                replica::Output::Stop(stop) => {
+                    self.ctx.emit(ClusterEvent::StopRequested(stop.clone()));
+                    self.send_to_drivers(index, Input::StopProlongation(stop));
+                }
+                replica::Output::TakeLeadership(group) => {
+                    let name = self.nodes[index].name.clone();
+                    self.leaders.set(group, name);
+                }
+                other => delayed.add(other),
+            }
+        }
+        if !answers.is_empty() {
+            self.send_to_drivers(index, Input::Answers(answers));
+        }
+        let (node, now) = (Process::Node(index), self.ctx.now);
+        let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
+        let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
+        let catch_up = || (self.network).shared_delay(&mut self.ctx, (node, node), draw);
+        for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
+            self.ctx
+                .schedule(now + delay, Event::Node { index, id, inputs });
+        }
+    }
+
+    /// Sends a message from a node to every driver that considers itself active. Reports also go to the other
+    /// voters: the next driver needs them to know when the node of this one has failed.
+    pub(super) fn send_to_drivers(&mut self, node: usize, input: Input) {
+        for (index, driver) in self.drivers.iter().enumerate() {
+            let is_voter = driver.running.is_some() && self.voters.host_of(index).is_some();
+            if driver.is_active() || (is_voter && matches!(input, Input::NodeReport(_))) {
+                let (from, to) = (Process::Node(node), Process::Driver(index));
+                let event = driver.event(input.clone());
+                self.network.send(&mut self.ctx, from, to, event);
+            }
+        }
+    }
+
+    /// Streams an event from the store or the membership service to a process. `revision` is that of a
+    /// watched change.
+    fn stream(&mut self, to: Process, revision: Option<Revision>, event: Event) {
+        let is_store_up = self.store.is_up();
+        (self.network).stream(&mut self.ctx, is_store_up, to, revision, event);
+    }
+
+    /// Streams an input to all drivers that are up.
+    pub(super) fn stream_to_drivers(&mut self, revision: Option<Revision>, input: &Input) {
+        for index in 0..self.drivers.len() {
+            let driver = &self.drivers[index];
+            if driver.running.is_some() {
+                let event = driver.event(input.clone());
+                self.stream(Process::Driver(index), revision, event);
+            }
+        }
+    }
+
+    /// Streams a batch to a node, if that is up and watches the store.
+    pub(super) fn stream_to_node(&mut self, index: usize, batch: WatchedBatch) {
+        let node = &self.nodes[index];
+        if let (Some(id), false) = (node.id(), node.uses_push()) {
+            let revision = Some(batch.update.revision);
+            let event = Event::Watch { index, id, batch };
+            self.stream(Process::Node(index), revision, event);
+        }
+    }
+
+    /// Sends events that waited for the store or for a link.
+    pub(super) fn resume_streams(&mut self) {
+        if !self.store.is_up() {
+            return;
+        }
+        let (nodes, drivers, store) = (&self.nodes, &self.drivers, &self.store);
+        let reread = |to| match to {
+            Process::Store => None,
+            Process::Node(index) => Some(Event::Watch {
+                index,
+                id: nodes.get(index)?.id()?,
+                batch: store.latest()?.clone(),
+            }),
+            Process::Driver(index) => Some(drivers.get(index)?.event(Input::Observed {
+                epoch: Some(store.epoch()),
+                heartbeat: None,
+                reached_nodes: None,
+                waits: None,
+            })),
+        };
+        let compacted = store.compacted_revision();
+        (self.network).resume_streams(&mut self.ctx, compacted, reread);
+    }
+
+    pub(super) fn publish_topology(&mut self) {
+        self.stream_to_drivers(None, &Input::Topology(self.topology.clone().into()));
+    }
+
+    /// Sends a stored revision to all watchers.
+    pub(super) fn on_watch(&mut self, event: &LeaseEvent) {
+        let batch = self.store.on_watch(event);
+
+        for input in Input::from_watch(event) {
+            self.stream_to_drivers(Some(event.revision), &input);
+        }
+        let Some(batch) = batch else { return };
+        for index in 0..self.nodes.len() {
+            self.stream_to_node(index, batch.clone());
+        }
+    }
+
+    /// Checks the membership of all nodes, and sends progress to those that watch the store.
+    pub(super) fn on_safe_time(&mut self) {
+        let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
+        self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
+        self.check_membership();
+        self.finish_moves();
+        let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
+        let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
+            return;
+        };
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            if let (Some(id), false) = (node.id(), node.uses_push()) {
+                let event = Event::Progress { index, id, time };
+                self.stream(Process::Node(index), None, event);
+            }
+        }
+    }
+
+    /// Sends the requests of clients to the leaseholders. Nodes report their load when a window has ended.
+    pub(super) fn on_client_requests(&mut self) {
+        self.clients.schedule_requests(&mut self.ctx);
+        if let Some(window) = self.clients.close_window(self.ctx.now) {
+            for index in 0..self.nodes.len() {
+                match self.nodes[index].close_window(window) {
+                    Some(statistics) => self.report_load(index, Arc::new(statistics)),
+                    None => self.set_node_timer(index, self.ctx.now),
+                }
+            }
+        }
+        let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
+        for request in (self.clients).draw_requests(&self.ctx, self.catalog.tables()) {
+            let batch = self.store.latest().map(|latest| &latest.update.batch);
+            let node = batch.and_then(|batch| route(batch, request.group, time));
+            let index = node.and_then(|name| node_index(&self.nodes, name));
+            let is_served =
+                index.is_some_and(|index| self.nodes[index].serve_request(self.ctx.now, &request));
+            self.clients.unserved += u64::from(!is_served);
+        }
+    }
+
+    /// Sends the load of a node to the active drivers.
+    pub(super) fn report_load(&mut self, index: usize, statistics: Arc<KeySnapshot>) {
+        let report = statistics.load.clone();
+        self.ctx.outputs.push(ClusterOutput::Load(statistics));
+        self.send_to_drivers(index, Input::Load(report));
+    }
+
+    /// The leader of a group's consensus; `None` during an election.
+    pub(super) fn leader(&mut self, group: GroupId) -> Option<NodeName> {
+        let away_since = |name: &str| match node_index(&self.nodes, name) {
+            Some(index) => self.nodes[index].away_since(),
+            None => Some(0),
+        };
+        self.leaders
+            .get(&self.ctx, &self.catalog, group, away_since)
+    }
+}

@@ -1,0 +1,700 @@
+//! [`ServingState`]: which groups are served by a node, and since when the others are not.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
+use leasehold_format::model::diff::{HeldLease, HolderChanges, LeaseChanges, diff};
+use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+
+/// What a client gets from a node that serves its request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Guard {
+    /// The fencing token.
+    pub token: HybridTimestamp,
+    /// Expiration of the lease.
+    pub expiration: HybridTimestamp,
+    /// The deadline in true time.
+    pub deadline: Micros,
+}
+
+/// The groups that no node serves.
+///
+/// A node serves a group while its process runs, it has received the accepted lease, and its clock shows less
+/// than the lease's expiration. So a group is unserved from the moment at which its last server stops, not only
+/// after the expiration of the lease.
+#[derive(Debug, Default)]
+pub struct ServingState {
+    /// What each node could serve at the last update.
+    nodes: Vec<KnownLeases>,
+    unserved: GroupMap<Unserved>,
+    /// Groups that had a valid lease when the cluster was started, by the expiration of that lease.
+    resumed: BTreeMap<Micros, Vec<GroupId>>,
+    /// Number of unserved groups that a node has served before.
+    interrupted: usize,
+    /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
+    expiries: u64,
+    /// Cluster time at which all groups were served for the first time.
+    first_all_served_at: Option<Micros>,
+    /// Cluster time of the last update.
+    updated_at: Micros,
+    /// The present outage, if there is one. `longest` does not include groups that are still unserved.
+    outage: Option<UnservedPeriod>,
+    /// Groups that were unserved during the present outage.
+    affected: GroupSet,
+    /// Until this cluster time, no node's clock passes the expiration of a lease.
+    unexpired_until: Micros,
+    /// By how much a message can move the hybrid clock of a node, milliseconds.
+    max_skew_ms: u64,
+}
+
+/// A group that no node serves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Unserved {
+    /// Since when, cluster time in microseconds.
+    pub since: Micros,
+    /// Whether a node has served the group before.
+    pub was_served: bool,
+    /// The node that has served it last, if one has since the cluster was started.
+    pub last_server: Option<LastServer>,
+}
+
+/// A node that has stopped serving a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LastServer {
+    /// Index of the node.
+    pub node: u16,
+    /// Whether it has served until the expiration of a lease that was not to be renewed.
+    pub is_planned: bool,
+}
+
+/// A node begins to serve a group that no node served.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ServingStart {
+    /// The group.
+    pub group: GroupId,
+    /// Time without a server, microseconds.
+    pub unserved_for: Micros,
+    /// Whether a node has served the group before. Otherwise the time begins when the group was created.
+    pub was_served: bool,
+    /// As in [`Unserved`].
+    pub last_server: Option<LastServer>,
+}
+
+/// A period in which at least one group was unserved that had been served before. Cluster time, microseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnservedPeriod {
+    /// When the first group lost its server.
+    pub from: Micros,
+    /// When all groups were served again; `None` while the outage lasts.
+    pub to: Option<Micros>,
+    /// Number of groups that were unserved for some time.
+    pub groups: usize,
+    /// The longest time without a server of one group.
+    pub longest: Micros,
+}
+
+/// The leases from which a node decides now what it serves.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeLeases<'a> {
+    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch. In a model whose nodes stop
+    /// serving some time before a lease expires, that time is added.
+    pub physical: u64,
+    /// Id of the node.
+    pub id: NodeId,
+    /// Number of updates that the node has applied, and the changes of the last one.
+    pub applied: (u64, &'a LeaseChanges),
+    /// The leases that the node has received. May contain those of other nodes.
+    pub batch: &'a LeaseBatch,
+}
+
+/// [`NodeLeases`] at the last update.
+#[derive(Debug, Default)]
+struct KnownLeases {
+    /// Cluster time of that update.
+    at: Micros,
+    physical: u64,
+    /// `None` if the node could not serve.
+    id: Option<NodeId>,
+    applied: u64,
+    batch: LeaseBatch,
+    expirations: HolderExpirations,
+}
+
+impl KnownLeases {
+    /// Whether the node has accepted the lease.
+    fn holds(&self, row: &Row) -> bool {
+        row.is_accepted() && Some(self.batch.holder_id(row)) == self.id
+    }
+
+    /// The node's leases whose expiration (milliseconds) matches, each with that expiration.
+    fn expiring(&self, matches: impl Fn(u64) -> bool + Copy) -> impl Iterator<Item = (&Row, u64)> {
+        let (common, matches_time) = (
+            self.batch.common_expiration(),
+            move |it: HybridTimestamp| matches(it.physical()),
+        );
+        let rows =
+            (self.expirations().any(matches)).then(|| self.batch.accepted_expiring(matches_time));
+        let held = rows.into_iter().flatten().filter(|row| self.holds(row));
+        held.map(move |row| (row, row.expiration(common).physical()))
+    }
+
+    /// The expirations of the node's accepted leases, milliseconds.
+    fn expirations(&self) -> impl Iterator<Item = u64> {
+        (self.expirations.in_batch(&self.batch)).map(HybridTimestamp::physical)
+    }
+
+    /// Whether the node has a valid lease of the group.
+    fn serves(&self, group: GroupId) -> bool {
+        let common = self.batch.common_expiration();
+        let row = self.batch.get(group).filter(|row| self.holds(row));
+        row.is_some_and(|row| row.expiration(common).physical() > self.physical)
+    }
+
+    /// Whether a lease of the node has got an earlier expiration.
+    fn is_shortened_in(&self, node: &NodeLeases<'_>) -> bool {
+        if self.batch.shares_rows_with(node.batch) {
+            return false;
+        }
+        let first = node
+            .batch
+            .expirations_of(node.id)
+            .in_batch(node.batch)
+            .min();
+        if first.is_none_or(|first| self.expirations().all(|old| old <= first.physical())) {
+            return false;
+        }
+        let [old, new] = [&self.batch, node.batch].map(LeaseBatch::accepted_with_own_expiration);
+        let changed = old.differences(new, |a, b| a.own_expiration() == b.own_expiration());
+        let expiration = |batch: &LeaseBatch, group| {
+            Some(batch.get(group)?.expiration(batch.common_expiration()))
+        };
+        let own = changed.filter_map(|(old, new)| {
+            old.filter(|it| self.holds(it))
+                .or(new.filter(|it| node.batch.holder_id(it) == node.id))
+        });
+        own.map(Row::group).any(|group| {
+            expiration(node.batch, group)
+                .is_some_and(|new| Some(new) < expiration(&self.batch, group))
+        })
+    }
+
+    fn set(&mut self, now: Micros, node: Option<NodeLeases<'_>>) {
+        let Some(node) = node else {
+            if self.id.is_some() {
+                *self = Self::default();
+            }
+            return;
+        };
+        if self.id != Some(node.id) || !self.batch.shares_rows_with(node.batch) {
+            self.expirations = node.batch.expirations_of(node.id);
+            self.batch = node.batch.clone();
+        }
+        self.batch
+            .set_common_expiration(node.batch.common_expiration());
+        (self.at, self.physical) = (now, node.physical);
+        (self.id, self.applied) = (Some(node.id), node.applied.0);
+    }
+
+    /// Takes the present leases of the node. Appends the groups that it has stopped serving, each with the cluster time of
+    /// that, and those that it may have begun to serve. Returns the number of leases that have expired on a running node although
+    /// `expects_renewal`.
+    fn update(
+        &mut self,
+        (last_update, now): (Micros, Micros),
+        max_skew_ms: u64,
+        (index, node): (usize, Option<NodeLeases<'_>>),
+        (stopped, started): (&mut Vec<(GroupId, Micros, LastServer)>, &mut Vec<GroupId>),
+        expects_renewal: impl Fn(GroupId) -> bool,
+    ) -> u64 {
+        let server = |is_planned| LastServer {
+            node: index as u16,
+            is_planned,
+        };
+        let mut expiries = 0;
+        let (before, physical) = (self.physical, node.map_or(0, |it| it.physical));
+        // After a restore of the store, expirations can go back. That is not among the changes.
+        let is_same = |node: &NodeLeases<'_>| {
+            Some(node.id) == self.id
+                && node.batch.common_expiration() >= self.batch.common_expiration()
+                && !self.is_shortened_in(node)
+        };
+        let same = node.filter(is_same);
+        for (row, expiration) in
+            self.expiring(|it| before < it && (same.is_none() || it <= physical))
+        {
+            // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
+            let time = node.map_or(
+                before + (now - self.at) / MICROS_PER_MILLI + max_skew_ms,
+                |it| it.physical,
+            );
+            let is_planned =
+                expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
+            expiries += u64::from(same.is_some() && !is_planned);
+            let at = match node {
+                // It served until its lease expired, at the latest.
+                None => now.min(self.at + (expiration - before) * MICROS_PER_MILLI),
+                // A hybrid clock jumps forward when a message has a later time.
+                Some(_) => {
+                    now.saturating_sub(physical.saturating_sub(expiration) * MICROS_PER_MILLI)
+                }
+            };
+            stopped.push((row.group(), at.max(last_update), server(is_planned)));
+        }
+        let Some(node) = same else {
+            self.set(now, node);
+            started.extend(
+                self.expiring(|it| it > physical)
+                    .map(|(row, _)| row.group()),
+            );
+            return expiries;
+        };
+        let (applied, last_changes) = node.applied;
+        if applied == self.applied && physical >= before {
+            (self.at, self.physical) = (now, physical);
+            return expiries;
+        }
+        let changes = match applied == self.applied + 1 {
+            true => last_changes.clone(),
+            false => diff(&self.batch, node.batch).into(),
+        };
+        let HolderChanges { old, new } = changes.of_holder(node.id);
+        let is_valid = |it: &&HeldLease| it.expiration.physical() > physical;
+        stopped.extend(
+            old.iter()
+                .filter(is_valid)
+                .map(|it| (it.group, now, server(false))),
+        );
+        started.extend(new.iter().filter(is_valid).map(|it| it.group));
+        // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
+        let has_expired = |expiration: u64| expiration <= before.max(physical);
+        let (old, common) = (&self.batch, self.batch.common_expiration());
+        let is_common_valid_again =
+            has_expired(common.physical()) && node.batch.common_expiration().physical() > physical;
+        let expired: Vec<_> = if physical < before || is_common_valid_again {
+            let rows = self.expiring(has_expired);
+            rows.map(|(row, _)| row.group()).collect()
+        } else if self.expirations().any(has_expired) {
+            let is_same = |a: &Row, b: &Row| {
+                a.own_expiration() == b.own_expiration() || a.start() != b.start()
+            };
+            let rows_of = match has_expired(common.physical()) {
+                true => LeaseBatch::rows,
+                false => LeaseBatch::accepted_with_own_expiration,
+            };
+            let rows = rows_of(old).differences(rows_of(node.batch), is_same);
+            rows.filter_map(|(row, _)| row)
+                .filter(|row| self.holds(row) && has_expired(row.expiration(common).physical()))
+                .map(Row::group)
+                .collect()
+        } else {
+            Vec::new()
+        };
+        self.set(now, Some(node));
+        started.extend(expired.into_iter().filter(|group| self.serves(*group)));
+        expiries
+    }
+}
+
+impl ServingState {
+    pub(crate) fn new(max_skew_ms: u64) -> Self {
+        Self {
+            max_skew_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Whether an [`update`](Self::update) needs all nodes, not only those with new leases.
+    pub(crate) fn may_have_expired(&self, now: Micros) -> bool {
+        now >= self.unexpired_until
+    }
+
+    /// Adds groups that were created.
+    pub(crate) fn add(&mut self, groups: impl IntoIterator<Item = GroupId>, now: Micros) {
+        let unserved = Unserved {
+            since: now,
+            was_served: false,
+            last_server: None,
+        };
+        // A restored record can bring back a group whose lease is still valid.
+        let groups = groups
+            .into_iter()
+            .filter(|group| !self.nodes.iter().any(|it| it.serves(*group)));
+        self.unserved.extend(groups.map(|group| (group, unserved)));
+    }
+
+    /// Removes groups that were dropped. Returns the outage if this has ended it.
+    pub(crate) fn remove(&mut self, groups: &[GroupId], now: Micros) -> Option<UnservedPeriod> {
+        for group in groups {
+            self.start_serving(*group);
+        }
+        self.end_outage(now)
+    }
+
+    /// The groups that no node serves, ascending.
+    pub fn unserved(&self) -> impl Iterator<Item = (GroupId, Unserved)> + '_ {
+        self.unserved.iter().map(|(group, since)| (*group, *since))
+    }
+
+    /// Whether no node serves a group that exists.
+    pub(crate) fn is_unserved(&self, group: GroupId) -> bool {
+        self.unserved.contains_key(&group)
+    }
+
+    /// Number of times that a running node has stopped serving a group because no renewal had arrived.
+    pub(crate) fn expiries(&self) -> u64 {
+        self.expiries
+    }
+
+    /// Number of groups that no node serves.
+    pub fn unserved_count(&self) -> usize {
+        self.unserved.len()
+    }
+
+    /// Cluster time at which all groups were served for the first time, in microseconds.
+    pub fn first_all_served_at(&self) -> Option<Micros> {
+        self.first_all_served_at
+    }
+
+    /// The present outage, if there is one.
+    pub fn outage(&self, now: Micros) -> Option<UnservedPeriod> {
+        let outage = self.outage?;
+        let interrupted = self.unserved.values().filter(|group| group.was_served);
+        let since = interrupted.map(|group| group.since).min().unwrap_or(now);
+        Some(UnservedPeriod {
+            longest: outage.longest.max(now.saturating_sub(since)),
+            ..outage
+        })
+    }
+
+    fn start_serving(&mut self, group: GroupId) -> Option<Unserved> {
+        let unserved = self.unserved.remove(&group)?;
+        self.interrupted -= usize::from(unserved.was_served);
+        Some(unserved)
+    }
+
+    fn stop_serving(&mut self, group: GroupId, at: Micros, last_server: Option<LastServer>) {
+        self.unserved.get_or_insert_with(group, || {
+            self.interrupted += 1;
+            Unserved {
+                since: at,
+                was_served: true,
+                last_server,
+            }
+        });
+    }
+
+    /// Adds a group to the present outage. It was unserved from `since` on, for at least `duration`.
+    fn add_to_outage(&mut self, group: GroupId, since: Micros, duration: Micros) {
+        let outage = self.outage.get_or_insert(UnservedPeriod {
+            from: since,
+            to: None,
+            groups: 0,
+            longest: 0,
+        });
+        outage.from = outage.from.min(since);
+        outage.longest = outage.longest.max(duration);
+        self.affected.insert(group);
+        outage.groups = self.affected.len();
+    }
+
+    /// Ends the present outage if all groups are served that were served before.
+    fn end_outage(&mut self, now: Micros) -> Option<UnservedPeriod> {
+        if self.interrupted > 0 {
+            return None;
+        }
+        let outage = self.outage.take()?;
+        self.affected = GroupSet::default();
+        Some(UnservedPeriod {
+            to: Some(now),
+            ..outage
+        })
+    }
+
+    /// Takes note that no node has served a group since a time before the cluster was started.
+    pub(crate) fn interrupt(&mut self, group: GroupId, since: Micros) {
+        self.start_serving(group);
+        self.stop_serving(group, since, None);
+        self.add_to_outage(group, since, 0);
+    }
+
+    /// Takes note that a group has a valid lease from before the cluster was started. If no node has served the group
+    /// when that lease expires, the time since the start is an outage.
+    pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: Micros) {
+        self.resumed.entry(expiration).or_default().push(group);
+    }
+
+    fn interrupt_unserved_resumed(&mut self, now: Micros) {
+        while let Some(entry) = self.resumed.first_entry().filter(|it| *it.key() <= now) {
+            for group in entry.remove() {
+                if let Some(unserved) = self.unserved.get(&group).filter(|it| !it.was_served) {
+                    self.interrupt(group, unserved.since);
+                }
+            }
+        }
+    }
+
+    /// Compares the present leases of some nodes with those of their last update. `nodes` has their indexes, and `None` for a
+    /// node that can't serve. Returns the groups that are served again, or for the first time, and the outage that this has
+    /// ended. `exists` is whether a group exists. `expects_renewal` is false if the lease of the node with this index ends as
+    /// planned.
+    pub(crate) fn update<'a>(
+        &mut self,
+        now: Micros,
+        nodes: impl ExactSizeIterator<Item = (usize, Option<NodeLeases<'a>>)>,
+        exists: impl Fn(GroupId) -> bool,
+        expects_renewal: impl Fn(usize, GroupId) -> bool,
+    ) -> (Vec<ServingStart>, Option<UnservedPeriod>) {
+        self.interrupt_unserved_resumed(now);
+        let (mut stopped, mut started) = (Vec::new(), Vec::new());
+        let last_update = std::mem::replace(&mut self.updated_at, now);
+        if nodes.len() >= self.nodes.len() {
+            self.unexpired_until = Micros::MAX;
+        }
+        for (index, node) in nodes {
+            if self.nodes.len() <= index {
+                self.nodes.resize_with(index + 1, KnownLeases::default);
+            }
+            let known = &mut self.nodes[index];
+            self.expiries += known.update(
+                (last_update, now),
+                self.max_skew_ms,
+                (index, node),
+                (&mut stopped, &mut started),
+                |group| expects_renewal(index, group),
+            );
+            let left = known.expirations().filter(|it| *it > known.physical).min();
+            if let Some(left) =
+                left.map(|it| (it - known.physical).saturating_sub(self.max_skew_ms))
+            {
+                // A clock that drifts is less than twice as fast as cluster time.
+                self.unexpired_until = self.unexpired_until.min(now + left * MICROS_PER_MILLI / 2);
+            }
+        }
+        let starts = self.apply(now, stopped, started, exists);
+        if !starts.is_empty() && self.unserved.is_empty() {
+            self.first_all_served_at.get_or_insert(now);
+        }
+        (starts, self.end_outage(now))
+    }
+
+    /// Applies first all ends, then all starts: a lease may have been replaced since the last update.
+    fn apply(
+        &mut self,
+        now: Micros,
+        stopped: Vec<(GroupId, Micros, LastServer)>,
+        started: Vec<GroupId>,
+        exists: impl Fn(GroupId) -> bool,
+    ) -> Vec<ServingStart> {
+        for (group, at, server) in &stopped {
+            self.stop_serving(*group, *at, Some(*server));
+        }
+        let mut starts = Vec::new();
+        for group in started {
+            let Some(Unserved {
+                since,
+                was_served,
+                last_server,
+            }) = self.start_serving(group)
+            else {
+                continue;
+            };
+            let unserved_for = now.saturating_sub(since);
+            // A lease that only changed was served all the time.
+            if was_served && unserved_for == 0 {
+                continue;
+            }
+            if was_served {
+                self.add_to_outage(group, since, unserved_for);
+            }
+            starts.push(ServingStart {
+                group,
+                unserved_for,
+                was_served,
+                last_server,
+            });
+        }
+        for (group, at, _) in stopped {
+            if !self.unserved.contains_key(&group) {
+                continue;
+            }
+            // With a wrong clock, two nodes can have served the group.
+            if !exists(group) || self.nodes.iter().any(|node| node.serves(group)) {
+                self.start_serving(group);
+            } else {
+                self.add_to_outage(group, at, 0);
+            }
+        }
+        starts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::lease::Lease;
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+
+    const SECOND: Micros = 1_000_000;
+
+    /// Two nodes that receive the leases of 25 groups, all held by the first.
+    struct Nodes {
+        state: ServingState,
+        ids: [NodeId; 2],
+        batch: LeaseBatch,
+        /// Number of batches so far. It grows by 2, so that the changes are computed.
+        applied: u64,
+        /// Start of the test, microseconds.
+        start: Micros,
+    }
+
+    impl Nodes {
+        fn new() -> Self {
+            let leases: Vec<Lease> = Workload::Steady.with_tables(1).leases().collect();
+            let ids = [1, 2].map(|half| NodeId::from_halves(half, half));
+            let held = leases.into_iter().map(|lease| Lease {
+                holder_id: ids[0],
+                ..lease
+            });
+            let batch = LeaseBatch::from_leases(&held.collect::<Vec<_>>()).unwrap();
+            let start = batch.common_expiration().physical() * MICROS_PER_MILLI - 5 * SECOND;
+            let mut state = ServingState::default();
+            state.add(batch.rows().iter().map(|row| row.group()), start);
+            Self {
+                state,
+                ids,
+                batch,
+                applied: 2,
+                start,
+            }
+        }
+
+        /// Updates the state. Returns the number of groups that are served again, and how long the longest of
+        /// them was not served, in seconds.
+        fn update(&mut self, seconds: u64, is_up: [bool; 2]) -> (usize, f64) {
+            let now = self.start + seconds * SECOND;
+            let changes = LeaseChanges::default();
+            let nodes = self.ids.iter().zip(is_up).map(|(id, is_up)| {
+                let leases = NodeLeases {
+                    physical: now / MICROS_PER_MILLI,
+                    id: *id,
+                    applied: (self.applied, &changes),
+                    batch: &self.batch,
+                };
+                is_up.then_some(leases)
+            });
+            let (starts, _) = self
+                .state
+                .update(now, nodes.enumerate(), |_| true, |_, _| true);
+            let longest = starts.iter().map(|start| start.unserved_for).max();
+            (starts.len(), longest.unwrap_or(0) as f64 / 1e6)
+        }
+
+        fn prolong(&mut self) {
+            let expiration = self.batch.common_expiration().plus_millis(2_500);
+            self.batch.set_common_expiration(expiration);
+            self.applied += 2;
+        }
+
+        /// Gives all leases to the second node.
+        fn replace(&mut self, seconds: u64) {
+            let start = (self.start + seconds * SECOND) / MICROS_PER_MILLI;
+            let replaced = self.batch.leases().map(|lease| Lease {
+                holder_id: self.ids[1],
+                start: HybridTimestamp::new(start, 0).unwrap(),
+                expiration: HybridTimestamp::new(start + 5_000, 0).unwrap(),
+                ..lease
+            });
+            self.batch = LeaseBatch::from_leases(&replaced.collect::<Vec<_>>()).unwrap();
+            self.applied += 2;
+        }
+    }
+
+    #[test]
+    fn groups_are_unserved_from_the_crash_of_their_holder_until_the_next_one_serves() {
+        let mut nodes = Nodes::new();
+        assert_eq!(nodes.state.unserved_count(), 25);
+        assert_eq!(nodes.update(1, [true; 2]), (25, 1.0));
+        nodes.prolong();
+        assert_eq!(nodes.update(2, [true; 2]), (0, 0.0));
+        assert_eq!(nodes.update(3, [false, true]), (0, 0.0));
+        let outage = nodes.state.outage(nodes.start + 5 * SECOND).unwrap();
+        assert_eq!((outage.groups, outage.longest), (25, 2 * SECOND));
+        nodes.replace(9);
+        assert_eq!(nodes.update(10, [false, true]), (25, 7.0));
+        assert_eq!(nodes.state.outage(nodes.start + 11 * SECOND), None);
+    }
+
+    #[test]
+    fn a_lease_that_is_renewed_too_late_is_unserved_from_its_expiration() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        // The leases expire after 5 s.
+        nodes.prolong();
+        assert_eq!(nodes.update(7, [true; 2]), (25, 2.0));
+        assert_eq!(nodes.update(8, [true; 2]), (0, 0.0));
+        assert_eq!(nodes.state.unserved_count(), 25);
+        let (_, unserved) = nodes.state.unserved().next().unwrap();
+        assert_eq!(unserved.since, nodes.start + 7_500_000);
+    }
+
+    #[test]
+    fn a_lease_that_alone_is_renewed_too_late_is_served_again() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        let mut lease = nodes.batch.leases().next().unwrap();
+        // At first it has the common expiration, then an own one.
+        for seconds in [6, 11] {
+            assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));
+            lease.expiration = lease.expiration.plus_millis(5_000);
+            (nodes.batch).apply(&BTreeMap::from([(lease.group, Some(lease.clone()))]));
+            nodes.applied += 2;
+            assert_eq!(nodes.update(seconds + 1, [true; 2]), (1, 2.0));
+        }
+    }
+
+    #[test]
+    fn groups_can_be_unserved_since_before_the_start() {
+        let mut nodes = Nodes::new();
+        for row in nodes.batch.rows() {
+            nodes.state.interrupt(row.group(), nodes.start - 3 * SECOND);
+        }
+        let outage = nodes.state.outage(nodes.start).unwrap();
+        assert_eq!((outage.groups, outage.longest), (25, 3 * SECOND));
+        assert_eq!(nodes.update(1, [true; 2]), (25, 4.0));
+        assert_eq!(nodes.state.outage(nodes.start + SECOND), None);
+    }
+
+    #[test]
+    fn an_outdated_lease_of_one_node_does_not_hide_the_server() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        let outdated = nodes.batch.clone();
+        nodes.replace(6);
+        nodes.update(6, [true; 2]);
+        // The first node restarts its clock, and has the old leases again.
+        let now = nodes.start + 7 * SECOND;
+        let changes = LeaseChanges::default();
+        let [old, new] =
+            [(0, &outdated, 6), (1, &nodes.batch, nodes.applied)].map(|(index, batch, applied)| {
+                Some(NodeLeases {
+                    physical: now / MICROS_PER_MILLI - 3_000 * (1 - index as u64),
+                    id: nodes.ids[index],
+                    applied: (applied, &changes),
+                    batch,
+                })
+            });
+        (nodes.state).update(
+            now,
+            [old, new].into_iter().enumerate(),
+            |_| true,
+            |_, _| true,
+        );
+        assert_eq!(nodes.update(8, [false, true]), (0, 0.0));
+        assert_eq!(nodes.state.unserved_count(), 0);
+    }
+}

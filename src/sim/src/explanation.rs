@@ -1,0 +1,242 @@
+//! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of one partition.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use leasehold_driver::catalog::duration::millis_text;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros, micros};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_scenario::{Action, Process};
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::cluster::event::ClusterEvent;
+use crate::cluster::network::FaultKind;
+use crate::observer::Observer;
+use crate::transcript::format_time;
+
+/// Number of entries of the timeline that are kept.
+const MAX_ENTRIES: usize = 25;
+
+/// Something that has happened.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Entry {
+    /// Simulated time since the start, microseconds.
+    pub elapsed_us: Micros,
+    /// What has happened.
+    pub text: String,
+}
+
+/// An observer that collects what explains a violation at the end of its run.
+#[derive(Debug, Default)]
+pub struct Explanation {
+    /// The operations that were executed. One that repeats is listed once.
+    pub operations: Vec<Entry>,
+    /// The last events of the drivers and of the group. Of successive renewals it has the last.
+    pub timeline: VecDeque<Entry>,
+    group: Option<GroupId>,
+    lease: Option<Lease>,
+    /// Whether the last entry is a renewal.
+    is_renewal_last: bool,
+    /// The token under which each node serves the group.
+    servers: BTreeMap<usize, HybridTimestamp>,
+    /// The lowest and the highest offset of a clock on which leases have expired, microseconds.
+    offsets: Option<(i64, i64)>,
+    max_skew_ms: u64,
+    drift_ppm: u64,
+    has_fast_restore: bool,
+    has_hidden_freeze: bool,
+}
+
+impl Explanation {
+    /// Without a group, the timeline has only the events of the drivers.
+    pub fn new(group: Option<GroupId>) -> Self {
+        Self {
+            group,
+            ..Self::default()
+        }
+    }
+
+    /// The assumptions that the run has broken.
+    pub fn broken_assumptions(&self) -> Vec<String> {
+        let skew_ms = self
+            .offsets
+            .map_or(0, |(min, max)| max.abs_diff(min) / MICROS_PER_MILLI);
+        let skew = format!(
+            "clocks differ by {}, more than max-skew = {}",
+            millis_text(skew_ms),
+            millis_text(self.max_skew_ms)
+        );
+        let drift = format!(
+            "clock-drift = {} is more than {MAX_DRIFT_PPM} ppm",
+            self.drift_ppm
+        );
+        let all = [
+            (skew_ms > self.max_skew_ms, skew),
+            (self.drift_ppm > MAX_DRIFT_PPM, drift),
+            (
+                self.has_hidden_freeze,
+                "the wall clock of a frozen machine is changed".to_owned(),
+            ),
+            (
+                self.has_fast_restore,
+                "a restore is faster than a reply of the store".to_owned(),
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(is_broken, text)| is_broken.then_some(text))
+            .collect()
+    }
+
+    fn add(&mut self, cluster: &Cluster, text: String) {
+        if self.timeline.len() == MAX_ENTRIES {
+            self.timeline.pop_front();
+        }
+        self.timeline.push_back(entry(cluster, text));
+        self.is_renewal_last = false;
+    }
+}
+
+/// Whether the store answers so late that a takeover and a restore with this downtime fit between two confirmed heartbeats.
+fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
+    let (scenario, (drivers, network, _)) = (cluster.scenario(), cluster.environment());
+    let delay = |driver| {
+        network
+            .effects_on(Process::Store, Process::Driver(driver), cluster.now())
+            .filter(|it| !matches!(it, FaultKind::Duplicate(_)))
+            .map(|it| it.max_delay())
+            .sum()
+    };
+    let reply = scenario.network.max_request_us()
+        + cluster.injected_store_delay()
+        + (0..drivers.len()).map(delay).max().unwrap_or(0);
+    drivers.len() > 1 && reply > downtime.max(scenario.timings.tick_ms * MICROS_PER_MILLI / 2)
+}
+
+fn entry(cluster: &Cluster, text: String) -> Entry {
+    let elapsed_us = cluster.now() - cluster.started_at();
+    Entry { elapsed_us, text }
+}
+
+impl Observer for Explanation {
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        let text = match event {
+            ClusterEvent::OperationExecuted(operation) => {
+                let scenario = cluster.scenario();
+                let names = scenario.all_process_names();
+                self.has_hidden_freeze |= scenario
+                    .operations
+                    .iter()
+                    .any(|it| operation.freezes_clock_set_by(it, &names));
+                self.has_fast_restore |= operation.action == Action::RestoreStore
+                    && may_hide_takeover(cluster, micros(operation.down()));
+                let every = operation
+                    .every
+                    .map(|it| format!(" every {}", humantime::format_duration(it)));
+                let text = format!("{operation}{}", every.as_deref().unwrap_or(""));
+                if every.is_none() || self.operations.iter().all(|it| it.text != text) {
+                    self.operations.push(entry(cluster, text));
+                }
+                return;
+            }
+            ClusterEvent::Healed => {
+                return self
+                    .operations
+                    .push(entry(cluster, "all faults end".to_owned()));
+            }
+            ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
+                format!("{} becomes active", Process::Driver(*index))
+            }
+            ClusterEvent::Driver(index, DriverEvent::SteppedDown) => {
+                format!("{} steps down", Process::Driver(*index))
+            }
+            ClusterEvent::DriverDown(index) => format!("{} ends", Process::Driver(*index)),
+            ClusterEvent::NodeDown(name) => format!("{name} ends"),
+            _ => return,
+        };
+        self.add(cluster, text);
+    }
+
+    fn on_writes_lost(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
+        self.add(cluster, "the store loses writes".to_owned());
+    }
+
+    fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        let new = self
+            .group
+            .and_then(|it| update.batch.get(it))
+            .map(|row| update.batch.lease(row));
+        let old = std::mem::replace(&mut self.lease, new.clone());
+        if old == new {
+            return;
+        }
+        let Some(new) = new else {
+            return self.add(cluster, "stored: no lease".to_owned());
+        };
+        let is_renewal =
+            new.prolongable && old.is_some_and(|old| old.accepted && old.start == new.start);
+        let state = match (new.accepted, new.prolongable) {
+            _ if is_renewal => "renewed",
+            (_, false) => "denied",
+            (true, _) => "accepted",
+            (false, _) => "offered",
+        };
+        if is_renewal && self.is_renewal_last {
+            self.timeline.pop_back();
+        }
+        self.add(
+            cluster,
+            format!(
+                "stored: lease of {}, {state}, until {}",
+                new.holder_name,
+                format_time(new.expiration)
+            ),
+        );
+        self.is_renewal_last = is_renewal;
+    }
+
+    fn send_requests(&mut self, cluster: &mut Cluster) {
+        let Some(group) = self.group else { return };
+        for index in 0..cluster.nodes().len() {
+            let token = cluster.request(index, group).map(|guard| guard.token);
+            let old = match token {
+                Some(token) => self.servers.insert(index, token),
+                None => self.servers.remove(&index),
+            };
+            if old != token {
+                let what = token.map_or("gives no new guards".to_owned(), |it| {
+                    format!("serves with token {}", format_time(it))
+                });
+                self.add(
+                    cluster,
+                    format!("{} {what}", cluster.name_of(Process::Node(index))),
+                );
+            }
+        }
+    }
+
+    fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
+        let (now, scenario, (drivers, ..)) =
+            (cluster.now(), cluster.scenario(), cluster.environment());
+        (self.max_skew_ms, self.drift_ppm) =
+            (scenario.timings.max_skew_ms, scenario.clocks.drift_ppm);
+        let drivers = drivers.iter().filter(|it| it.is_active()).filter_map(|it| {
+            Some(
+                it.running
+                    .as_ref()?
+                    .cluster_time(it.clocks(now).physical)
+                    .wrapping_sub(now)
+                    .cast_signed(),
+            )
+        });
+        let watchers = cluster.nodes().iter().filter(|it| !it.uses_push());
+        for offset in drivers.chain(watchers.map(|it| it.clock.ahead(now))) {
+            let (min, max) = self.offsets.unwrap_or((offset, offset));
+            self.offsets = Some((min.min(offset), max.max(offset)));
+        }
+    }
+}

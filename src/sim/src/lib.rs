@@ -1,0 +1,38 @@
+//! The simulator: runs the drivers and nodes of a scenario in simulated time, on a simulated network and a store in memory
+//! that can lose unsynced writes, and checks invariants after each event. The same seed gives the same run.
+//!
+//! Begin at [`Simulation`], which runs a [`cluster::Cluster`]. [`check::Invariant`] lists what is checked, and
+//! `check/budgets.rs` says for how long each fault may interrupt a partition.
+//!
+//! | module | |
+//! |---|---|
+//! | [`cluster`] | the simulated processes and their network |
+//! | `observer` | [`Observer`]: receives every event of a simulation |
+//! | [`check`] | checks the invariants |
+//! | [`measure`] | measures unavailability, renewals, writes and load |
+//! | [`outages`] | compares the outages that drivers record with what nodes served |
+//! | [`transcript`] | prints the events |
+//! | [`campaign`] | runs many seeds on several threads |
+//! | [`expectations`] | compares measured values with the scenario's limits |
+//! | [`shrink`] | shortens the schedule of a failed run |
+//! | [`explanation`] | collects the faults and the timeline of a failed run |
+//! | [`plan`] | forecasts outages and stored bytes from many short simulations |
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod campaign;
+pub mod check;
+pub mod cluster;
+pub mod expectations;
+pub mod explanation;
+pub mod measure;
+mod observer;
+pub mod outages;
+pub mod plan;
+pub mod shrink;
+mod simulation;
+pub mod transcript;
+
+pub use crate::observer::Observer;
+pub use crate::simulation::{START_TIME_US, Simulation, SimulationError, first_renewal_ms};

@@ -1,0 +1,225 @@
+//! [`OutageScore`]: compares the outages that drivers have recorded with what the nodes really served.
+//!
+//! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both, so it can judge
+//! whether an outage was recorded and, in a run with a single fault, whether its cause fits that fault.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::outages::{Outage, OutageCause, OutageDetector};
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_scenario::Action;
+
+use crate::cluster::Cluster;
+use crate::cluster::event::ClusterEvent;
+use crate::cluster::serving::UnservedPeriod;
+
+/// A period counts as long if a group was not served for more than this time, microseconds.
+const LONG_US: u64 = 1_000_000;
+
+/// How well the recorded outages of one run or of many agree with the truth.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct OutageScore {
+    /// Number of periods in which a group was not served for more than a second.
+    pub long_periods: u64,
+    /// Number of those that a recorded outage overlaps.
+    pub listed: u64,
+    /// Number of recorded outages.
+    pub recorded: u64,
+    /// Number of those during which all groups were served.
+    pub spurious: u64,
+    /// Number of those that ended before the first operation of their run.
+    pub without_operation: u64,
+    /// For runs with a single operation: the number of long periods by that operation and by the recorded cause. The cause is
+    /// `None` if the period is not listed.
+    pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
+}
+
+impl OutageScore {
+    /// Adds the values of other runs.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.long_periods += other.long_periods;
+        self.listed += other.listed;
+        self.recorded += other.recorded;
+        self.spurious += other.spurious;
+        self.without_operation += other.without_operation;
+        for (key, count) in other.causes.iter() {
+            *self.causes.entry(*key).or_default() += count;
+        }
+    }
+
+    /// The number of listed periods in [`causes`](Self::causes), and the number of those whose cause fits the operation.
+    pub fn fitting(&self) -> (u64, u64) {
+        let listed = (self.causes.iter()).filter_map(|((it, cause), n)| Some((*it, (*cause)?, *n)));
+        listed.fold((0, 0), |(all, fitting), (action, cause, count)| {
+            (
+                all + count,
+                fitting + count * u64::from(fits(action, cause)),
+            )
+        })
+    }
+}
+
+/// Whether an operation explains an outage with this cause.
+pub fn fits(action: Action, cause: OutageCause) -> bool {
+    use Action::*;
+    use OutageCause::*;
+    let causes: &[_] = match action {
+        CrashNode => &[NodeLost, NoReplica],
+        RestartNode | RestartStorm => &[NodeLost, NodeRestarted, NoReplica],
+        // Without handovers, each node crashes.
+        RollingRestart => &[NodeStopped, NodeLost, NodeRestarted, NoReplica],
+        Upgrade => &[NodeStopped, NodeLost, NodeRestarted, NoReplica, NoDriver],
+        StopNode => &[NodeStopped, NoReplica],
+        PauseNode | FreezeNode => &[NodePaused, NodeLost, NoReplica],
+        FailService => &[ServiceDown],
+        LeaveNode => &[NodeLost, NoReplica],
+        SlowNode => &[NodeStalled, NodeLost, NoReplica],
+        LagWatch | CutWatch => &[NodeStalled],
+        // A fault of links affects a node, a driver or the store.
+        Cut | Partition | Drop | Reorder | SlowLink | Clog | CorruptPackets => &[
+            NodeLost,
+            NodeStalled,
+            OfferUnanswered,
+            NoReplica,
+            StoreSlow,
+            StoreAway,
+            NoDriver,
+        ],
+        Action::WrongClock | StepClock | DriftClock => &[OutageCause::WrongClock],
+        SlowStore => &[StoreSlow, StoreAway],
+        // A driver can't tell a store that is away for some seconds from a slow one.
+        CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => &[StoreAway, StoreSlow],
+        FillStore => &[StoreAway],
+        RecreateCluster => &[StoreLostWrites, NoDriver],
+        RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
+        DeleteKeys => &[StoreLostWrites],
+        DamageKey => &[StoreLostWrites, NoDriver],
+        CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
+        MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
+        | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
+        StartNode | CreateTables | DropTables => &[LeaseMoved],
+        Duplicate | Compact | ZombieNode | LongRequests => &[],
+    };
+    causes.contains(&cause)
+}
+
+/// Collects the recorded and the true outages of a run.
+#[derive(Debug, Default)]
+pub(crate) struct OutageLog {
+    recorded: BTreeMap<u64, Outage>,
+    periods: Vec<UnservedPeriod>,
+    /// The driver that has become active last. A replaced one can't store what it finds.
+    active_driver: usize,
+    /// The first operation with its time in milliseconds, and the number of all.
+    operations: Option<(Action, u64, usize)>,
+}
+
+impl OutageLog {
+    pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        match event {
+            ClusterEvent::AllServed(period) => self.periods.push(*period),
+            // The wait for a group's first server need not be recorded, but may be.
+            ClusterEvent::ServingStarted(starts) => {
+                let waits = starts.iter().filter(|it| !it.was_served);
+                let longest = waits.map(|it| it.unserved_for).max();
+                self.periods.extend(longest.map(|wait| UnservedPeriod {
+                    from: cluster.now().saturating_sub(wait),
+                    to: Some(cluster.now()),
+                    groups: 0,
+                    longest: 0,
+                }));
+            }
+            ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
+                // The driver reports the open outages that are stored.
+                self.recorded.retain(|_, outage| outage.to_ms.is_some());
+                self.active_driver = *index;
+            }
+            ClusterEvent::Driver(index, DriverEvent::Outage(record))
+                if *index == self.active_driver || record.outage.to_ms.is_some() =>
+            {
+                (self.recorded).insert(record.outage.number, record.outage.clone());
+            }
+            ClusterEvent::OperationExecuted(operation) => {
+                // A driver that runs on a node fails with it.
+                let action = match (
+                    operation.action,
+                    cluster.scenario().rules().store_runs_on_nodes,
+                ) {
+                    (Action::CrashDriver | Action::RestartDriver, true) => Action::RestartNode,
+                    (Action::PauseDriver, true) => Action::PauseNode,
+                    (action, _) => action,
+                };
+                let first = (action, cluster.now() / MICROS_PER_MILLI, 0);
+                self.operations.get_or_insert(first).2 += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// The recorded outages, and their score.
+    pub(crate) fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
+        let (scenario, now) = (cluster.scenario(), cluster.now() / MICROS_PER_MILLI);
+        let mut recorded: Vec<_> = self.recorded.into_values().collect();
+        // A running instance shows this too, if no driver is left to record it.
+        let is_unrecorded = cluster.serving().unserved_count() as u64 == cluster.group_count()
+            && recorded.iter().all(|outage| outage.to_ms.is_some());
+        if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
+            let (batch, number) = (&watched.update.batch, recorded.len() as u64 + 1);
+            let record = OutageDetector::preview(scenario.timings, scenario.rules(), batch, now);
+            recorded.extend(record.map(|it| Outage {
+                number,
+                ..it.outage
+            }));
+        }
+        // The last period is judged only if there was time to detect it.
+        let detection_ms = scenario.failures.detection_ms + 2 * scenario.timings.lease_interval_ms;
+        let present = cluster.serving().outage(cluster.now());
+        self.periods.extend(present.map(|period| {
+            match period.longest / MICROS_PER_MILLI > detection_ms {
+                true => period,
+                false => UnservedPeriod {
+                    longest: 0,
+                    ..period
+                },
+            }
+        }));
+        // Drivers read the times on their own clocks.
+        let skew = scenario.timings.max_skew_ms;
+        let overlap = |outage: &Outage, period: &UnservedPeriod| {
+            let millis = |time: u64| time / MICROS_PER_MILLI;
+            let to = outage.to_ms.unwrap_or(u64::MAX).saturating_add(skew);
+            let to = to.min(period.to.map_or(u64::MAX, millis));
+            to.checked_sub((outage.from_ms.saturating_sub(skew)).max(millis(period.from)))
+        };
+        let mut score = OutageScore {
+            recorded: recorded.len() as u64,
+            ..OutageScore::default()
+        };
+        for period in self.periods.iter().filter(|it| it.longest > LONG_US) {
+            let overlaps =
+                (recorded.iter()).filter_map(|it| Some((overlap(it, period)?, it.cause)));
+            let cause = overlaps.max().map(|(_, cause)| cause);
+            score.long_periods += 1;
+            score.listed += u64::from(cause.is_some());
+            // A process can crash when the faults end, which is a second cause.
+            if let Some((action, _, 1)) = self.operations
+                && cluster
+                    .healed_at()
+                    .is_none_or(|healed_at| period.from < healed_at)
+            {
+                *score.causes.entry((action, cause)).or_default() += 1;
+            }
+        }
+        // A process can crash when the faults end, without an operation.
+        let healed_at = cluster.healed_at().map(|time| time / MICROS_PER_MILLI);
+        let first_operation = self.operations.map(|(_, time, _)| time).or(healed_at);
+        for outage in &recorded {
+            let mut periods = self.periods.iter();
+            score.spurious += u64::from(!periods.any(|it| overlap(outage, it).is_some()));
+            let end = outage.to_ms.unwrap_or(u64::MAX - 1);
+            score.without_operation += u64::from(end < first_operation.unwrap_or(u64::MAX));
+        }
+        (recorded, score)
+    }
+}

@@ -1,0 +1,152 @@
+//! [`Cliff`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses, found by bisection.
+
+use std::time::Duration;
+
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_scenario::{Action, Operation};
+use serde::Serialize;
+
+use crate::SimulationError;
+use crate::plan::trial::{HOUR, Trial, operation, step_clocks};
+
+/// Length of a run with constant delays, in renewals.
+const RENEWALS: u64 = 12;
+
+/// Number of runs for a percentage of lost messages. Leases must lapse in most of them.
+const LOSS_SEEDS: u64 = 5;
+
+/// A pause begins before each of this many ticks up to a renewal.
+const PAUSED_TICKS: u64 = 8;
+
+/// What is increased until a lease lapses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cause {
+    /// Latency of each request.
+    StoreLatency,
+    /// One pause of the active driver, at the worst moment.
+    DriverPause,
+    /// Delay of each message.
+    NetworkDelay,
+    /// How far one node's clock is ahead.
+    ClockSkew,
+    /// Percentage of lost messages, for an hour.
+    MessageLoss,
+}
+
+/// Where leases begin to lapse if one cause grows and the others stay as they are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct Cliff {
+    /// The cause.
+    pub cause: Cause,
+    /// Unit of the values: `ms` or `percent`.
+    pub unit: &'static str,
+    /// The smallest value at which a lease lapses. `None` if none does up to `searched_up_to`.
+    pub lapses_at: Option<u64>,
+    /// The largest value that was tried.
+    pub searched_up_to: u64,
+}
+
+impl Cause {
+    /// All causes.
+    pub const ALL: [Self; 5] = [
+        Self::StoreLatency,
+        Self::DriverPause,
+        Self::NetworkDelay,
+        Self::ClockSkew,
+        Self::MessageLoss,
+    ];
+
+    /// Finds the cliff.
+    ///
+    /// # Errors
+    /// If a simulation fails.
+    pub fn find_cliff(self, trial: &Trial) -> Result<Cliff, SimulationError> {
+        let trial = trial.reduced().with_constant_delays();
+        let (unit, max) = match self {
+            Self::MessageLoss => ("percent", 100),
+            _ => ("ms", trial.scenario.timings.lease_interval_ms),
+        };
+        let (mut low, mut high) = (0, max + 1);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.lapses_at(trial.clone(), middle)? {
+                true => high = middle,
+                false => low = middle + 1,
+            }
+        }
+        Ok(Cliff {
+            cause: self,
+            unit,
+            lapses_at: (low <= max).then_some(low),
+            searched_up_to: max,
+        })
+    }
+
+    fn lapses_at(self, mut trial: Trial, value: u64) -> Result<bool, SimulationError> {
+        let (network, time) = (&mut trial.scenario.network, value * MICROS_PER_MILLI);
+        let mut faults = Vec::new();
+        match self {
+            Self::StoreLatency => network.set_store_us(time),
+            Self::NetworkDelay => (network.min_us, network.max_us) = (time, time),
+            Self::ClockSkew => {
+                trial = trial.without_clock_skew();
+                faults.push(step_clocks("node1", trial.steady_from(), value));
+            }
+            Self::DriverPause => {
+                let [_, mut slowest] = trial.with_extreme_elections();
+                if !trial.scenario.can_replace_driver() {
+                    slowest.scenario.cluster.drivers = 1;
+                }
+                return lapses_with_pause(&slowest, time);
+            }
+            Self::MessageLoss => return lapses_with_loss(trial, value as u32),
+        }
+        trial.lapses(faults, RENEWALS * trial.renewal_interval())
+    }
+}
+
+/// Whether leases lapse without any fault if each request takes the store's p99.
+///
+/// # Errors
+/// If the simulation fails.
+pub fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
+    trial
+        .reduced()
+        .with_constant_delays()
+        .lapses(Vec::new(), RENEWALS * trial.renewal_interval())
+}
+
+fn lapses_with_pause(trial: &Trial, duration: Micros) -> Result<bool, SimulationError> {
+    let (interval, tick) = (
+        trial.renewal_interval(),
+        trial.scenario.timings.tick_ms * MICROS_PER_MILLI,
+    );
+    for ticks_before in 0..PAUSED_TICKS.min(interval / tick) {
+        let at = trial.steady_from() + interval - ticks_before * tick - 1;
+        let pause = Operation {
+            duration: Some(Duration::from_micros(duration)),
+            ..operation(at, Action::PauseDriver)
+        };
+        if trial.lapses(vec![pause], duration + 3 * interval)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn lapses_with_loss(mut trial: Trial, percent: u32) -> Result<bool, SimulationError> {
+    let loss = Operation {
+        percent: Some(percent),
+        duration: Some(HOUR),
+        ..operation(trial.steady_from(), Action::Drop)
+    };
+    let (mut lapses, mut seed) = (0, 0);
+    // Ends as soon as the majority is certain.
+    while 2 * lapses.max(seed - lapses) <= LOSS_SEEDS {
+        trial.scenario.seed = seed;
+        lapses += u64::from(trial.lapses(vec![loss.clone()], micros(HOUR))?);
+        seed += 1;
+    }
+    Ok(2 * lapses > LOSS_SEEDS)
+}

@@ -1,0 +1,190 @@
+//! [`Failure`]: a crash, a pause or a planned stop, and for how long partitions are not served after it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_driver::catalog::rules::StoreMajority;
+use leasehold_format::model::ids::NodeName;
+use leasehold_scenario::Action;
+use serde::Serialize;
+
+use crate::SimulationError;
+use crate::plan::experiment::{Counted, Experiment, Impact};
+use crate::plan::trial::Trial;
+
+/// Time until a crashed driver runs again.
+pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
+
+/// What crashes, pauses or stops.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[serde(tag = "failure", rename_all = "kebab-case")]
+#[allow(missing_docs)] // The variants describe their fields.
+pub enum Failure {
+    /// These nodes crash at once. They stay down.
+    Nodes { nodes: Vec<NodeName> },
+    /// The active driver, while another one is on standby. If it runs on a node, only the partitions of other nodes count.
+    DriverWithStandby,
+    /// The only driver, with its node if it runs on one. It runs again after [`DRIVER_DOWNTIME`].
+    OnlyDriver,
+    /// These nodes are stopped in an orderly way. They stay down.
+    PlannedStop { nodes: Vec<NodeName> },
+    /// These nodes do not run for this time.
+    Pause { nodes: Vec<NodeName>, pause_ms: u64 },
+}
+
+/// The shortest and the longest outage of some partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct OutageRange {
+    /// At the best moment, with the shortest timers.
+    pub best: Impact,
+    /// At the worst moment, with the longest timers.
+    pub worst: Impact,
+}
+
+/// The range of results of a failure.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct FailureCost {
+    /// The failure.
+    #[serde(flatten)]
+    pub failure: Failure,
+    /// The outage of the partitions that can fail over. If none of these is affected, that of the others.
+    #[serde(flatten)]
+    pub outage: OutageRange,
+    /// The outage of those that can't fail over, if both kinds are affected.
+    pub without_failover: Option<OutageRange>,
+    /// The names of the tables and zones with partitions that can't fail over.
+    pub objects_without_failover: Vec<String>,
+    /// Number of partitions that keep a voter, but no majority. It depends on the model whether they can fail over.
+    pub without_majority: usize,
+    /// Number of partitions whose voters are all down.
+    pub without_replica: usize,
+    /// Whether the store can still write. The simulation stops it only if the majority is certainly lost.
+    pub store_majority: StoreMajority,
+}
+
+impl Failure {
+    /// Simulates the failure in the whole cluster, at its best and at its worst.
+    ///
+    /// # Errors
+    /// If a simulation fails.
+    pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
+        let [fast, slow] = self.experiments(trial);
+        let (mut best, worst) = slow.find_moments()?;
+        if trial.scenario.rules().has_random_timers {
+            best = fast.find_moments()?.0;
+        }
+        let (best, worst) = (fast.impacts(best)?, slow.impacts(worst)?);
+        let (catalog, is_up) = (&trial.state.catalog, |name: &NodeName| {
+            !slow.nodes.contains(name)
+        });
+        let assignments = || catalog.groups().map(|it| catalog.assignment(it));
+        let stranded = catalog
+            .groups()
+            .filter(|it| !trial.can_fail_over(*it, &slow.nodes));
+        let objects: BTreeSet<_> = stranded.map(|it| (it.kind(), it.object())).collect();
+        Ok(FailureCost {
+            failure: self.clone(),
+            outage: OutageRange {
+                best: best.main,
+                worst: worst.main,
+            },
+            without_failover: worst.without_failover.map(|worst| OutageRange {
+                best: best.without_failover.unwrap_or(worst),
+                worst,
+            }),
+            objects_without_failover: objects
+                .into_iter()
+                .map(|it| catalog.object_name(it))
+                .collect(),
+            without_majority: assignments()
+                .filter(|it| it.has_only_minority(is_up))
+                .count(),
+            without_replica: assignments().filter(|it| !it.has_voter(is_up)).count(),
+            store_majority: slow.store_majority,
+        })
+    }
+
+    /// Only the worst `outage` of [`cost`](Self::cost).
+    pub(super) fn worst_impact(&self, trial: &Trial) -> Result<Impact, SimulationError> {
+        let [_, slow] = self.experiments(trial);
+        Ok(slow.impacts(slow.find_moments()?.1)?.main)
+    }
+
+    /// The experiments with the shortest and with the longest timers of the model.
+    fn experiments(&self, trial: &Trial) -> [Experiment; 2] {
+        let mut both = trial.with_extreme_elections().map(|it| self.experiment(it));
+        if trial.scenario.rules().has_random_timers {
+            self.vary_detection(trial, &mut both);
+        }
+        both
+    }
+
+    fn experiment(&self, mut trial: Trial) -> Experiment {
+        let (action, nodes, duration) = match self {
+            Self::Nodes { nodes } => (Action::CrashNode, &nodes[..], None),
+            Self::PlannedStop { nodes } => (Action::StopNode, &nodes[..], None),
+            Self::Pause { nodes, pause_ms } => (
+                Action::PauseNode,
+                &nodes[..],
+                Some(Duration::from_millis(*pause_ms)),
+            ),
+            Self::DriverWithStandby | Self::OnlyDriver => {
+                (Action::CrashDriver, &[][..], Some(DRIVER_DOWNTIME))
+            }
+        };
+        let (scenario, drivers) = (trial.whole_scenario(), trial.scenario.cluster.drivers);
+        let (drivers, counted) = match self {
+            Self::DriverWithStandby => (drivers.max(2), Counted::OfOtherNodes),
+            Self::OnlyDriver => (1, Counted::All),
+            _ => (drivers, Counted::All),
+        };
+        trial.scenario.cluster.drivers = drivers;
+        // The busiest node may hold all leases.
+        let hosts = scenario.driver_hosts();
+        let driver_host = if nodes.is_empty() && !hosts.is_empty() {
+            let busiest = trial.busiest_node();
+            hosts.into_iter().min_by_key(|it| busiest.contains(it))
+        } else {
+            None
+        };
+        Experiment {
+            driver_host,
+            store_majority: scenario.store_majority_without(nodes),
+            nodes: nodes.to_vec(),
+            trial,
+            action,
+            duration,
+            counted,
+        }
+    }
+
+    /// Sets the shortest and the longest time until the nodes have left Ignite's topology.
+    fn vary_detection(&self, trial: &Trial, [fast, slow]: &mut [Experiment; 2]) {
+        let (scenario, timers) = (&trial.scenario, trial.state.catalog.record().ignite.timers);
+        let [shortest, longest] = match self {
+            Self::DriverWithStandby | Self::OnlyDriver => return,
+            Self::PlannedStop { .. } => timers.stop_range_ms(),
+            Self::Nodes { .. } | Self::Pause { .. } => {
+                timers.detection_range_ms(scenario.cluster.nodes, scenario.failures.detection_ms)
+            }
+        };
+        let Self::Pause { nodes, pause_ms } = self else {
+            fast.leave_after(shortest);
+            return slow.leave_after(longest);
+        };
+        // A node that has left does not join again. Without a majority of the voters, none leaves.
+        let can_leave = slow.store_majority != StoreMajority::Lost;
+        match can_leave && *pause_ms >= longest {
+            true => fast.leave_after(shortest),
+            false => fast.resume_after(*pause_ms),
+        }
+        if can_leave && *pause_ms >= shortest {
+            return slow.leave_after(longest.min(*pause_ms));
+        }
+        slow.resume_after(pause_ms + timers.resume_ms());
+        // At worst the node has the driver, and its leases expire during the election.
+        if slow.store_majority == StoreMajority::Kept && scenario.cluster.drivers > 1 {
+            (slow.driver_host, slow.counted) = (nodes.first().cloned(), Counted::OfDriverHost);
+        }
+    }
+}

@@ -1,0 +1,687 @@
+//! [`Transcript`]: prints the events of a simulation, one line each.
+
+use std::time::Duration;
+
+use leasehold_driver::catalog::command::RecordChange;
+use leasehold_driver::clock::ClockState;
+use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_driver::records::RecordError;
+use leasehold_driver::records::request::{BatchWrite, RecordKind, StoreReply, StoreRequest};
+use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_node::replica;
+use leasehold_scenario::{Process, ProcessSelector};
+
+use crate::cluster::Cluster;
+use crate::cluster::event::{ClusterEvent, Event};
+use crate::observer::Observer;
+use crate::simulation::START_TIME_US;
+
+/// Selects the events to print. Events that concern all processes and all groups are always
+/// selected.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Filter {
+    /// Only events that concern this group.
+    pub group: Option<GroupId>,
+    /// Only events of these processes.
+    pub target: Option<ProcessSelector>,
+    /// Only events from this simulated time on, microseconds since the start.
+    pub from: Micros,
+    /// Only events before this simulated time, microseconds since the start.
+    pub until: Option<Micros>,
+    /// Whether to include routine events, such as ticks and heartbeats.
+    pub include_routine: bool,
+}
+
+/// An observer that prints the selected events.
+pub struct Transcript<W> {
+    filter: Filter,
+    write_line: W,
+}
+
+impl<W: FnMut(&str)> Transcript<W> {
+    /// Creates a transcript that passes each line, without a line break, to `write_line`.
+    pub fn new(filter: Filter, write_line: W) -> Self {
+        Self { filter, write_line }
+    }
+
+    /// Prints an event of true time `at` if the filter selects it.
+    fn write(&mut self, cluster: &Cluster, at: Micros, entry: &Entry) {
+        let filter = &self.filter;
+        let elapsed_us = at - cluster.started_at();
+        if elapsed_us < filter.from
+            || filter.until.is_some_and(|until| elapsed_us >= until)
+            || (entry.is_routine && !filter.include_routine)
+            || !filter.group.is_none_or(|group| entry.concerns(group))
+            || !filter.target.is_none_or(|target| entry.is_at(target))
+        {
+            return;
+        }
+        let (seconds, micros) = (elapsed_us / 1_000_000, elapsed_us % 1_000_000);
+        let process = entry.process.map(|process| cluster.name_of(process));
+        let process = process.as_deref().unwrap_or("cluster");
+        let text = &entry.text;
+        (self.write_line)(&format!("{seconds:>6}.{micros:06} s  {process:<8}  {text}"));
+    }
+}
+
+impl<W: FnMut(&str)> Observer for Transcript<W> {
+    fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        if let Some(entry) = event_entry(cluster, event) {
+            self.write(cluster, cluster.now(), &entry);
+        }
+    }
+
+    fn on_request(&mut self, cluster: &Cluster, _store: &dyn Metastorage, call: &StoreCall) {
+        self.write(cluster, cluster.now(), &request_entry(call));
+    }
+
+    fn on_reply(&mut self, cluster: &Cluster, _store: &dyn Metastorage, reply: &StoreReply) {
+        let text = format!("reply: {}", describe_reply(reply));
+        let entry = match reply {
+            StoreReply::Committed(_)
+            | StoreReply::Read(_)
+            | StoreReply::Record(_)
+            | StoreReply::Expired(_) => Entry::routine(Process::Store, text),
+            _ => Entry::at(Process::Store, text),
+        };
+        self.write(cluster, cluster.now(), &entry);
+    }
+
+    fn on_decode_error(&mut self, cluster: &Cluster, reason: &RecordError) {
+        let text = format!("watch event not readable ({reason}): stored leases read again");
+        self.write(cluster, cluster.now(), &Entry::at(Process::Store, text));
+    }
+
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        if let Some(entry) = cluster_event_entry(cluster, event) {
+            self.write(cluster, cluster.now(), &entry);
+        }
+        if let ClusterEvent::LeasesApplied(index, _, update, changes) = event {
+            for event in tracker_events(update.revision, changes) {
+                self.write(cluster, cluster.now(), &tracker_entry(*index, &event));
+            }
+        }
+    }
+}
+
+/// A line of the transcript.
+struct Entry {
+    /// `None` is the whole cluster.
+    process: Option<Process>,
+    /// `None` is all groups.
+    groups: Option<Vec<GroupId>>,
+    is_routine: bool,
+    text: String,
+}
+
+impl Entry {
+    /// An event of the whole cluster that concerns all groups.
+    fn cluster(text: impl Into<String>) -> Self {
+        Self {
+            process: None,
+            groups: None,
+            is_routine: false,
+            text: text.into(),
+        }
+    }
+
+    /// An event of one process that concerns all groups.
+    fn at(process: Process, text: impl Into<String>) -> Self {
+        Self {
+            process: Some(process),
+            ..Self::cluster(text)
+        }
+    }
+
+    /// A routine event of one process. It concerns no group.
+    fn routine(process: Process, text: impl Into<String>) -> Self {
+        Self {
+            is_routine: true,
+            ..Self::at(process, text).with_groups(&[])
+        }
+    }
+
+    fn with_groups(mut self, groups: &[GroupId]) -> Self {
+        self.groups = Some(groups.to_vec());
+        self
+    }
+
+    fn concerns(&self, group: GroupId) -> bool {
+        let groups = self.groups.as_ref();
+        groups.is_none_or(|groups| groups.contains(&group))
+    }
+
+    fn is_at(&self, target: ProcessSelector) -> bool {
+        match self.process {
+            Some(process) => target.covers(process),
+            None => self.groups.is_none(),
+        }
+    }
+}
+
+/// The entry of an event that is about to be dispatched. `None` if another event says the same.
+fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
+    Some(match event {
+        Event::Driver { index, input, .. } => driver_input_entry(cluster, *index, input),
+        Event::Tick { index, .. } => Entry::routine(Process::Driver(*index), "tick"),
+        Event::SafeTime => Entry::routine(Process::Store, "safe time sent to watchers"),
+        Event::Synced { revision, .. } => {
+            Entry::routine(Process::Store, format!("revision {revision} synced"))
+        }
+        Event::WatchSent { event, .. } => {
+            let text = format!("revision {} sent to watchers", event.revision);
+            match &event.update {
+                Some(_) => Entry::at(Process::Store, text),
+                None => Entry::routine(Process::Store, text),
+            }
+        }
+        Event::StoreUp => Entry::at(Process::Store, "started"),
+        Event::Node { index, inputs, .. } => node_inputs_entry(*index, inputs)?,
+        Event::RequestsEnd { index, groups, .. } => Entry::at(
+            Process::Node(*index),
+            format!("{} long requests ended", groups.len()),
+        )
+        .with_groups(groups),
+        Event::NodeLeaves { index, .. } if cluster.healed_at().is_none() => {
+            Entry::at(Process::Node(*index), "announced its stop")
+        }
+        Event::Watch { index, batch, .. } => {
+            let update = &batch.update;
+            let text = format!(
+                "received revision {}: {} leases, {} changed{}",
+                update.revision,
+                update.batch.len(),
+                update.changes.len(),
+                describe_common_expiration(&update.batch)
+            );
+            Entry::at(Process::Node(*index), text)
+        }
+        Event::Progress { index, time, .. } => {
+            let text = format!("received safe time {}", format_time(*time));
+            Entry::routine(Process::Node(*index), text)
+        }
+        Event::Joined { index, id } => {
+            let node = cluster.name_of(Process::Node(*index));
+            Entry::cluster(format!(
+                "{node} joined the topology with id {}",
+                short_id(*id)
+            ))
+        }
+        // A restarted node has replaced its earlier id already.
+        Event::Left { id, .. } if !cluster.topology().is_alive(*id) => return None,
+        Event::Left { index, .. } => Entry::cluster(format!(
+            "{} left the topology",
+            cluster.name_of(Process::Node(*index))
+        )),
+        Event::Command { index, command, .. } => {
+            Entry::at(Process::Driver(*index), format!("command: {command}"))
+        }
+        Event::MemberChanged(_) => return None,
+        Event::Upgraded {
+            process,
+            exchange_version,
+        } => Entry::at(
+            *process,
+            format!("stopped for an upgrade to exchange version {exchange_version}"),
+        ),
+        Event::Operation(index) => {
+            let operation = cluster.scenario().operations.get(*index)?;
+            let kind = match operation.action.is_fault() {
+                true => "fault",
+                false => "operator",
+            };
+            // After the end of all faults, operations have no effect.
+            if cluster.healed_at().is_some() {
+                return None;
+            }
+            Entry::cluster(format!("{kind}: {operation}"))
+        }
+        Event::Connection(_)
+        | Event::ClientRequests
+        | Event::NodeReports
+        | Event::Request(_)
+        | Event::Replied { .. }
+        | Event::NodeUp(_)
+        | Event::NodeDown(_)
+        | Event::NodeLeaves { .. }
+        | Event::DriverUp(_)
+        | Event::Resumed(_)
+        | Event::FaultExpired
+        | Event::Heal => return None,
+    })
+}
+
+fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
+    let driver = Process::Driver(index);
+    match input {
+        Input::Start => Entry::at(driver, "started"),
+        Input::Tick => Entry::routine(driver, "tick"),
+        Input::Topology(topology) => {
+            let names: Vec<String> = topology.nodes().map(|node| node.name.to_string()).collect();
+            Entry::at(driver, format!("received topology: {}", names.join(", ")))
+        }
+        Input::Assignments(changes) => {
+            let groups: Vec<GroupId> = changes.iter().map(|(group, _)| *group).collect();
+            let text = format!("received {} changed assignments", changes.len());
+            Entry::at(driver, text).with_groups(&groups)
+        }
+        Input::Reply(_, reply) => {
+            let text = format!("received reply: {}", describe_reply(reply));
+            match reply {
+                StoreReply::Unknown(_)
+                | StoreReply::Committed(_)
+                | StoreReply::Record(_)
+                | StoreReply::Expired(_) => Entry::routine(driver, text),
+                _ => Entry::at(driver, text),
+            }
+        }
+        Input::ServiceDown(..) => Entry::at(driver, "received the health of a service"),
+        Input::KeysDeleted => Entry::at(driver, "received the deletion of keys"),
+        Input::Observed { epoch, .. } => match epoch {
+            Some(epoch) if *epoch > 0 => Entry::at(driver, format!("received new epoch {epoch}")),
+            _ => Entry::routine(driver, "received a heartbeat"),
+        },
+        Input::Answers(answers) => {
+            let groups: Vec<_> = answers.iter().map(|answer| answer.group).collect();
+            let text = answers.first().map_or(String::new(), |first| {
+                let (node, more) = (describe_node(cluster, first.node), and_more(answers.len()));
+                format!(
+                    "received answer from {node}: {}{more}",
+                    describe_answer(first)
+                )
+            });
+            Entry::at(driver, text).with_groups(&groups)
+        }
+        Input::Ready(ready) => {
+            let groups: Vec<_> = ready.leases.iter().map(|lease| lease.group).collect();
+            let node = describe_node(cluster, ready.node);
+            let text = format!("received Ready from {node} for {} leases", groups.len());
+            Entry::at(driver, text).with_groups(&groups)
+        }
+        Input::Draining(nodes) => {
+            let names: Vec<_> = nodes.iter().map(|name| &**name).collect();
+            Entry::at(
+                driver,
+                format!("received draining nodes: [{}]", names.join(", ")),
+            )
+        }
+        Input::StopProlongation(stop) => {
+            let text = format!(
+                "received request from {}: do not prolong the lease of {}",
+                describe_node(cluster, stop.holder),
+                stop.group
+            );
+            Entry::at(driver, text).with_groups(&[stop.group])
+        }
+        Input::Load(report) => {
+            let text = format!("received load report from {}", report.node.name);
+            Entry::routine(driver, text)
+        }
+        Input::NodeReport(report) => {
+            let node = describe_node(cluster, report.node);
+            Entry::routine(driver, format!("received report from {node}"))
+        }
+        Input::SetStorageFormat(_) => Entry::at(driver, "received a new storage format"),
+    }
+}
+
+/// Ends the description of the first of this number of messages.
+fn and_more(count: usize) -> String {
+    match count {
+        0 | 1 => String::new(),
+        _ => format!("; and {} more", count - 1),
+    }
+}
+
+/// Describes the first input of a list.
+fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
+    let groups: Vec<_> = inputs.iter().flat_map(replica::Input::groups).collect();
+    let text = match inputs.first()? {
+        replica::Input::Offered { offer, leader } => {
+            let leader = leader.as_deref().unwrap_or("unknown");
+            format!(
+                "received offer: lease of {} from {}, group leader {leader}{}",
+                offer.group,
+                format_time(offer.start),
+                if offer.force { ", forced" } else { "" }
+            )
+        }
+        replica::Input::CaughtUp(group, start) => {
+            format!(
+                "ready to answer offer: lease of {group} from {}",
+                format_time(*start)
+            )
+        }
+        replica::Input::Prepare(_) => format!("received Prepare for {} leases", groups.len()),
+        replica::Input::Prepared(_) => format!("caught up with {} groups", groups.len()),
+        replica::Input::Resign(group, _) => {
+            format!("received request: give up the lease of {group}")
+        }
+    };
+    Some(Entry::at(Process::Node(index), text + &and_more(inputs.len())).with_groups(&groups))
+}
+
+/// The entry of a request that the store is about to execute.
+fn request_entry(call: &StoreCall) -> Entry {
+    let text = match &call.request {
+        StoreRequest::Read => "read the leases".to_owned(),
+        StoreRequest::TakeEpoch { expected_epoch, .. } => {
+            format!("new epoch after epoch {expected_epoch}")
+        }
+        StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
+        StoreRequest::ReadRecord => "read the cluster record".to_owned(),
+        StoreRequest::SwapRecord(_, new) => format!(
+            "store version {} of the cluster record",
+            new.record().version().number
+        ),
+        StoreRequest::Probe => "probe".to_owned(),
+        StoreRequest::Write(write) => describe_write(write),
+        StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
+        StoreRequest::WriteOutage { record, .. } => {
+            format!("store outage {}", record.outage.number)
+        }
+        StoreRequest::PruneOutages => "delete old outages".to_owned(),
+        StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
+        StoreRequest::FindExpired(_) => "find expired history".to_owned(),
+        StoreRequest::MergeSizes { .. } => "merge old size rows".to_owned(),
+    };
+    let text = format!("request from {}: {text}", Process::Driver(call.driver));
+    match call.request {
+        StoreRequest::Heartbeat { .. }
+        | StoreRequest::Probe
+        | StoreRequest::ReadRecord
+        | StoreRequest::WriteOutage { .. }
+        | StoreRequest::FindExpired(_)
+        | StoreRequest::MergeSizes { .. } => Entry::routine(Process::Store, text),
+        _ => Entry::at(Process::Store, text),
+    }
+}
+
+fn describe_write(write: &BatchWrite) -> String {
+    let kind = match write.record_kind {
+        RecordKind::Full => "batch",
+        RecordKind::Snapshot => "snapshot",
+        RecordKind::Delta => "delta",
+    };
+    format!(
+        "write {kind} after snapshot {} with {} deltas ({}): {} leases, {} edited{}",
+        write.delta_log.snapshot_revision(),
+        write.delta_log.delta_index(),
+        write.cause,
+        write.batch.len(),
+        write.changed.len(),
+        describe_common_expiration(&write.batch)
+    )
+}
+
+fn describe_common_expiration(batch: &LeaseBatch) -> String {
+    match batch.common_expiration() {
+        HybridTimestamp::MIN => String::new(),
+        common => format!(", common expiration {}", format_time(common)),
+    }
+}
+
+fn describe_reply(reply: &StoreReply) -> String {
+    match reply {
+        StoreReply::Committed(revision) => format!("committed at revision {revision}"),
+        StoreReply::Written { revision, .. } => format!("batch stored at revision {revision}"),
+        StoreReply::Conflict(stored) if stored.revision == 0 => "conflict".to_owned(),
+        StoreReply::Conflict(stored) => format!("conflict with revision {}", stored.revision),
+        StoreReply::Read(stored) if stored.revision == 0 => "no leases stored".to_owned(),
+        StoreReply::Read(stored) => format!("leases of revision {}", stored.revision),
+        StoreReply::Unknown(reason) => format!("outcome unknown: {reason}"),
+        StoreReply::Unavailable(reason) => format!("not executed: {reason}"),
+        StoreReply::Unreadable(reason) => format!("stored leases not readable: {reason}"),
+        StoreReply::Record(_) => "the stored cluster record".to_owned(),
+        StoreReply::Expired(None) => "no history has expired".to_owned(),
+        StoreReply::Expired(Some(revision)) => {
+            format!("history up to revision {revision} has expired")
+        }
+        StoreReply::Unencodable(reason) => format!("batch not stored: {reason}"),
+    }
+}
+
+fn describe_answer(answer: &LeaseGrantedResponse) -> String {
+    let lease = format!(
+        "lease of {} from {}",
+        answer.group,
+        format_time(answer.start)
+    );
+    match &answer.decision {
+        GrantDecision::Accepted => format!("{lease} accepted"),
+        GrantDecision::Redirect(leader) => format!("{lease} declined, group leader {leader}"),
+    }
+}
+
+fn tracker_entry(index: usize, event: &TrackerEvent) -> Entry {
+    let kind = match event {
+        TrackerEvent::Expired { .. } => "EXPIRED",
+        TrackerEvent::Elected { .. } => "ELECTED",
+    };
+    let lease = event.lease();
+    let (group, start) = (lease.group, format_time(lease.start));
+    let text = format!(
+        "{kind} lease of {group} from {start}, holder {}",
+        lease.holder_name
+    );
+    Entry::at(Process::Node(index), text).with_groups(&[group])
+}
+
+/// The entry of an event that the cluster has reported. `None` if another event says the same.
+fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry> {
+    Some(match event {
+        ClusterEvent::Driver(index, event) => {
+            Entry::at(Process::Driver(*index), describe_driver_event(event)?)
+        }
+        ClusterEvent::NodeUp(node) => Entry::cluster(format!(
+            "{} started with id {}",
+            node.name,
+            short_id(node.id)
+        )),
+        ClusterEvent::NodeDown(name) => Entry::cluster(format!("{name} stopped")),
+        ClusterEvent::DriverUp(index) => {
+            Entry::cluster(format!("{} started", Process::Driver(*index)))
+        }
+        ClusterEvent::DriverDown(index) => {
+            Entry::cluster(format!("{} stopped", Process::Driver(*index)))
+        }
+        ClusterEvent::Healed => Entry::cluster("all faults ended"),
+        ClusterEvent::Disconnected(node, reason) => {
+            Entry::cluster(format!("connection of {node} closed: {reason}"))
+        }
+        ClusterEvent::WatchResynced(process) => {
+            let text = "history compacted, watch can't resume: stored leases read again";
+            Entry::at(*process, text)
+        }
+        ClusterEvent::MessageLost(from, to) => {
+            Entry::routine(*from, format!("message to {} lost", cluster.name_of(*to)))
+        }
+        ClusterEvent::OfferAnswered(index, answer) => {
+            let text = format!("answer: {}", describe_answer(answer));
+            Entry::at(Process::Node(*index), text).with_groups(&[answer.group])
+        }
+        ClusterEvent::ServingStarted(starts) => {
+            let interrupted = starts.iter().filter(|start| start.was_served);
+            let longest = interrupted.clone().map(|start| start.unserved_for).max()?;
+            let groups: Vec<_> = interrupted.map(|start| start.group).collect();
+            let text = match groups.as_slice() {
+                [group] => format!("{group} is served again"),
+                groups => format!("{} groups are served again", groups.len()),
+            };
+            let seconds = Duration::from_micros(longest).as_secs_f64();
+            Entry::cluster(format!("{text}, after {seconds:.3} s")).with_groups(&groups)
+        }
+        ClusterEvent::TablesCreated(groups) => Entry::cluster(format!("{groups} groups created")),
+        ClusterEvent::TablesDropped(groups) => Entry::cluster(format!("{groups} groups dropped")),
+        ClusterEvent::Done(index, _, until) => {
+            let text = format!(
+                "done with the leases that expire until {}",
+                format_time(*until)
+            );
+            Entry::at(Process::Node(*index), text)
+        }
+        ClusterEvent::MemberState(name, state) => {
+            Entry::cluster(format!("{name} is {} now", state.name()))
+        }
+        ClusterEvent::ReplicasMoved => Entry::cluster("replicas move".to_owned()),
+        ClusterEvent::SettingsChanged(values) => {
+            Entry::cluster(RecordChange::Configure(values.clone()).to_string())
+        }
+        ClusterEvent::Answered(..) | ClusterEvent::StrayDriverFollowed(_) => return None,
+        ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
+        ClusterEvent::Ready(_)
+        | ClusterEvent::StopRequested(_)
+        | ClusterEvent::LongRequests(..) => return None,
+        ClusterEvent::Topology(index, topology)
+            if !cluster.scenario().rules().nodes_watch_store =>
+        {
+            let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
+            Entry::at(
+                Process::Driver(*index),
+                format!("nodes that are up: [{}]", names.join(", ")),
+            )
+        }
+        ClusterEvent::DriverClock(index, ClockState::Wrong(ahead_ms)) => Entry::at(
+            Process::Driver(*index),
+            format!("own clock is off by {ahead_ms} ms"),
+        ),
+        ClusterEvent::DriverClock(index, _) => {
+            Entry::at(Process::Driver(*index), "own clock is right again")
+        }
+        ClusterEvent::DriverClockMoved(index, added_ms) => Entry::at(
+            Process::Driver(*index),
+            format!("adds {added_ms} ms to its machine's clock"),
+        ),
+        ClusterEvent::LeasesApplied(index, _, update, _)
+            if cluster.nodes().get(*index)?.uses_push() =>
+        {
+            Entry::routine(
+                Process::Node(*index),
+                format!("received revision {} from a driver", update.revision),
+            )
+        }
+        ClusterEvent::OfferReceived(index, offer) => {
+            let text = format!(
+                "received offer: lease of {} from {}",
+                offer.group,
+                format_time(offer.start)
+            );
+            Entry::at(Process::Node(*index), text).with_groups(&[offer.group])
+        }
+        ClusterEvent::OperationExecuted(_)
+        | ClusterEvent::AllServed(_)
+        | ClusterEvent::Topology(..)
+        | ClusterEvent::LeasesApplied(..) => return None,
+    })
+}
+
+fn describe_driver_event(event: &DriverEvent) -> Option<String> {
+    Some(match event {
+        DriverEvent::Active { epoch } => format!("became active in epoch {epoch}"),
+        DriverEvent::SteppedDown => "became standby".to_owned(),
+        DriverEvent::WriteConflict => "write conflict: another batch was stored first".to_owned(),
+        DriverEvent::WriteUnknown(reason) => format!("outcome of the write unknown: {reason}"),
+        DriverEvent::WriteFailed(reason) => format!("write failed: {reason}"),
+        DriverEvent::WrongClock { node, ahead_ms } => {
+            let direction = if *ahead_ms > 0 { "fast" } else { "slow" };
+            let difference = ahead_ms.unsigned_abs();
+            format!("no new leases for {node}: its clock is {difference} ms {direction}")
+        }
+        DriverEvent::ClockCorrected(node) => {
+            format!("new leases for {node} possible again: its clock is correct")
+        }
+        DriverEvent::Stalled(node) => {
+            format!("{node} is stalled: it gets no renewals, or sends no reports")
+        }
+        DriverEvent::Resumed(node) => format!("{node} is no longer stalled"),
+        DriverEvent::CommandsLost => "finds that other commands have replaced lost ones".to_owned(),
+        DriverEvent::RecordUnreadable(reason) => reason.clone(),
+        DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
+        DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
+        DriverEvent::WaitingForNodes {
+            nodes,
+            remaining_ms,
+        } => format!(
+            "new leases wait up to {remaining_ms} ms for [{}]",
+            nodes.join(", ")
+        ),
+        DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
+        DriverEvent::BalancingPaused => "the store is too slow for balancing".to_owned(),
+        DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),
+        DriverEvent::ReachesMoreNodes { own, active } => {
+            format!("takes over: it reaches {own} nodes, the active driver {active}")
+        }
+        DriverEvent::Rebalancing(leases) => {
+            format!("{leases} leases begin to move, for balance or a drain")
+        }
+        DriverEvent::Damaged(damage) => format!("damaged: {damage}"),
+        DriverEvent::ServiceDown(node, true) => format!("the service of {node} is down"),
+        DriverEvent::ServiceDown(node, false) => format!("the service of {node} is healthy"),
+        DriverEvent::Halted(reason) => format!("halted: {reason}"),
+        DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {
+            format!(
+                "recorded outage {}: {}",
+                record.outage.number, record.outage.cause
+            )
+        }
+        DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) | DriverEvent::Outage(_) => {
+            return None;
+        }
+    })
+}
+
+/// Formats a clock value as seconds since the start of the simulation: `31.502 s`. A logical part
+/// other than 0 is appended to the milliseconds: `31.502+1 s`.
+pub(crate) fn format_time(time: HybridTimestamp) -> String {
+    match time.logical() {
+        0 => format_clock(time.physical()),
+        logical => format_clock(time.physical()).replace(" s", &format!("+{logical} s")),
+    }
+}
+
+/// Formats a physical clock value, milliseconds since the Unix epoch, as [`format_time`] does.
+pub(crate) fn format_clock(physical: u64) -> String {
+    let start = START_TIME_US / MICROS_PER_MILLI;
+    let sign = match physical {
+        0 => return "never".to_owned(),
+        _ if physical < start => "-",
+        _ => "",
+    };
+    let distance = physical.abs_diff(start);
+    format!("{sign}{}.{:03} s", distance / 1000, distance % 1000)
+}
+
+/// The first 8 hexadecimal digits of a node id, which distinguish the incarnations of a node.
+pub(crate) fn short_id(id: NodeId) -> String {
+    format!("{:08x}", id.halves().0 >> 32)
+}
+
+/// The name of the node that is up with this id, or the id.
+fn describe_node(cluster: &Cluster, id: NodeId) -> String {
+    let mut nodes = cluster.nodes().iter();
+    match nodes.find(|node| node.id() == Some(id)) {
+        Some(node) => node.name.to_string(),
+        None => format!("a stopped node with id {}", short_id(id)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_relative_to_the_start() {
+        let time = |physical, logical| HybridTimestamp::new(physical, logical).unwrap();
+        let start = START_TIME_US / MICROS_PER_MILLI;
+        assert_eq!(format_time(time(start + 31_502, 0)), "31.502 s");
+        assert_eq!(format_time(time(start, 2)), "0.000+2 s");
+        assert_eq!(format_time(HybridTimestamp::MIN), "never");
+    }
+}

@@ -1,0 +1,107 @@
+//! Load balancing moves leases away from overloaded nodes.
+
+use std::collections::BTreeMap;
+
+use leasehold_driver::catalog::settings::BalancePolicy;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_scenario::Scenario;
+use leasehold_sim::Observer;
+use leasehold_sim::campaign::RunResult;
+use leasehold_sim::cluster::Cluster;
+use leasehold_sketch::statistics::KeySnapshot;
+
+use crate::recorded_run::run_with;
+
+#[derive(Default)]
+struct LoadLog {
+    /// The load of each node, by the second at which a window ended.
+    windows: BTreeMap<u64, Vec<u64>>,
+    /// The number of elections of each group after the first 20 s.
+    moves: BTreeMap<GroupId, u32>,
+}
+
+impl Observer for LoadLog {
+    fn on_key_snapshot(&mut self, cluster: &Cluster, snapshot: &KeySnapshot) {
+        let second = (cluster.now() - cluster.started_at()) / 1_000_000;
+        let window = self.windows.entry(second).or_default();
+        window.push(snapshot.load.total());
+    }
+
+    fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
+        if cluster.now() - cluster.started_at() < 20_000_000 {
+            return;
+        }
+        for event in tracker_events(update.revision, &update.changes) {
+            if let TrackerEvent::Elected { lease, .. } = event {
+                *self.moves.entry(lease.group).or_default() += 1;
+            }
+        }
+    }
+}
+
+impl LoadLog {
+    /// The highest load of a node divided by the average, for each window that ended in these seconds.
+    fn imbalance(&self, from: u64, to: u64) -> Vec<f64> {
+        let windows = self.windows.range(from..to).map(|(_, loads)| {
+            let max = *loads.iter().max().unwrap() as f64;
+            max * loads.len() as f64 / loads.iter().sum::<u64>() as f64
+        });
+        windows.collect()
+    }
+}
+
+fn run_hot_spot(configure: impl FnOnce(&mut Scenario)) -> (RunResult, LoadLog) {
+    let mut scenario = Scenario::parse(include_str!("../../../../sims/hot-spot.toml")).unwrap();
+    configure(&mut scenario);
+    let mut log = LoadLog::default();
+    let result = run_with(&scenario, &mut log);
+    assert_eq!(result.violation, None);
+    (result, log)
+}
+
+#[test]
+fn hot_spot_is_balanced_within_two_minutes() {
+    let (result, log) = run_hot_spot(|_| {});
+    let (before, after) = (log.imbalance(100, 111), log.imbalance(210, 300));
+    assert!(before.iter().any(|ratio| *ratio > 2.0), "{before:?}");
+    assert!(after.iter().all(|ratio| *ratio <= 1.15), "{after:?}");
+    assert!(result.measures.lease_gaps.max().unwrap() <= 5_000_000);
+    assert!(log.moves.values().all(|moves| *moves <= 2));
+    assert!(log.moves.len() < 300, "{}", log.moves.len());
+}
+
+#[test]
+fn no_lease_moves_when_balancing_is_off() {
+    let (result, log) = run_hot_spot(|scenario| {
+        scenario.cluster.tables = 100;
+        scenario.balance.by = BalancePolicy::Off;
+    });
+    assert!(log.imbalance(250, 300).iter().all(|ratio| *ratio > 2.0));
+    assert_eq!((result.measures.moved_leases, log.moves.len()), (0, 0));
+}
+
+#[test]
+fn balancing_under_random_faults_violates_no_invariant() {
+    let campaign = Scenario::parse(include_str!("../../../../sims/balance.toml")).unwrap();
+    let mut moved = 0;
+    for seed in 0..15 {
+        let scenario = campaign.for_seed(seed);
+        let result = run_with(&scenario, &mut ());
+        assert_eq!(result.violation, None, "seed {seed}");
+        moved += result.measures.moved_leases;
+    }
+    assert!(moved > 200, "{moved}");
+}
+
+#[test]
+fn no_lease_moves_while_the_store_is_slow() {
+    let (result, _) = run_hot_spot(|scenario| {
+        scenario.cluster.tables = 100;
+        scenario
+            .operations
+            .insert(0, "slow-store delay 400ms for 1h at 5s".parse().unwrap());
+    });
+    assert_eq!(result.measures.moved_leases, 0);
+}

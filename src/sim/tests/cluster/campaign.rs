@@ -1,0 +1,121 @@
+//! Campaigns: many seeds of `sims/swarm.toml` with random faults.
+//! `LEASEHOLD_TEST_SEEDS=1000 cargo test --test cluster campaign` runs more seeds. To run many, use
+//! `leasehold check`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_scenario::{Action, Scenario};
+use leasehold_sim::campaign::{Campaign, Summary};
+use leasehold_sim::expectations::evaluate;
+
+fn swarm() -> Scenario {
+    Scenario::parse(include_str!("../../../../sims/swarm.toml")).unwrap()
+}
+
+fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> Summary {
+    run_seeds(scenario, 0..seeds, jobs)
+}
+
+fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> Summary {
+    let campaign = Campaign {
+        scenario,
+        store_factory: MemoryStore::new_crashable,
+        jobs,
+        stop: &AtomicBool::new(false),
+    };
+    campaign.run(seeds, |_| true).unwrap()
+}
+
+#[test]
+fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
+    let seeds = std::env::var("LEASEHOLD_TEST_SEEDS");
+    let seeds = seeds.map_or(200, |seeds| seeds.parse().unwrap());
+    let swarm = swarm();
+    let summary = run_campaign(&swarm, seeds, 1);
+    assert_eq!(summary.failed, None);
+    assert_eq!(summary.seeds, seeds);
+    assert!(
+        summary.elapsed_us >= seeds * 180_000_000,
+        "three minutes each"
+    );
+    let time = summary.partition_time;
+    assert!(time.demanded_ms * 100 >= time.total_ms * 70, "{time:?}");
+    assert_eq!(run_campaign(&swarm, seeds, 2), summary);
+}
+
+/// Zones and three drivers; two nodes with one driver and long leases; many groups.
+const CLUSTERS: [&str; 3] = [
+    "tables = 3\npartitions = 4\nzones = 2\nzone_partitions = 3\nnodes = 5\ndrivers = 3",
+    "tables = 2\npartitions = 3\nnodes = 2\nreplicas = 2\n[timings]\nlease-interval = '20s'\n\
+     acceptance-limit = '20s'\nmax-skew = '50ms'\ntick = '250ms'\nheartbeat = '250ms'\ntakeover = '5s'",
+    "tables = 60\npartitions = 10\nnodes = 9\nreplicas = 5\ndrivers = 2\n[timings]\n\
+     max-skew = '1s'\nlease-interval = '8s'\ntakeover = '1200ms'",
+];
+
+#[test]
+fn clusters_of_other_sizes_and_timings_have_no_violation() {
+    for cluster in CLUSTERS {
+        let swarm = "[swarm]\nfrom = '10s'\nuntil = '110s'\nmax_per_kind = 5";
+        let text = format!("heal = '2m'\n[cluster]\n{cluster}\n{swarm}");
+        let summary = run_campaign(&Scenario::parse(&text).unwrap(), 25, 2);
+        assert_eq!(summary.failed, None, "{cluster}");
+    }
+}
+
+#[test]
+fn each_kind_of_fault_has_a_test() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/faults");
+    let files = std::fs::read_dir(folder).unwrap();
+    let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
+    let tests: String = texts.collect();
+    for action in Action::ALL {
+        assert!(tests.contains(&format!("do = '{action}'")), "{action}");
+    }
+}
+
+#[test]
+fn different_seeds_have_different_traces() {
+    let swarm = swarm();
+    let hashes = (0..8).map(|seed| {
+        let campaign = Campaign {
+            scenario: &swarm,
+            store_factory: MemoryStore::new_crashable,
+            jobs: 1,
+            stop: &AtomicBool::new(false),
+        };
+        campaign.run_seed(seed, &mut ()).unwrap().trace_hash
+    });
+    assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 8);
+}
+
+#[test]
+fn seeds_differ_in_timings_and_drivers() {
+    let swarm = swarm();
+    let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
+    let distinct =
+        |value: fn(&Scenario) -> u64| drawn.iter().map(value).collect::<BTreeSet<_>>().len();
+    assert_eq!(distinct(|it| it.timings.lease_interval_ms), 5);
+    assert_eq!(distinct(|it| it.cluster.drivers.into()), 3);
+    assert_eq!(distinct(|it| it.clocks.drift_ppm), 3);
+}
+
+#[test]
+fn scenarios_with_tight_limits_meet_them() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/checker");
+    for file in std::fs::read_dir(folder).unwrap() {
+        let scenario =
+            Scenario::parse(&std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
+        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + 5, 1);
+        assert_eq!(summary.failed, None, "{}", scenario.description);
+        assert!(
+            evaluate(&scenario.expectations, &summary)
+                .iter()
+                .all(|it| it.is_met),
+            "{}",
+            scenario.description
+        );
+    }
+}

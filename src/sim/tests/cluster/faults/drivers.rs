@@ -1,0 +1,87 @@
+//! Drivers crash at each step of their work, pause, and believe that they are still active.
+
+use leasehold_driver::messages::DriverEvent;
+use leasehold_sim::cluster::event::ClusterEvent;
+
+use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
+
+fn crash_count(run: &RecordedRun) -> usize {
+    run.count(|event| matches!(event, ClusterEvent::DriverDown(_)))
+}
+
+#[test]
+fn standby_replaces_a_crashed_driver_before_leases_expire() {
+    let run = run_with_operation("do = 'crash-driver'\ndown = '20s'");
+    assert_eq!(crash_count(&run), 1);
+    let active = run.active_after(2, 30.0).unwrap();
+    assert!((31.0..32.5).contains(&active), "{active}");
+    run.assert_no_elections_after(30.0);
+}
+
+#[test]
+fn standby_replaces_a_driver_that_crashes_at_any_step_of_a_write() {
+    for point in ["before-write", "after-write", "after-ack"] {
+        let run = run_with_operation(&format!(
+            "do = 'crash-driver'\npoint = '{point}'\ndown = '5s'"
+        ));
+        assert_eq!(crash_count(&run), 1, "{point}");
+        assert!(run.active_after(2, 30.0).is_some(), "{point}");
+        run.assert_recovered(6.0);
+    }
+}
+
+#[test]
+fn cluster_recovers_when_the_standby_crashes_during_its_takeover() {
+    for point in ["after-takeover", "after-read"] {
+        let run = run_with_operations(&[
+            &format!("at = '29s'\ndo = 'crash-driver'\ntarget = 'driver2'\npoint = '{point}'"),
+            "at = '30s'\ndo = 'crash-driver'\ntarget = 'driver1'\ndown = '4s'",
+        ]);
+        assert_eq!(crash_count(&run), 2, "{point}");
+        assert!(run.active_after(1, 30.0).is_some(), "{point}");
+        run.assert_recovered(6.0);
+    }
+}
+
+#[test]
+fn restarts_of_the_active_driver_cost_no_lease() {
+    let run =
+        run_with_operations(&["at = '10s'\nevery = '10s'\ndo = 'restart-driver'\ndown = '1s'"]);
+    assert_eq!(crash_count(&run), 6);
+    assert!(run.active_after(1, 10.0).is_some());
+    assert!(run.active_after(2, 10.0).is_some());
+    run.assert_no_elections_after(10.0);
+}
+
+#[test]
+fn paused_driver_steps_down_after_it_was_replaced() {
+    let run = run_with_operation("do = 'pause-driver'\ntarget = 'driver1'\nfor = '8s'");
+    let active = run.active_after(2, 30.0).unwrap();
+    assert!(active < 33.0, "{active}");
+    let stepped_down = run.driver_event_times(1, |event| *event == DriverEvent::SteppedDown);
+    assert!(
+        stepped_down.iter().any(|at| (38.0..38.6).contains(at)),
+        "{stepped_down:?}"
+    );
+    run.assert_no_elections_after(30.0);
+}
+
+/// Meanwhile no driver can renew, so the expired leases are no violation.
+#[test]
+fn standby_that_reaches_no_node_takes_over_when_it_does_again() {
+    let run = run_with_operations(&[
+        "at = '5s'\ndo = 'partition'\nfrom = 'driver2'\nto = 'nodes'\nfor = '45s'",
+        "at = '10s'\ndo = 'block-batches'\ntarget = 'driver1'\nfor = '50s'",
+    ]);
+    let active = run.active_after(2, 10.0).unwrap();
+    assert!((50.0..58.0).contains(&active), "{active}");
+}
+
+#[test]
+fn driver_that_stores_heartbeats_but_no_batches_is_replaced() {
+    let run = run_with_operation("do = 'block-batches'\ntarget = 'driver1'\nfor = '40s'");
+    // After two lease intervals without a stored batch the driver sends no more heartbeats.
+    let active = run.active_after(2, 30.0).unwrap();
+    assert!((40.0..48.0).contains(&active), "{active}");
+    run.assert_recovered(15.0);
+}

@@ -1,0 +1,306 @@
+//! The model `ignite-3`, compared with times that were measured on the placement driver of Apache Ignite 3.1.0.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use leasehold_driver::catalog::rules::Model;
+use leasehold_scenario::{Operation, Scenario};
+use leasehold_sim::Observer;
+use leasehold_sim::check::Invariant;
+use leasehold_sim::cluster::Cluster;
+use leasehold_sim::cluster::event::ClusterEvent;
+use leasehold_sim::plan::storage::{Capacity, StorageForecast};
+use leasehold_sim::plan::trial::Trial;
+use serde_json::Value;
+
+use crate::recorded_run::run_with;
+
+/// A forecast agrees if it is within 10 % or this time.
+const TICK_MS: f64 = 500.0;
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap()
+}
+
+/// The scenario of one repetition of a case. `None` if the simulator lacks one of its faults.
+fn scenario(case: &Value, model: Model, after_renewal_ms: u64) -> Option<Scenario> {
+    let setting = |name: &str| number(&case["settings"][name]);
+    let mut scenario = Scenario::of_model(model, setting("nodes") as u32);
+    scenario.seed = after_renewal_ms;
+    // The measured driver ran alone.
+    scenario.chosen_driver_hosts = Some(Vec::new());
+    scenario.node_names = (1..=setting("nodes"))
+        .map(|it| format!("node-{it}").into())
+        .collect();
+    scenario.cluster.replicas = setting("replicas") as u32;
+    scenario.cluster.tables = setting("objects") as u32;
+    scenario.cluster.partitions = setting("partitions") as u32;
+    scenario.timings.lease_interval_ms = setting("lease_interval_ms");
+    scenario.timings.max_skew_ms = setting("max_skew_ms");
+    scenario.timings.acceptance_limit_ms = setting("acceptance_limit_ms");
+    scenario.network.store_us = 1_000 * setting("store_ms");
+    scenario.network.min_us = 1_000 * setting("network_ms");
+    scenario.network.max_us = scenario.network.min_us;
+    scenario.failures.catch_up_ms = setting("catch_up_ms");
+    scenario.failures.election_ms = setting("partition_election_ms");
+
+    let mut operations = Vec::new();
+    for fault in case["injected"].as_array().unwrap() {
+        operations.extend(translate(fault, &mut scenario)?);
+    }
+    let trial = Trial::new(&scenario, None, Duration::ZERO);
+    let begin =
+        Duration::from_micros(trial.steady_from()) + Duration::from_millis(after_renewal_ms);
+    for text in operations {
+        let operation: Operation = text.parse().unwrap();
+        scenario.operations.push(Operation {
+            at: begin + operation.at,
+            ..operation
+        });
+    }
+    scenario.operations.push(Operation {
+        step_ms: Some(setting("holder_clocks_ahead_ms") as i64),
+        .."step-clock nodes".parse().unwrap()
+    });
+    scenario.duration = Some(begin + Duration::from_millis(number(&case["observed_ms"])));
+    scenario.initial_state = Some(trial.state);
+    Some(scenario)
+}
+
+/// The operations of a fault. Some faults are settings of the scenario.
+fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
+    let (at, node) = (&fault["at_ms"], fault["node"].as_str().unwrap_or_default());
+    let operation = match fault["what"].as_str().unwrap() {
+        "set-store-latency" => {
+            let micros = |name: &str| fault[name].as_u64().map(|it| 1_000 * it);
+            let network = &mut scenario.network;
+            network.store_us = micros("ms").unwrap();
+            (network.store_p99_us, network.store_max_us) = (micros("p99_ms"), micros("max_ms"));
+            return Some(Vec::new());
+        }
+        // A driver without replicas. The next fault says for how long there is none.
+        "crash" if node.starts_with("meta-") => return Some(Vec::new()),
+        "driver-becomes-active" => {
+            scenario.cluster.drivers = 1;
+            return Some(vec![format!("crash-driver down {at}ms")]);
+        }
+        "crash" => {
+            scenario.failures.detection_ms = number(&fault["detection_ms"]);
+            format!("crash-node {node}")
+        }
+        "start" => format!("start-node {node}"),
+        "graceful-stop" => format!("stop-node {node} down 1h"),
+        // The measured driver had no standby.
+        "pause-driver" => {
+            scenario.cluster.drivers = 1;
+            format!("pause-driver for {}ms", fault["for_ms"])
+        }
+        "stall-store" => format!("stall-store for {}ms", fault["for_ms"]),
+        "stop-prolongation" if fault["successor"].is_null() => {
+            format!("resign {node} count {}", fault["count"])
+        }
+        "lose-next-offers" => {
+            let until_offered_ms = 600 + 2 * scenario.network.store_us / 1_000;
+            format!("cut drivers to nodes for {until_offered_ms}ms")
+        }
+        // Times count from the arrival of the assignments at the driver. Nodes answer when the groups have leaders.
+        "create-table-or-zone" => {
+            let election_ms = number(&fault["leaders_after_ms"]).max(1);
+            return Some(vec![
+                format!("clog nodes to drivers for {election_ms}ms at {at}ms"),
+                format!("create-tables at {at}ms"),
+            ]);
+        }
+        "fail-next-offers" | "stop-prolongation" => return None,
+        other => panic!("unknown fault {other}"),
+    };
+    Some(vec![format!("{operation} at {at}ms")])
+}
+
+/// Times in which partitions were not served, also new ones, milliseconds.
+struct Unserved {
+    times: Vec<f64>,
+    /// Length of the observation, which ends with the run.
+    observed: Duration,
+}
+
+impl Observer for Unserved {
+    fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        let elapsed = Duration::from_micros(cluster.now() - cluster.started_at());
+        if let ClusterEvent::ServingStarted(starts) = event
+            && Some(elapsed + self.observed) >= cluster.scenario().duration
+        {
+            self.times
+                .extend(starts.iter().map(|it| it.unserved_for as f64 / 1e3));
+        }
+    }
+}
+
+/// Minimum, median and maximum.
+fn summarize(mut values: Vec<f64>) -> [f64; 3] {
+    values.sort_by(f64::total_cmp);
+    let last = values.len() - 1;
+    [
+        values[0],
+        values[last / 2].midpoint(values[last.div_ceil(2)]),
+        values[last],
+    ]
+}
+
+/// Whether the forecast for a case agrees, and both results as cells of a table. `None` if it can't be simulated.
+fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
+    let (mut longest, mut percents) = (Vec::new(), Vec::new());
+    for moment in case["ms_after_renewal"].as_array().unwrap() {
+        let scenario = scenario(case, model, number(moment))?;
+        let observed = Duration::from_millis(number(&case["observed_ms"]));
+        let mut unserved = Unserved {
+            times: Vec::new(),
+            observed,
+        };
+        assert_eq!(
+            run_with(&scenario, &mut unserved).violation,
+            None,
+            "{}",
+            case["name"]
+        );
+        let partitions = f64::from(scenario.cluster.tables * scenario.cluster.partitions);
+        let total_ms = partitions * observed.as_millis() as f64;
+        percents.push(100.0 * unserved.times.iter().fold(0.0, |sum, time| sum + time) / total_ms);
+        longest.push(unserved.times.into_iter().fold(0.0, f64::max));
+    }
+    let measured = |name: &str| {
+        let values = case["ignite"].get(name)?;
+        Some(["min", "median", "max"].map(|it| values[it].as_f64().unwrap()))
+    };
+    let is_near =
+        |real: f64, forecast: f64, slack: f64| (real - forecast).abs() <= slack.max(real / 10.0);
+    let real = measured("until_all_first_served_ms")
+        .or(measured("longest_unserved_ms"))
+        .unwrap();
+    let forecast = summarize(longest);
+    Some(match measured("unserved_percent") {
+        // A slow store has no moment. Its extremes depend on how late the real ticks were.
+        Some([_, real_percent, _]) => {
+            let percent = summarize(percents)[1];
+            let cell = |time: f64, percent: f64| format!("{:.1} ({percent:.1} %)", time / 1e3);
+            (
+                is_near(real[1], forecast[1], TICK_MS) && is_near(real_percent, percent, 0.5),
+                format!(
+                    "{} | {}",
+                    cell(real[1], real_percent),
+                    cell(forecast[1], percent)
+                ),
+            )
+        }
+        None => {
+            let cell = |times: [f64; 3]| times.map(|it| format!("{:.1}", it / 1e3)).join("/");
+            (
+                (0..3).all(|index| is_near(real[index], forecast[index], TICK_MS)),
+                format!("{} | {}", cell(real), cell(forecast)),
+            )
+        }
+    })
+}
+
+fn cases() -> Vec<Value> {
+    let mut file: Value =
+        serde_json::from_str(include_str!("../../../../tests/data/ignite/measured.json")).unwrap();
+    serde_json::from_value(file["cases"].take()).unwrap()
+}
+
+/// The numbers of cases that agree and that can be compared. Prints the table of all cases.
+fn compare_all(model: Model) -> (u32, u32) {
+    let (mut agreed, mut compared, mut table) = (0, 0, String::new());
+    for case in &cases() {
+        let result = compare(case, model);
+        compared += u32::from(result.is_some());
+        agreed += u32::from(matches!(result, Some((true, _))));
+        let cells = match result {
+            Some((true, cells)) => cells,
+            Some((false, cells)) => cells + " **miss**",
+            None => "| not simulated".to_owned(),
+        };
+        writeln!(table, "| {} | {cells} |", case["name"].as_str().unwrap()).unwrap();
+    }
+    println!(
+        "{table}{}: {agreed} of {compared} cases agree",
+        model.name()
+    );
+    (agreed, compared)
+}
+
+#[test]
+fn forecasts_agree_with_the_real_driver() {
+    assert_eq!(compare_all(Model::Ignite3), (46, 48));
+}
+
+#[test]
+fn bytes_stored_and_sent_agree_with_the_real_driver() {
+    let mut cases = cases();
+    cases.retain(|case| case["ignite"]["sent_bytes_per_batch"].is_object());
+    assert_eq!(cases.len(), 15);
+    for case in &cases {
+        let scenario = Scenario {
+            initial_state: None,
+            ..scenario(case, Model::Ignite3, 0).unwrap()
+        };
+        let capacity = Capacity {
+            max_request_bytes: None,
+            quota_bytes: None,
+            tables_per_day: None,
+        };
+        let trial = Trial::new(&scenario, None, Duration::ZERO);
+        let forecast = StorageForecast::of(&trial, &trial.simulate_hour().unwrap(), capacity);
+        let cost = forecast.chosen().unwrap();
+        let sent_per_stored = cost.sent_bytes_per_day as f64 / cost.bytes_per_day as f64;
+        let real = |name: &str, statistic: &str| case["ignite"][name][statistic].as_f64().unwrap();
+        let stored = real("stored_bytes_per_batch", "median");
+        for (name, value) in [
+            (
+                "mean_ms_between_batches",
+                86_400_000.0 / forecast.renewals_per_day,
+            ),
+            ("stored_bytes_per_batch", cost.bytes_per_renewal as f64),
+            ("sent_bytes_per_batch", sent_per_stored * stored),
+        ] {
+            let range = 0.9 * real(name, "min")..=1.1 * real(name, "max");
+            assert!(
+                range.contains(&value),
+                "{}: {name} is {value}",
+                case["name"]
+            );
+        }
+    }
+}
+
+#[test]
+fn same_settings_with_our_rules_do_not_agree() {
+    assert!(compare_all(Model::Leasehold).0 < 34);
+}
+
+#[test]
+fn random_faults_violate_no_invariant_that_the_rules_keep() {
+    let swarm = concat!(
+        "model = 'ignite-3'\n",
+        include_str!("../../../../sims/swarm.toml")
+    );
+    let swarm = Scenario::parse(swarm).unwrap();
+    let mut unchecked = Invariant::ALL.to_vec();
+    for seed in 1..=40 {
+        let result = run_with(&swarm.for_seed(seed), &mut ());
+        assert_eq!(result.violation, None, "seed {seed}");
+        unchecked.retain(|it| result.checks.get(it).is_none_or(|count| *count == 0));
+    }
+    assert_eq!(
+        unchecked,
+        [
+            Invariant::OneCluster,
+            Invariant::ReplicasKept,
+            Invariant::DrainsEnd,
+            Invariant::EvenShares,
+            Invariant::FinalDone,
+            Invariant::RequestedDenial,
+            Invariant::NodeViewMatchesStore
+        ]
+    );
+}

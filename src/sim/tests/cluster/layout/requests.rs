@@ -1,0 +1,377 @@
+//! A driver's requests, executed on a store. A driver never overwrites the batch of another one, with
+//! snapshots or deltas.
+
+use std::time::Duration;
+
+use leasehold_driver::records::request::{
+    BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest,
+};
+use leasehold_driver::records::watch::WatchDecoder;
+use leasehold_driver::records::{
+    BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range, {self},
+};
+use leasehold_format::codec::Format;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::workload::Workload;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Metastorage, Op};
+
+use super::support::write;
+
+const KINDS: [RecordKind; 2] = [RecordKind::Snapshot, RecordKind::Delta];
+
+fn ts(physical: u64) -> HybridTimestamp {
+    HybridTimestamp::new(physical, 0).unwrap()
+}
+
+fn execute(store: &MemoryStore, request: StoreRequest) -> StoreReply {
+    execute_request(store, request, None)
+}
+
+fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {
+    let heartbeat = store.get(HEARTBEAT_KEY, None).unwrap();
+    let request = StoreRequest::TakeEpoch {
+        expected_epoch: known,
+        heartbeat: Some(heartbeat.map_or(0, |entry| entry.mod_revision)),
+        time: ts(1),
+    };
+    execute(store, request)
+}
+
+/// The epoch that [`take_epoch`] has written at a revision.
+fn epoch_of(revision: u64) -> Epoch {
+    Epoch {
+        revision,
+        time: Some(ts(1)),
+    }
+}
+
+/// Returns a store with a snapshot and two deltas, and its epoch. The second delta only renews.
+fn store_with_deltas() -> (MemoryStore, u64) {
+    let store = MemoryStore::new();
+    let StoreReply::Committed(epoch) = take_epoch(&store, 0) else {
+        panic!("the first driver must get the epoch");
+    };
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
+    remove_lease(&store, epoch);
+    renew(&store, epoch, state(&store), RecordKind::Delta);
+    assert_eq!(state(&store).delta_log.delta_index(), 2);
+    (store, epoch)
+}
+
+fn state(store: &MemoryStore) -> StoredState {
+    records::read(store, None).unwrap().unwrap_or_default()
+}
+
+/// Writes a delta that removes a lease.
+fn remove_lease(store: &MemoryStore, epoch: u64) {
+    let known = state(store);
+    let mut batch = known.delta_log.batch().clone();
+    // The last one, so that the dictionary keeps its order.
+    batch.apply(&[(batch.rows().iter().last().unwrap().group(), None)].into());
+    batch.set_common_expiration(batch.common_expiration().plus_millis(1));
+    let reply = write_batch(
+        store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    );
+    assert!(is_written(&reply), "{reply:?}");
+}
+
+/// Writes a renewal of the leases of a state.
+fn renew(store: &MemoryStore, epoch: u64, known: StoredState, kind: RecordKind) -> StoreReply {
+    let mut batch = known.delta_log.batch().clone();
+    if batch.is_empty() {
+        batch = Workload::Churn.with_tables(2);
+    }
+    batch.set_common_expiration(batch.common_expiration().plus_millis(2_500));
+    write_batch(store, epoch, known, batch, kind, Format::Columnar)
+}
+
+fn write_batch(
+    store: &MemoryStore,
+    epoch: u64,
+    known: StoredState,
+    batch: LeaseBatch,
+    record_kind: RecordKind,
+    format: Format,
+) -> StoreReply {
+    execute(
+        store,
+        write_request(store, epoch, known, batch, record_kind, format),
+    )
+}
+
+fn write_request(
+    store: &MemoryStore,
+    epoch: u64,
+    known: StoredState,
+    batch: LeaseBatch,
+    record_kind: RecordKind,
+    format: Format,
+) -> StoreRequest {
+    let groups = known.delta_log.batch().rows().iter().map(|row| row.group());
+    let changed = groups.filter(|group| batch.get(*group).is_none()).collect();
+    let write = BatchWrite {
+        done_until: Default::default(),
+        waits: None,
+        epoch: epoch_of(epoch),
+        previous_revision: known.revision,
+        previous_time: None,
+        naive_bytes: leasehold_format::codec::naive_size(&batch) as u64,
+        delta_log: known.delta_log,
+        changed,
+        // Each write has a time of its own.
+        time: (batch.common_expiration()).plus_millis(store.revision().unwrap()),
+        batch,
+        record_kind,
+        format,
+        substitute: format,
+        cause: Cause {
+            renewal: true,
+            granted: 2,
+            ..Cause::default()
+        },
+    };
+    StoreRequest::Write(Box::new(write))
+}
+
+fn is_written(reply: &StoreReply) -> bool {
+    matches!(reply, StoreReply::Written { .. })
+}
+
+fn is_conflict(reply: &StoreReply) -> bool {
+    matches!(reply, StoreReply::Conflict(_))
+}
+
+#[test]
+fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
+    let (store, epoch) = store_with_deltas();
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
+    let revision = store.revision().unwrap();
+    let [record, heartbeat] =
+        [BATCH_KEY, HEARTBEAT_KEY].map(|key| store.get(key, None).unwrap().unwrap());
+    assert_eq!(
+        (record.mod_revision, heartbeat.mod_revision),
+        (revision, revision)
+    );
+    let rows = store.range(&size_range(None)).unwrap();
+    let row = SizeRow::from_entry(rows.last().unwrap()).unwrap();
+    assert_eq!((row.revision, row.leases, row.changed), (revision, 49, 2));
+    assert_eq!(row.cause, "renewal+grant");
+    assert_eq!(row.stored_bytes, record.value.len() as u64);
+
+    let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
+        panic!("the store must be readable");
+    };
+    assert_eq!((stored.epoch.revision, stored.revision), (epoch, revision));
+    assert_eq!(stored.time.map(HybridTimestamp::physical), Some(row.time));
+}
+
+#[test]
+fn only_the_first_of_two_writes_on_the_same_state_succeeds() {
+    for first in KINDS {
+        for second in KINDS {
+            let (store, epoch) = store_with_deltas();
+            let known = state(&store);
+            let StoreReply::Written {
+                revision,
+                delta_log: after,
+                ..
+            } = renew(&store, epoch, known.clone(), first)
+            else {
+                panic!("the first write must succeed");
+            };
+            let StoreReply::Conflict(stored) = renew(&store, epoch, known, second) else {
+                panic!("{first:?} then {second:?}: the second write must conflict");
+            };
+            assert_eq!(stored.revision, revision);
+            assert_eq!(stored.delta_log.digest(), after.digest());
+            assert_eq!(
+                (
+                    stored.delta_log.snapshot_revision(),
+                    stored.delta_log.delta_index()
+                ),
+                (after.snapshot_revision(), after.delta_index())
+            );
+            assert_eq!(store.revision(), Ok(revision));
+        }
+    }
+}
+
+#[test]
+fn repeated_write_is_not_stored_again_after_its_delta_was_deleted() {
+    let (store, epoch) = store_with_deltas();
+    renew(&store, epoch, state(&store), RecordKind::Snapshot);
+    let known = state(&store);
+    let batch = known.delta_log.batch().clone();
+    let request = write_request(
+        &store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    );
+    assert!(is_written(&execute(&store, request.clone())));
+    write(&store, vec![Op::Delete(delta_key(1))]);
+    assert!(is_conflict(&execute(&store, request)));
+}
+
+#[test]
+fn renewal_replaces_only_a_renewal() {
+    let (store, epoch) = store_with_deltas();
+    let mut decoder = WatchDecoder::from_state(&state(&store));
+    let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
+    for (is_renewal, deltas) in [(true, 2), (true, 2), (false, 3), (true, 4), (true, 4)] {
+        match is_renewal {
+            true => assert!(is_written(&renew(
+                &store,
+                epoch,
+                state(&store),
+                RecordKind::Delta
+            ))),
+            false => remove_lease(&store, epoch),
+        }
+        let stored = state(&store).delta_log;
+        assert_eq!(stored.delta_index(), deltas);
+        let event = watch.next(Duration::ZERO).unwrap().unwrap();
+        let event = decoder.decode(&store, &event).unwrap();
+        assert_eq!(event.reread_reason, None);
+        assert_eq!(event.update.unwrap().batch, *stored.batch());
+    }
+}
+
+#[test]
+fn write_on_an_older_state_conflicts() {
+    for kind in KINDS {
+        for later in KINDS {
+            let (store, epoch) = store_with_deltas();
+            let old = state(&store);
+            for _ in 0..3 {
+                assert!(is_written(&renew(&store, epoch, state(&store), later)));
+            }
+            let reply = renew(&store, epoch, old, kind);
+            assert!(is_conflict(&reply), "{kind:?}, {later:?}");
+        }
+    }
+}
+
+#[test]
+fn replaced_driver_can_write_neither_batches_nor_heartbeats() {
+    let (store, first) = store_with_deltas();
+    assert!(is_conflict(&take_epoch(&store, 0)), "the epoch is taken");
+    assert!(matches!(
+        take_epoch(&store, first),
+        StoreReply::Committed(_)
+    ));
+    let heartbeat = StoreRequest::Heartbeat {
+        epoch: epoch_of(first),
+        time: ts(2),
+        reached_nodes: None,
+    };
+    assert!(is_conflict(&execute(&store, heartbeat)));
+    for kind in KINDS {
+        let reply = renew(&store, first, state(&store), kind);
+        assert!(is_conflict(&reply), "{kind:?}");
+    }
+}
+
+#[test]
+fn leases_of_another_release_are_not_overwritten() {
+    for kind in KINDS {
+        for key in [BATCH_KEY.into(), delta_key(2)] {
+            let (store, epoch) = store_with_deltas();
+            let known = state(&store);
+            let mut damaged = store.get(&key, None).unwrap().unwrap().value.to_vec();
+            // Another version, with other contents.
+            damaged[4] = 9;
+            *damaged.last_mut().unwrap() ^= 1;
+            write(&store, vec![Op::Put(key, damaged.into())]);
+            let replies = [
+                renew(&store, epoch + 7, known, kind),
+                execute(&store, StoreRequest::Read),
+            ];
+            for reply in replies {
+                assert!(matches!(reply, StoreReply::Unreadable(_)), "{reply:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_active_driver_merges_old_size_rows() {
+    let (store, epoch) = store_with_deltas();
+    let rows = || store.range(&size_range(None)).unwrap();
+    for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
+        let before = u64::MAX;
+        execute(&store, StoreRequest::MergeSizes { epoch, before });
+        assert_eq!(rows().len(), left);
+    }
+}
+
+#[test]
+fn batch_that_the_format_cannot_encode_is_not_stored() {
+    let (store, epoch) = store_with_deltas();
+    let before = store.revision().unwrap();
+    let mut lease = Workload::Steady.with_tables(1).leases().next().unwrap();
+    lease.group = "zone/1/0".parse().unwrap();
+    let batch = LeaseBatch::from_leases([&lease]).unwrap();
+    let kind = RecordKind::Snapshot;
+    let reply = write_batch(&store, epoch, state(&store), batch, kind, Format::Naive);
+    let StoreReply::Unencodable(reason) = reply else {
+        panic!("{reply:?}");
+    };
+    assert!(reason.contains("zone/1/0"), "{reason}");
+    assert_eq!(store.revision(), Ok(before));
+}
+
+#[test]
+fn driver_cannot_write_under_an_epoch_whose_revision_was_used_again() {
+    let (store, revision) = store_with_deltas();
+    let epoch = Epoch {
+        revision,
+        time: Some(ts(2)),
+    };
+    let heartbeat = StoreRequest::Heartbeat {
+        epoch,
+        time: ts(3),
+        reached_nodes: None,
+    };
+    assert!(is_conflict(&execute(&store, heartbeat)));
+}
+
+#[test]
+fn nothing_continues_a_delta_that_is_gone() {
+    for kind in KINDS {
+        let (store, epoch) = store_with_deltas();
+        let known = state(&store);
+        write(&store, vec![Op::Delete(delta_key(2))]);
+        assert!(is_conflict(&renew(&store, epoch, known, kind)), "{kind:?}");
+    }
+}
+
+#[test]
+fn remains_are_deleted_only_if_keys_are_missing() {
+    for deleted in [None, Some(BATCH_KEY.into()), Some(delta_key(1))] {
+        let (store, epoch) = store_with_deltas();
+        write(&store, deleted.iter().cloned().map(Op::Delete).collect());
+        let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
+            panic!("the store must be readable")
+        };
+        assert_eq!(stored.loss.is_some(), deleted.is_some());
+        assert!(is_conflict(&execute(
+            &store,
+            StoreRequest::DeleteRemains(epoch_of(epoch + 1))
+        )));
+        execute(&store, StoreRequest::DeleteRemains(epoch_of(epoch)));
+        assert_eq!(
+            records::read(&store, None).unwrap().is_none(),
+            deleted.is_some()
+        );
+    }
+}

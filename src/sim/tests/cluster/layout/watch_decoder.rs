@@ -1,0 +1,173 @@
+//! A watch decoder that gets a corrupted, missing or repeated delta reads the stored leases again.
+
+use leasehold_driver::records::watch::{LeaseEvent, WatchDecoder};
+use leasehold_driver::records::{
+    BATCH_KEY, DELTA_PREFIX, ReadError, delta_key, {self},
+};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::{Change, Metastorage, Op, WatchEvent};
+
+use super::support::{delta, events, run, run_until_deltas, write};
+
+/// Returns a decoder that has decoded all events except the last `count`, and these events.
+fn decoder_before_last(store: &MemoryStore, count: usize) -> (WatchDecoder, Vec<WatchEvent>) {
+    let mut events = events(store);
+    let rest = events.split_off(events.len() - count);
+    let mut decoder = WatchDecoder::default();
+    for event in &events {
+        assert_eq!(decoder.decode(store, event).unwrap().reread_reason, None);
+    }
+    (decoder, rest)
+}
+
+/// Asserts that an event has the stored leases.
+#[track_caller]
+fn assert_has_stored_leases(store: &MemoryStore, event: &LeaseEvent) {
+    let state = records::read(store, None).unwrap().unwrap();
+    let update = event.update.as_ref().unwrap();
+    assert_eq!(update.batch, *state.delta_log.batch());
+    assert_eq!(update.revision, state.revision);
+}
+
+/// The number of events since the last delta, including it.
+fn count_from_last_delta(store: &MemoryStore) -> usize {
+    let events = events(store);
+    let last = events.iter().rposition(|event| delta(event).is_some());
+    events.len() - last.unwrap()
+}
+
+/// Changes the deltas in a watch event.
+fn alter_delta(event: &WatchEvent, alter: impl Fn(&mut Vec<u8>)) -> WatchEvent {
+    let mut event = event.clone();
+    for change in &mut event.changes {
+        if change.key.starts_with(DELTA_PREFIX)
+            && let Some(entry) = &mut change.entry
+        {
+            let mut value = entry.value.to_vec();
+            alter(&mut value);
+            entry.value = value.into();
+        }
+    }
+    event
+}
+
+#[test]
+fn corrupted_delta_triggers_a_reread() {
+    let (store, _) = run(60);
+    let (_, rest) = decoder_before_last(&store, count_from_last_delta(&store));
+    let len = delta(&rest[0]).unwrap().entry.as_ref().unwrap().value.len();
+    for byte in 0..len {
+        let (mut decoder, rest) = decoder_before_last(&store, count_from_last_delta(&store));
+        let decoded = decoder
+            .decode(&store, &alter_delta(&rest[0], |value| value[byte] ^= 4))
+            .unwrap();
+        assert!(decoded.reread_reason.is_some(), "byte {byte}");
+        assert_has_stored_leases(&store, &decoded);
+        // Later events that the reread has covered are skipped.
+        for event in &rest {
+            let decoded = decoder.decode(&store, event).unwrap();
+            assert!(decoded.update.is_none() && decoded.reread_reason.is_none());
+        }
+    }
+}
+
+#[test]
+fn missed_delta_triggers_a_reread() {
+    let (store, _) = run(60);
+    let events = events(&store);
+    let deltas: Vec<_> = (1..events.len())
+        .filter(|at| delta(&events[*at]).is_some() && delta(&events[*at - 1]).is_some())
+        .collect();
+    assert!(!deltas.is_empty());
+    for at in deltas {
+        let mut decoder = WatchDecoder::default();
+        for event in &events[..at - 1] {
+            decoder.decode(&store, event).unwrap();
+        }
+        let decoded = decoder.decode(&store, &events[at]).unwrap();
+        assert!(decoded.reread_reason.is_some(), "event {at}");
+        assert_has_stored_leases(&store, &decoded);
+    }
+}
+
+#[test]
+fn repeated_delta_is_not_applied_twice() {
+    let (store, _) = run(60);
+    let (mut decoder, rest) = decoder_before_last(&store, count_from_last_delta(&store));
+    decoder.decode(&store, &rest[0]).unwrap();
+    assert!(decoder.decode(&store, &rest[0]).unwrap().update.is_none());
+    // The same delta under a later revision.
+    let mut repeated = rest[0].clone();
+    repeated.revision += 1000;
+    let decoded = decoder.decode(&store, &repeated).unwrap();
+    assert!(decoded.reread_reason.is_some());
+    // The same delta under the next key.
+    let (mut decoder, _) = decoder_before_last(&store, count_from_last_delta(&store) - 1);
+    let state = records::read(&store, Some(rest[0].revision))
+        .unwrap()
+        .unwrap();
+    let next = delta_key(state.delta_log.delta_index() + 1);
+    for change in &mut repeated.changes {
+        if change.key.starts_with(DELTA_PREFIX) {
+            change.key = next.clone();
+        }
+    }
+    let decoded = decoder.decode(&store, &repeated).unwrap();
+    assert!(decoded.reread_reason.is_some());
+}
+
+#[test]
+fn decoder_continues_from_the_state_that_was_read() {
+    let (store, updates) = run(60);
+    let events = events(&store);
+    for (at, event) in events.iter().enumerate().skip(events.len() / 2) {
+        let state = records::read(&store, Some(event.revision))
+            .unwrap()
+            .unwrap();
+        let mut decoder = WatchDecoder::from_state(&state);
+        let mut last = state.delta_log.batch().clone();
+        for event in &events[at + 1..] {
+            let decoded = decoder.decode(&store, event).unwrap();
+            assert_eq!(decoded.reread_reason, None);
+            last = decoded.update.map_or(last, |update| update.batch.clone());
+        }
+        assert_eq!(last, updates.last().unwrap().batch);
+    }
+}
+
+#[test]
+fn damaged_or_missing_keys_give_no_leases() {
+    let (store, _) = run_until_deltas();
+    let state = records::read(&store, None).unwrap().unwrap();
+    assert!(state.delta_log.delta_index() > 1);
+    let key = delta_key(1);
+    let mut value = store.get(&key, None).unwrap().unwrap().value.to_vec();
+    let last = value.len() - 1;
+    value[last] ^= 1;
+    let corrupted = vec![Op::Put(key.clone(), value.into())];
+    let missing_delta = vec![Op::Delete(key)];
+    let missing_snapshot = vec![Op::Delete(BATCH_KEY.into())];
+    for (fault, is_damage) in [
+        (corrupted, true),
+        (missing_delta, false),
+        (missing_snapshot, false),
+    ] {
+        write(&store, fault);
+        assert!(matches!(
+            records::read(&store, None),
+            Err(ReadError::Record(_))
+        ));
+        let last = events(&store).pop().unwrap();
+        let mut decoder = WatchDecoder::from_state(&state);
+        let next = WatchEvent {
+            revision: last.revision + 1,
+            changes: vec![Change {
+                key: delta_key(state.delta_log.delta_index() + 2),
+                entry: store.get(&delta_key(2), None).unwrap(),
+            }],
+        };
+        let event = decoder.decode(&store, &next).unwrap();
+        assert!(event.update.is_none());
+        assert_eq!(event.damage.is_some(), is_damage);
+    }
+}

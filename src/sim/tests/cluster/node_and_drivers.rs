@@ -1,0 +1,498 @@
+//! A `Node` and two `Driver`s without I/O. Tests set the time, and hold packets back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::record::ClusterRecord;
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::clock::ClockState;
+use leasehold_driver::messages::{Input, Output};
+use leasehold_driver::records::execute_request;
+use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
+use leasehold_exchange::config::BatchingConfig;
+use leasehold_exchange::connection::CloseReason;
+use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::identity::ClusterIdentity;
+use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use leasehold_format::model::lease::{Request, WINDOW_MS, window_at};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::Metastorage;
+use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};
+use leasehold_scenario::Scenario;
+
+const MILLI: u64 = 1_000;
+const SECOND: u64 = 1_000 * MILLI;
+/// The wall clock when the monotonic clock is 0, microseconds.
+const START: u64 = 1_800_000_000 * SECOND;
+const GROUPS: u64 = 4;
+
+fn group(partition: u64) -> GroupId {
+    GroupId::new(GroupKind::Table, 1, partition as i64).unwrap()
+}
+
+/// A process of the only node.
+fn new_node(now: u64) -> Node {
+    let incarnation = Incarnation {
+        name: "a".into(),
+        id: NodeId::from_halves(1, now),
+    };
+    let config = NodeConfig {
+        host: "here".to_owned(),
+        versions: SUPPORTED_VERSIONS,
+        batching: BatchingConfig::default(),
+        service: Default::default(),
+        sample_every: 1,
+        drivers: 2,
+        cluster: None,
+    };
+    Node::new(now, incarnation, config, 1)
+}
+
+/// A driver, and its connection to the node.
+struct Machine {
+    driver: Driver,
+    /// Its wall clock when the monotonic clock is 0.
+    start: u64,
+    connection: u64,
+    /// Packets that have not reached the node.
+    in_flight: Vec<Bytes>,
+    is_delayed: bool,
+}
+
+struct Harness {
+    /// The monotonic clock of all processes, microseconds.
+    now: u64,
+    /// The node's wall clock when `now` is 0.
+    start: u64,
+    node: Node,
+    drivers: [Option<Machine>; 2],
+    store: MemoryStore,
+    /// Of the drivers that are started next.
+    timings: Timings,
+    cluster: ClusterIdentity,
+}
+
+impl Harness {
+    /// A node without drivers.
+    fn new() -> Self {
+        Self {
+            now: SECOND,
+            start: START,
+            node: new_node(SECOND),
+            drivers: [None, None],
+            store: MemoryStore::new(),
+            timings: Timings::default(),
+            cluster: ClusterIdentity::default(),
+        }
+    }
+
+    /// A node that serves all groups under the leases of driver 0.
+    fn serving() -> Self {
+        let mut harness = Self::new();
+        harness.start_driver(0, START);
+        harness.run_until(|it| it.served() == GROUPS);
+        harness
+    }
+
+    fn start_driver(&mut self, index: usize, start: u64) {
+        let scenario = Scenario {
+            timings: self.timings,
+            ..Scenario::parse(&format!(
+                "tables = 1\npartitions = {GROUPS}\nnodes = 1\ndetection = '2s'\nnode-names = ['a']"
+            ))
+            .unwrap()
+        };
+        let config = DriverConfig {
+            host: "there".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            has_other_drivers: true,
+            nonce: 0,
+            known_joins: 0,
+        };
+        let record = ClusterRecord {
+            identity: self.cluster,
+            ..scenario.catalog().record().clone()
+        };
+        let driver = Driver::new(Arc::new(Catalog::new(record)), config);
+        self.drivers[index] = Some(Machine {
+            driver,
+            start,
+            connection: 0,
+            in_flight: Vec::new(),
+            is_delayed: false,
+        });
+        self.node.on_closed(self.now, index);
+        self.step(index, DriverInput::Placement(Input::Start));
+    }
+
+    fn machine(&mut self, index: usize) -> &mut Machine {
+        self.drivers[index].as_mut().unwrap()
+    }
+
+    /// Gives a driver an input, executes its store requests, and takes its packets.
+    fn step(&mut self, index: usize, input: DriverInput<'_>) {
+        let Some(machine) = &mut self.drivers[index] else {
+            return;
+        };
+        let clocks = DriverClocks {
+            physical: machine.start + self.now,
+            monotonic: self.now,
+        };
+        let mut outputs = Vec::new();
+        machine.driver.step(clocks, input, &mut outputs);
+        while let Some(bytes) = machine.driver.poll_transmit(clocks, machine.connection) {
+            machine.in_flight.push(bytes);
+        }
+        for output in outputs {
+            if let DriverOutput::Placement(Output::Store(id, request)) = output {
+                let reply = execute_request(&self.store, request, None);
+                self.step(index, DriverInput::Placement(Input::Reply(id, reply)));
+            }
+        }
+    }
+
+    /// Lets 10 ms pass for the drivers.
+    fn run_drivers(&mut self) {
+        self.now += 10 * MILLI;
+        if self.now.is_multiple_of(Timings::default().tick_ms * MILLI) {
+            (0..2).for_each(|index| self.step(index, DriverInput::Placement(Input::Tick)));
+        }
+    }
+
+    fn run_node(&mut self) {
+        let now = self.now;
+        self.node.tick(now);
+        while let Some(index) = self.node.poll_connect(now) {
+            let Some(machine) = &mut self.drivers[index] else {
+                continue;
+            };
+            (machine.connection, machine.in_flight) = (now, Vec::new());
+            self.node.on_connected(now, index, None);
+            self.step(index, DriverInput::Connected(now, None));
+        }
+        for index in 0..2 {
+            while let Some(bytes) = self.node.poll_transmit(now, self.start + now, index) {
+                let connection = self.drivers[index].as_ref().map_or(0, |it| it.connection);
+                self.step(index, DriverInput::Received(connection, &bytes));
+            }
+            if let Some(machine) = self.drivers[index].as_mut().filter(|it| !it.is_delayed) {
+                for bytes in machine.in_flight.drain(..) {
+                    self.node.on_received(now, index, &bytes);
+                }
+            }
+            if self.node.close_reason(index).is_some() {
+                self.node.on_closed(now, index);
+            }
+        }
+    }
+
+    #[track_caller]
+    fn run_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
+        let end = self.now + 30 * SECOND;
+        while !is_done(self) {
+            assert!(self.now < end, "the condition does not become true");
+            self.run_drivers();
+            self.run_node();
+        }
+    }
+
+    fn run_for(&mut self, time: u64) {
+        let end = self.now + time;
+        self.run_until(|it| it.now >= end);
+    }
+
+    fn served(&mut self) -> u64 {
+        self.node.served_count(self.now)
+    }
+
+    /// When the node's leases expire.
+    fn expiration(&self) -> HybridTimestamp {
+        self.node.leases(self.now, None).next().unwrap().expiration
+    }
+
+    /// When the leases expire that a driver has stored, if it is active.
+    fn stored_expiration(&mut self, index: usize) -> Option<HybridTimestamp> {
+        let (.., batch) = self.machine(index).driver.placement().stored_leases()?;
+        Some(batch.lease(batch.get(group(0))?).expiration)
+    }
+}
+
+#[test]
+fn accepted_offers_are_served_only_after_the_leases_are_published() {
+    let mut harness = Harness::new();
+    harness.start_driver(0, START);
+    let is_answer = |output: &NodeOutput| matches!(output, NodeOutput::Answered(_));
+    harness.run_until(|it| it.node.take_outputs().iter().any(is_answer));
+    harness.machine(0).is_delayed = true;
+    harness.run_for(SECOND);
+    assert_eq!(harness.served(), 0);
+    harness.machine(0).is_delayed = false;
+    harness.run_until(|it| it.served() == GROUPS);
+}
+
+#[test]
+fn paused_node_does_not_serve_expired_leases() {
+    let mut harness = Harness::serving();
+    harness.run_for(2 * SECOND);
+    (0..6_000).for_each(|_| harness.run_drivers());
+    assert_eq!(harness.served(), 0);
+    let late = std::mem::take(&mut harness.machine(0).in_flight);
+    assert!(late.len() > 1);
+    for bytes in late {
+        harness.node.on_received(harness.now, 0, &bytes);
+        assert_eq!(harness.served(), 0);
+    }
+    harness.run_until(|it| it.served() == GROUPS);
+}
+
+#[test]
+fn node_without_a_driver_serves_until_its_leases_expire() {
+    let mut harness = Harness::serving();
+    let expires_at = harness.expiration().physical() * MILLI - START;
+    harness.drivers[0] = None;
+    harness.node.on_closed(harness.now, 0);
+    harness.run_until(|it| it.served() < GROUPS);
+    assert!((expires_at - 20 * MILLI..=expires_at + 10 * MILLI).contains(&harness.now));
+    harness.start_driver(0, START);
+    harness.run_until(|it| it.served() == GROUPS);
+}
+
+#[test]
+fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
+    let mut harness = Harness::serving();
+    // Driver 0 stores a renewal and fails. Its packets are delayed.
+    harness.run_for(2 * SECOND);
+    let first = harness.expiration();
+    harness.machine(0).is_delayed = true;
+    harness.run_until(|it| it.stored_expiration(0) > Some(first));
+    let second = harness.stored_expiration(0);
+    let late = harness.drivers[0].take().unwrap().in_flight.concat();
+    harness.start_driver(1, START);
+    while harness.stored_expiration(1) <= second {
+        harness.run_drivers();
+        harness.run_node();
+        assert_eq!(harness.served(), GROUPS);
+    }
+    let third = harness.expiration();
+    assert_eq!(Some(third), harness.stored_expiration(1));
+    assert!(harness.node.version(0).is_some(), "the connection is open");
+    harness.node.on_received(harness.now, 0, &late);
+    assert_eq!(
+        (harness.node.close_reason(0), harness.expiration()),
+        (None, third)
+    );
+    harness.run_for(10 * SECOND);
+    assert_eq!(Some(harness.expiration()), harness.stored_expiration(1));
+}
+
+#[test]
+fn node_restarts_when_cluster_time_goes_back() {
+    let mut harness = Harness::serving();
+    harness.drivers[0] = None;
+    harness.run_until(|it| it.served() == 0);
+    (harness.store, harness.start) = (MemoryStore::new(), START - 60 * SECOND);
+    harness.start_driver(1, harness.start);
+    harness.run_until(|it| {
+        assert_eq!(it.served(), 0);
+        it.node.failure().is_some()
+    });
+    let failure = harness.node.failure().unwrap();
+    assert!(failure.contains("cluster time went back"), "{failure}");
+}
+
+#[test]
+fn driver_with_a_wrong_clock_does_not_become_active() {
+    for start in [
+        START + 365 * 86_400 * SECOND,
+        START + SECOND,
+        START - SECOND,
+    ] {
+        let mut harness = Harness::new();
+        harness.start_driver(0, start);
+        harness.run_for(20 * SECOND);
+        let state = harness.machine(0).driver.clock_state();
+        assert!(matches!(state, ClockState::Wrong(_)), "{state:?}");
+        assert_eq!(harness.store.revision(), Ok(1), "only the cluster record");
+        harness.start_driver(1, START);
+        harness.run_until(|it| it.served() == GROUPS);
+        // It does not take over either.
+        harness.drivers[1] = None;
+        let revision = harness.store.revision();
+        harness.run_for(20 * SECOND);
+        assert_eq!(harness.store.revision(), revision);
+    }
+}
+
+#[test]
+fn load_windows_count_served_requests_only() {
+    let mut harness = Harness::serving();
+    harness.run_until(|it| (it.now / MILLI) % WINDOW_MS == 100);
+    harness.node.take_outputs();
+    let window = window_at((START + harness.now) / MILLI);
+    for (partition, cost) in [(0, 2), (GROUPS, 1), (1, 4), (0, 3)] {
+        let request = Request {
+            group: group(partition),
+            key: b"key".to_vec(),
+            cost,
+        };
+        assert_eq!(
+            harness.node.serve(harness.now, &request),
+            partition < GROUPS
+        );
+    }
+    // Of the windows that end during a pause, only the first and the last are reported.
+    harness.node.tick(harness.now + 60 * SECOND);
+    let mut outputs = harness.node.take_outputs();
+    outputs.retain(|output| !matches!(output, NodeOutput::Done(_)));
+    let [NodeOutput::Window(first), NodeOutput::Window(last)] = &outputs[..] else {
+        panic!("two windows must end");
+    };
+    assert_eq!((first.load.window, last.load.window), (window, window + 5));
+    assert_eq!(*first.load.costs, [(group(0), 5), (group(1), 4)]);
+    assert_eq!(first.keys.tables()[&group(0).into()].weight(), 9);
+    assert!(last.load.costs.is_empty());
+}
+
+#[test]
+fn silent_driver_connection_times_out() {
+    let mut node = Harness::new().node;
+    node.on_connected(SECOND, 0, None);
+    assert!(node.poll_transmit(SECOND, START, 0).is_some());
+    // The next wake-up is the time-out: there is no busy loop.
+    let at = node.next_transmit_at(0).unwrap();
+    assert!(at > 2 * SECOND, "{at}");
+    node.tick(at);
+    assert!(matches!(
+        node.close_reason(0),
+        Some(CloseReason::IdleTimeout(_))
+    ));
+}
+
+#[test]
+fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
+    let mut harness = Harness::new();
+    harness.timings.lease_interval_ms = 25_000;
+    harness.start_driver(0, START);
+    harness.run_until(|it| it.served() == GROUPS);
+    let lost = harness.expiration();
+    (harness.store, harness.timings) = (MemoryStore::new(), Timings::default());
+    harness.start_driver(0, START);
+    harness.run_until(|it| it.served() == 0);
+    harness.run_until(|it| it.served() == GROUPS);
+    assert!(
+        harness
+            .node
+            .leases(harness.now, None)
+            .all(|it| it.start > lost)
+    );
+}
+
+#[test]
+fn tokens_grow_if_only_a_node_knows_that_cluster_time_is_ahead() {
+    let mut harness = Harness::serving();
+    let token = harness.node.leases(harness.now, None).next().unwrap().start;
+    harness.drivers[0] = None;
+    harness.run_until(|it| it.served() == 0);
+    (harness.store, harness.start) = (MemoryStore::new(), START - 60 * SECOND);
+    harness.start_driver(1, harness.start);
+    harness.run_until(|it| it.machine(1).driver.placement().role().is_active());
+    let (_, _, time, _) = harness
+        .machine(1)
+        .driver
+        .placement()
+        .stored_leases()
+        .unwrap();
+    assert!(time > token);
+}
+
+#[test]
+fn node_is_not_done_within_the_time_that_it_has_given_to_its_service() {
+    let mut harness = Harness::serving();
+    harness.node.leave(harness.now);
+    harness.run_for(SECOND);
+    let group = harness.node.leases(harness.now, None).next().unwrap().group;
+    let (_, deadline) = harness
+        .node
+        .begin_timed_request(harness.now, group)
+        .unwrap();
+    harness.machine(0).start += 400 * MILLI;
+    harness.run_until(|it| it.served() == 0);
+    assert!(harness.now < deadline);
+    harness.run_until(|it| it.node.has_left(it.now));
+    assert!((deadline..=deadline + 10 * MILLI).contains(&harness.now));
+}
+
+const OTHER_CLUSTER: &str = "11111111-1111-1111-1111-111111111111";
+
+#[test]
+fn node_that_starts_with_drivers_of_two_clusters_ends() {
+    let mut harness = Harness::new();
+    harness.start_driver(0, START);
+    harness.cluster.id = OTHER_CLUSTER.parse().unwrap();
+    harness.start_driver(1, START);
+    harness.run_until(|it| matches!(it.node.end(), Some(NodeEnd::TwoClusters(..))));
+}
+
+#[test]
+fn driver_of_another_cluster_gets_neither_the_node_nor_the_store() {
+    let mut harness = Harness::serving();
+    harness.run_for(3 * SECOND);
+    harness.cluster.id = OTHER_CLUSTER.parse().unwrap();
+    harness.drivers[0] = None;
+    let revision = harness.store.revision();
+    harness.start_driver(1, START);
+    harness.run_for(20 * SECOND);
+    assert!(harness.machine(1).driver.members().is_empty());
+    assert_eq!(
+        (
+            harness.served(),
+            harness.node.end(),
+            harness.store.revision()
+        ),
+        (0, None, revision)
+    );
+}
+
+#[test]
+fn running_driver_follows_a_new_generation_in_its_store() {
+    let mut harness = Harness::serving();
+    harness.cluster.generation = 7;
+    harness.start_driver(1, START);
+    harness.run_for(3 * SECOND);
+    harness.drivers[1] = None;
+    harness.run_for(20 * SECOND);
+    assert_eq!(
+        (harness.served(), harness.node.cluster()),
+        (GROUPS, Some(harness.cluster))
+    );
+}
+
+#[test]
+fn new_process_does_not_confirm_for_an_old_one_that_is_cut_off() {
+    let mut harness = Harness::serving();
+    let old = std::mem::replace(&mut harness.node, new_node(harness.now));
+    harness.store = MemoryStore::new();
+    harness.run_until(|it| it.served() > 0);
+    assert_eq!(old.served_count(harness.now), 0);
+}
+
+#[test]
+fn driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects() {
+    let mut harness = Harness::serving();
+    let own = std::mem::replace(&mut harness.store, MemoryStore::new());
+    let old = harness.drivers[0].take();
+    harness.cluster.generation = 7;
+    harness.start_driver(1, START);
+    harness.run_for(SECOND);
+    (harness.drivers, harness.store) = ([old, None], own);
+    harness.node.on_closed(harness.now, 0);
+    harness.run_for(20 * SECOND);
+    assert_eq!(harness.served(), 0);
+    harness.node = new_node(harness.now);
+    harness.run_for(9 * SECOND);
+    assert_eq!(harness.served(), 0);
+    harness.run_until(|it| it.served() == GROUPS);
+}

@@ -1,0 +1,309 @@
+//! Tests of the checker: the default `leasehold check` finds each injected bug, except a few that need another cluster. The
+//! schedule can be shortened to at most 10 operations, and the bug is also found with 30 nodes.
+//! `cargo test --test injected_bugs -- --include-ignored --nocapture` prints a table.
+
+// Bugs can't be enabled in a release build.
+#![cfg(debug_assertions)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+use leasehold_injected_bugs::{Bug, enable_bug};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_scenario::Scenario;
+use leasehold_sim::campaign::{DEFAULT_SEEDS, RunResult, run};
+use leasehold_sim::check::Invariant;
+use leasehold_sim::shrink::{ShrinkResult, shrink};
+
+/// Maximum number of operations in a shortened schedule.
+const MAX_OPERATIONS: usize = 10;
+
+/// Maximum numbers of runs to shorten a schedule: at first, and if it is still too long.
+const MAX_RUNS: [u32; 2] = [40, 600];
+
+const MANY_NODES: u32 = 30;
+
+/// What `leasehold check` runs by default.
+const DEFAULT_SWARM: &str = include_str!("../../../sims/swarm.toml");
+
+/// Eight nodes that restart while tables are created, so that a batch contains more ids than names.
+const RESTARTS: &str = "
+heal = '2m10s'
+cluster = { tables = 4, partitions = 15, nodes = 8 }
+store = { format = 'compact-v1', layout = 'full' }
+operation = [
+    { at = '15s', every = '7s', do = 'restart-node', down = '100ms' },
+    { at = '15s', every = '1300ms', do = 'create-tables' },
+    { at = '15s', every = '1700ms', do = 'resign' },
+]
+";
+
+/// A node gets the driver's time so late that its clock drifts ahead by more than the skew. Tables are created.
+const FAST_CLOCK: &str = "
+    duration = '3m'
+    cluster = { tables = 2, partitions = 6 }
+    lease-interval = '20s'
+    max-skew = '1ms'
+    network-delay = '200us'
+    clock-drift = 500
+    detection = '10s'
+    operation = [
+        { at = '10s', do = 'slow-link', to = 'node1', delay = '8s', for = '3m' },
+        { at = '40s', do = 'create-tables', count = 5 },
+    ]
+";
+
+/// Offers are lost with their connection, and no other replica can get them.
+const LOST_OFFERS: &str = "
+duration = '90s'
+cluster = { tables = 4, partitions = 5, nodes = 3, replicas = 1 }
+operation = [
+    { at = '20100ms', do = 'create-tables' },
+    { at = '20400ms', do = 'corrupt-packets', percent = 100, from = 'drivers', to = 'nodes', for = '300ms' },
+]
+";
+
+/// The lease interval becomes shorter. Then the store loses its leases, and only a node that is cut off knows them.
+const SHORTER_LEASES: &str = "
+    duration = '1m'
+    cluster = { tables = 4, partitions = 5 }
+    operation = [
+        { at = '10s', do = 'scale-timings', percent = 600 },
+        { at = '12s', do = 'scale-timings', percent = 100 },
+        { at = '17s', do = 'partition', from = 'node1', to = 'drivers', for = '40s' },
+        { at = '17s', do = 'restart-driver', down = '1s' },
+        { at = '17s', do = 'delete-keys', prefix = 'lease/batch' },
+        { at = '17s', do = 'restart-node', node = 'node2', down = '1s' },
+        { at = '17s', do = 'restart-node', node = 'node3', down = '1s' },
+    ]
+";
+
+/// The cluster is brought back without a node that is cut off and holds leases. The others restart, and so know no old lease.
+const UNKNOWN_NODE: &str = "
+duration = '1m'
+cluster = { tables = 4, partitions = 5 }
+operation = [
+    { at = '5s', do = 'add-node', node = 'late' },
+    { at = '30s', on = 'write', after = '100ms', do = 'partition', from = 'late', to = 'drivers', for = '20s' },
+    { at = '30s', on = 'write', after = '100ms', do = 'recreate-cluster', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node1', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node2', down = '100ms' },
+    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node3', down = '100ms' },
+]
+";
+
+/// The scenario that finds a bug.
+fn scenario_of(bug: Bug) -> &'static str {
+    match bug {
+        Bug::TooManyIdsPacked => RESTARTS,
+        Bug::OfferSentOnce => LOST_OFFERS,
+        Bug::EarlierWaitsIgnored => SHORTER_LEASES,
+        Bug::WrongClockIgnored => FAST_CLOCK,
+        Bug::UnknownNodesIgnored => UNKNOWN_NODE,
+        _ => DEFAULT_SWARM,
+    }
+}
+
+fn parse(text: &str) -> Scenario {
+    let scenario = Scenario::parse_unvalidated(text).expect("a scenario");
+    scenario.validate().expect("a valid scenario");
+    scenario
+}
+
+fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
+    let scenario = swarm.for_seed(seed);
+    let stop = AtomicBool::new(false);
+    let result = run(&scenario, MemoryStore::new_crashable, &stop, &mut ());
+    (scenario, result.expect("a store"))
+}
+
+/// The same faults in a cluster of [`MANY_NODES`], with about as many groups for each node.
+fn with_many_nodes(scenario: &Scenario) -> Scenario {
+    let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
+    large.cluster.nodes = MANY_NODES;
+    large.cluster.tables *= MANY_NODES / nodes;
+    large
+}
+
+/// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
+fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
+    if matches!(
+        bug,
+        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::UnknownNodesIgnored
+    ) {
+        // One has no effect with more than 8 nodes. For the others, each node must be restarted or cut off.
+        return Some(0);
+    }
+    let swarm = parse(scenario_of(bug));
+    // In turn: the short schedule with other delays, and a new schedule.
+    let scenarios = (0..DEFAULT_SEEDS).flat_map(|seed| {
+        let delayed = Scenario {
+            seed,
+            ..short.clone()
+        };
+        [delayed, swarm.for_seed(seed)]
+    });
+    let stop = AtomicBool::new(false);
+    let violation = |scenario: &Scenario, bug| {
+        enable_bug(bug);
+        let result = run(scenario, MemoryStore::new_crashable, &stop, &mut ());
+        enable_bug(None);
+        result.expect("a store").violation
+    };
+    let scenarios = scenarios.map(|it| with_many_nodes(&it)).zip(1..);
+    let mut valid = scenarios.filter(|(it, _)| it.validate().is_ok());
+    let (scenario, runs) = valid.find(|(it, _)| violation(it, Some(bug)).is_some())?;
+    assert_eq!(violation(&scenario, None), None, "without {bug:?}");
+    Some(runs)
+}
+
+/// Returns the number of seeds until a bug violates an invariant, and the shortened schedule.
+fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
+    let swarm = parse(scenario_of(bug));
+    enable_bug(Some(bug));
+    let found = (0..DEFAULT_SEEDS).find_map(|seed| {
+        let (scenario, result) = run_seed(&swarm, seed);
+        result.violation.map(|_| (seed + 1, scenario))
+    });
+    let shrunk = found.and_then(|(seeds, scenario)| {
+        let stop = AtomicBool::new(false);
+        let within = |runs| shrink(&scenario, MemoryStore::new_crashable, runs, &stop);
+        let short = within(MAX_RUNS[0]).filter(|it| it.scenario.operations.len() <= MAX_OPERATIONS);
+        let shrunk = short.or_else(|| within(MAX_RUNS[1]))?;
+        Some((seeds, shrunk))
+    });
+    enable_bug(None);
+    if let Some((seeds, _)) = &shrunk {
+        assert_eq!(
+            run_seed(&swarm, seeds - 1).1.violation,
+            None,
+            "without {bug:?}"
+        );
+    }
+    shrunk
+}
+
+#[test]
+fn each_injected_bug_is_found_and_its_schedule_is_short() {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut results = Vec::new();
+        while let Some(bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let found = find_and_shrink(*bug);
+            let runs =
+                (found.as_ref()).and_then(|(_, it)| find_with_many_nodes(*bug, &it.scenario));
+            results.push((*bug, found, runs));
+        }
+        results
+    };
+    let mut results = thread::scope(|scope| {
+        let workers = [scope.spawn(work), scope.spawn(work)];
+        workers
+            .map(|worker| worker.join().expect("no panic"))
+            .concat()
+    });
+    results.sort_by_key(|(bug, ..)| Bug::ALL.iter().position(|other| other == bug));
+    let mut failures = Vec::new();
+    println!("seeds  operations  30 nodes  invariant             bug");
+    for (bug, result, runs) in &results {
+        let description = bug.description();
+        let Some((seeds, shrunk)) = result else {
+            println!(
+                "    -           -         -  {:<20}  {description}",
+                "not found"
+            );
+            failures.push(format!("{bug:?} is not found with {DEFAULT_SEEDS} seeds"));
+            continue;
+        };
+        let operations = shrunk.scenario.operations.len();
+        let violation = shrunk.outcome.violation.as_ref().expect("a violation");
+        let invariant = violation.invariant;
+        if runs.is_none() {
+            failures.push(format!("{bug:?} is not found with {MANY_NODES} nodes"));
+        }
+        println!(
+            "{seeds:>5}  {operations:>10}  {:>8}  {:<20}  {description}",
+            runs.unwrap_or(0),
+            invariant.name()
+        );
+        if operations > MAX_OPERATIONS {
+            failures.push(format!("{bug:?} needs {operations} operations"));
+        }
+    }
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+#[test]
+fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
+    let swarm = parse(&format!("model = 'ignite-3'\n{DEFAULT_SWARM}"));
+    for bug in [
+        Bug::NoSkewWait,
+        Bug::ServeExpired,
+        Bug::ProlongExpired,
+        Bug::ProlongDenied,
+        Bug::NoEpochCondition,
+    ] {
+        enable_bug(Some(bug));
+        let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
+        enable_bug(None);
+        assert!(
+            found.is_some_and(|it| it.invariant != Invariant::ServedInTime),
+            "{bug:?}"
+        );
+    }
+}
+
+#[test]
+fn no_violation_without_an_injected_bug() {
+    for text in [
+        SHORTER_LEASES,
+        RESTARTS,
+        LOST_OFFERS,
+        FAST_CLOCK,
+        UNKNOWN_NODE,
+    ] {
+        let swarm = parse(text);
+        for seed in 0..50 {
+            let (_, result) = run_seed(&swarm, seed);
+            assert_eq!(result.violation, None, "seed {seed} of {text}");
+        }
+    }
+}
+
+#[test]
+fn each_known_hole_is_found_without_its_mend_and_only_then() {
+    for (name, bug, invariant) in [
+        (
+            "split-then-restore",
+            Bug::StaleLeaseServed,
+            Invariant::OneServer,
+        ),
+        (
+            "resent-write-two-servers",
+            Bug::StaleLeaseServed,
+            Invariant::OneServer,
+        ),
+        (
+            "stuck-driver",
+            Bug::FailedWriteNotRepeated,
+            Invariant::ServedInTime,
+        ),
+        (
+            "guard-deadline",
+            Bug::ShortenedLeaseNotReported,
+            Invariant::OneServer,
+        ),
+    ] {
+        let file = format!(
+            "{}/tests/data/checker/hole-{name}.toml",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let scenario = parse(&std::fs::read_to_string(file).expect("a file"));
+        let found = [Some(bug), None].map(|bug| {
+            enable_bug(bug);
+            run_seed(&scenario, 1).1.violation.map(|it| it.invariant)
+        });
+        assert_eq!(found, [Some(invariant), None], "{name}");
+    }
+}

@@ -1,0 +1,134 @@
+//! Key statistics for `leasehold compare --sketches` and the benchmark, and the work that both measure.
+//!
+//! The cases are those of Apache Druid's benchmark: few distinct keys of 99 bytes, each with weight 1.
+
+use std::hint::black_box;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_format::model::ids::{Incarnation, NodeId, ObjectId};
+use leasehold_format::model::lease::LoadReport;
+
+use crate::encoding::{Decoder, Encoding, SketchError, chunks};
+use crate::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
+
+/// No sample reaches this limit.
+const MAX_STATISTICS_BYTES: usize = 1_000_000_000;
+
+/// Parameters of generated statistics.
+#[derive(Clone, Copy, Debug)]
+pub struct SketchSample {
+    /// What is collected.
+    pub mode: StatisticsMode,
+    /// Number of tables, at least 1.
+    pub tables: usize,
+    /// Number of added keys, in all tables together.
+    pub keys: usize,
+}
+
+impl SketchSample {
+    /// Quantiles and distinct keys, of 1 and 1,000 tables, of 100,000 and 1,000,000 keys.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let sizes = [
+            (1000, 100_000),
+            (1000, 1_000_000),
+            (1, 100_000),
+            (1, 1_000_000),
+        ];
+        let modes = [StatisticsMode::Weight, StatisticsMode::Distinct].into_iter();
+        modes.flat_map(move |mode| sizes.map(|(tables, keys)| Self { mode, tables, keys }))
+    }
+
+    /// The name of the mode in tables.
+    pub const fn kind(self) -> &'static str {
+        match self.mode {
+            StatisticsMode::Weight => "quantiles",
+            StatisticsMode::Distinct => "distinct",
+        }
+    }
+
+    /// Adds all keys to new statistics.
+    pub fn collect(self) -> Arc<KeySnapshot> {
+        let distinct = (0..self.tables.max(5)).map(|number| {
+            let table = number % self.tables;
+            let key = format!("{table:016}{:016}{:*<67}", number % 5, "");
+            (ObjectId::table(table as i32), key)
+        });
+        let mut keys = KeyStatistics::new(self.mode, MAX_STATISTICS_BYTES);
+        for (table, key) in distinct.collect::<Vec<_>>().iter().cycle().take(self.keys) {
+            keys.add(*table, key.as_bytes(), 1);
+        }
+        let load = LoadReport {
+            node: Incarnation {
+                name: "node1".into(),
+                id: NodeId::from_halves(1, 2),
+            },
+            window: 1,
+            sequence: 1,
+            costs: [].into(),
+        };
+        Arc::new(KeySnapshot { load, keys })
+    }
+}
+
+/// Both sides of sending a snapshot in one encoding, without the network.
+#[derive(Debug)]
+pub struct Transfer {
+    snapshot: Arc<KeySnapshot>,
+    encoding: Encoding,
+    encoded: Vec<Bytes>,
+}
+
+impl Transfer {
+    /// Encodes the chunks that [`read`](Self::read) decodes.
+    pub fn new(snapshot: &Arc<KeySnapshot>, encoding: Encoding) -> Self {
+        let encoded = chunks(Arc::clone(snapshot), None, encoding).collect();
+        Self {
+            snapshot: Arc::clone(snapshot),
+            encoding,
+            encoded,
+        }
+    }
+
+    /// The name of the encoding in tables.
+    pub const fn name(&self) -> &'static str {
+        match self.encoding {
+            Encoding::Json => "json",
+            Encoding::Binary => "octet",
+        }
+    }
+
+    /// Encodes the snapshot and drops each chunk, as a node does. Returns the number of bytes.
+    pub fn write(&self) -> usize {
+        let chunks = chunks(Arc::clone(&self.snapshot), None, self.encoding);
+        chunks.map(|chunk| black_box(chunk).len()).sum()
+    }
+
+    /// Decodes the snapshot chunk by chunk, as a driver does.
+    ///
+    /// # Errors
+    /// If the decoder refuses the chunks.
+    pub fn read(&self) -> Result<KeySnapshot, SketchError> {
+        let mut decoder = Decoder::new(self.encoding, MAX_STATISTICS_BYTES);
+        self.encoded.iter().try_for_each(|it| decoder.push(it))?;
+        decoder.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfer_restores_the_statistics() {
+        for sample in SketchSample::all().filter(|it| it.keys == 100_000) {
+            let snapshot = sample.collect();
+            assert_eq!(snapshot.keys.tables().len(), sample.tables);
+            for encoding in Encoding::ALL {
+                let transfer = Transfer::new(&snapshot, encoding);
+                let again = Transfer::new(&Arc::new(transfer.read().unwrap()), encoding);
+                assert!(again.encoded == transfer.encoded, "{sample:?}");
+            }
+        }
+    }
+}

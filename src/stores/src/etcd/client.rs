@@ -1,0 +1,346 @@
+//! [`EtcdClient`]: asynchronous requests to etcd. This file has transactions and the conversion of
+//! errors, `read.rs` reads and `maintenance.rs` compactions.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use etcd_client::{
+    Client, Compare, CompareOp, Error, GetOptions, KvClient, ResponseHeader, Txn, TxnOp,
+};
+use leasehold_metastorage::mvcc::Limits;
+use leasehold_metastorage::notify::Deadline;
+use leasehold_metastorage::store::{Bytes, Op, Outcome, Revision, StoreError, Transaction};
+use tokio::time::timeout;
+
+use crate::etcd::error::{LOST_WRITE, RequestError};
+use crate::etcd::members::{Members, RetryPolicy};
+use crate::etcd::namespace::{Namespace, to_signed, to_unsigned};
+use crate::etcd::transaction::{MAX_TXN_OPS, build_txn, parse_reply};
+use crate::etcd::transport::{probe_request_limit, sleep};
+use crate::etcd_options::EtcdOptions;
+
+/// Approximate overhead in bytes of etcd's encoding for a transaction and for each of its parts.
+const OVERHEAD_BYTES_PER_OP: usize = 32;
+
+/// Assumed minimum bandwidth for writes.
+const MIN_BYTES_PER_SECOND: usize = 128 << 10;
+
+/// Sends requests to etcd.
+pub(crate) struct EtcdClient {
+    pub members: Members,
+    pub namespace: Namespace,
+    pub recent_writes: RecentWrites,
+    /// The highest revision that this process has compacted.
+    pub known_compacted: AtomicU64,
+    /// The highest revision that [`observe_revision`](Self::observe_revision) has received.
+    latest_revision: AtomicU64,
+    /// Members whose file is larger, in bytes, may be defragmented.
+    pub defragment_above: u64,
+    /// When the sizes of the members' files are due to be checked. Locked during a check.
+    pub next_size_check: tokio::sync::Mutex<Option<Deadline>>,
+    /// etcd's limit for requests in bytes, once it is known.
+    request_limit: OnceLock<u64>,
+    /// Number of probes for lost writes that were sent.
+    sent_probes: AtomicU64,
+    /// The number of the last one with a reply. Locked while probes are sent, so that all pending writes share them.
+    answered_probe: tokio::sync::Mutex<u64>,
+}
+
+impl EtcdClient {
+    /// Reads the TLS files, but does not connect yet.
+    pub(crate) fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
+        Ok(Self {
+            members: Members::new(options)?,
+            namespace: Namespace::new(&options.address.prefix),
+            recent_writes: RecentWrites::default(),
+            known_compacted: AtomicU64::new(0),
+            latest_revision: AtomicU64::new(0),
+            defragment_above: options.defragment_above,
+            next_size_check: tokio::sync::Mutex::default(),
+            request_limit: OnceLock::new(),
+            sent_probes: AtomicU64::new(0),
+            answered_probe: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Checks that etcd replies, and finds out its limit for requests.
+    pub(crate) async fn connect(&self) -> Result<(), StoreError> {
+        self.revision().await?;
+        let endpoint = self.members.get(self.members.current()).endpoint();
+        let probe = probe_request_limit(&endpoint);
+        // Enough for a new connection and a reply. Some proxies never reply.
+        if let Ok(Some(limit)) = timeout(self.members.hedge_delay() * 4, probe).await {
+            let _ = self.request_limit.set(limit);
+        }
+        Ok(())
+    }
+
+    /// Maximum size of a transaction in bytes: our own limit or etcd's, whichever is lower.
+    pub(crate) fn max_transaction_bytes(&self) -> usize {
+        let limit = Limits::default().max_transaction_bytes;
+        let request_limit = self.request_limit.get().copied();
+        let request_limit = request_limit.and_then(|it| usize::try_from(it).ok());
+        request_limit.map_or(limit, |it| it.min(limit))
+    }
+
+    /// The latest revision of any user.
+    pub(crate) async fn revision(&self) -> Result<Revision, StoreError> {
+        let revision = self.probe_revision(None).await;
+        revision.map_err(|error| self.read_error(error))
+    }
+
+    /// Checks that a revision is readable. Returns the latest revision.
+    pub(crate) async fn probe_revision(
+        &self,
+        at: Option<Revision>,
+    ) -> Result<Revision, RequestError> {
+        let options = GetOptions::new().with_count_only();
+        let options = options.with_revision(at.map_or(0, to_signed));
+        let before = self.latest_revision();
+        let reply = self.members.call(RetryPolicy::Repeatable, |client| {
+            let (key, options) = (self.namespace.with_prefix(b""), options.clone());
+            async move { kv_client(&client).get(key, Some(options)).await }
+        });
+        Ok(self.observe_revision(before, reply.await?.header()))
+    }
+
+    /// The highest revision that a reply has shown since etcd was last restored.
+    pub(crate) fn latest_revision(&self) -> Revision {
+        self.latest_revision.load(Ordering::Relaxed)
+    }
+
+    /// Returns the store's revision when it sent a reply, and remembers the highest one. `before` is the
+    /// [`latest_revision`](Self::latest_revision) at the start of the request.
+    pub(crate) fn observe_revision(
+        &self,
+        before: Revision,
+        header: Option<&ResponseHeader>,
+    ) -> Revision {
+        let revision = header.map_or(0, |header| to_unsigned(header.revision()));
+        if revision < before {
+            // Requests are linearizable, so etcd was restored from a snapshot.
+            self.latest_revision.store(revision, Ordering::Relaxed);
+            self.recent_writes.clear();
+        }
+        self.latest_revision.fetch_max(revision, Ordering::Relaxed);
+        revision
+    }
+
+    /// Runs a transaction.
+    pub(crate) async fn invoke(&self, transaction: &Transaction) -> Result<Outcome, StoreError> {
+        self.check(transaction)?;
+        let policy = match transaction.is_read_only() {
+            true => RetryPolicy::Repeatable,
+            false => RetryPolicy::NonRepeatable,
+        };
+        let before = self.latest_revision();
+        let upload_time = transaction.size() as f64 / MIN_BYTES_PER_SECOND as f64;
+        let upload_time = Duration::from_secs_f64(upload_time);
+        let reply = self.members.call(policy, |client| {
+            let txn = build_txn(&self.namespace, transaction);
+            async move {
+                let mut client = kv_client(&client);
+                tokio::select! {
+                    reply = client.txn(txn) => reply,
+                    error = self.detect_lost_write(upload_time),
+                        if policy == RetryPolicy::NonRepeatable => Err(error),
+                }
+            }
+        });
+        let reply = match reply.await {
+            Ok(reply) => reply,
+            Err(RequestError::UnknownOutcome(reason)) if policy == RetryPolicy::NonRepeatable => {
+                return Err(StoreError::UnknownOutcome(reason));
+            }
+            Err(RequestError::NoSpace) if self.was_applied(transaction, before).await => {
+                let reason = "etcd's database reached its quota with this write";
+                return Err(StoreError::UnknownOutcome(reason.to_owned()));
+            }
+            Err(RequestError::TooLarge(limit)) => {
+                let limit = limit.or(self.request_limit.get().copied());
+                let limit = limit.unwrap_or(transaction.size() as u64);
+                return Err(too_large_error(transaction, limit));
+            }
+            Err(error) => return Err(self.read_error(error)),
+        };
+        let results = parse_reply(&self.namespace, transaction, &reply)?;
+        let revision = self.observe_revision(before, reply.header());
+        if !results.changed_keys.is_empty() {
+            self.recent_writes.record(revision, results.changed_keys);
+        }
+        Ok(Outcome {
+            succeeded: reply.succeeded(),
+            revision,
+            reads: results.reads,
+        })
+    }
+
+    fn check(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        let conditions = transaction.conditions.len();
+        if conditions > MAX_TXN_OPS {
+            let reason = format!("{conditions} conditions exceed etcd's limit of {MAX_TXN_OPS}");
+            return Err(StoreError::Invalid(reason));
+        }
+        Limits::default().check(transaction)?;
+        match self.request_limit.get() {
+            Some(limit) if encoded_size(transaction) > *limit => {
+                Err(too_large_error(transaction, *limit))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns when a write that was sent at the time of this call is probably lost.
+    ///
+    /// That happens to writes on their way to a leader that fails: etcd replies after 7 s, when
+    /// leases have expired. etcd processes writes in the order in which they arrive. So this sends
+    /// another write, which changes nothing: if only that one gets a reply, the first one is lost.
+    /// `upload_time` is the time that the first write needs to reach etcd.
+    async fn detect_lost_write(&self, upload_time: Duration) -> Error {
+        sleep(self.members.hedge_delay() + upload_time).await;
+        let sent_before = self.sent_probes.load(Ordering::Relaxed);
+        let mut answered = self.answered_probe.lock().await;
+        while *answered <= sent_before {
+            let reply = self.members.call(RetryPolicy::Probe, |client| {
+                let number = self.sent_probes.fetch_add(1, Ordering::Relaxed) + 1;
+                let key = self.namespace.with_prefix(b"");
+                // Never true, but a transaction that contains a write always goes through the raft
+                // log.
+                let never = Compare::version(key.clone(), CompareOp::Less, 0);
+                let txn = Txn::new()
+                    .when([never])
+                    .and_then([TxnOp::delete(key, None)]);
+                async move { kv_client(&client).txn(txn).await.map(|_| number) }
+            });
+            match reply.await {
+                Ok(number) => *answered = number,
+                Err(_) => sleep(self.members.hedge_delay()).await,
+            }
+        }
+        drop(answered);
+        // The replies can arrive in another order.
+        sleep(self.members.hedge_delay() / 4).await;
+        Error::Internal(LOST_WRITE.to_owned())
+    }
+
+    /// Whether a transaction that etcd rejected may have been applied: one of its values was
+    /// written after revision `before`.
+    async fn was_applied(&self, transaction: &Transaction, before: Revision) -> bool {
+        for op in transaction.success.iter().chain(&transaction.failure) {
+            if let Op::Put(key, value) = op {
+                // Raises `latest_revision`: a later transaction with the same value must not count
+                // as applied.
+                match self.get(key, None).await {
+                    Ok(Some(entry)) if entry.mod_revision > before && entry.value == *value => {
+                        return true;
+                    }
+                    Ok(_) => {}
+                    Err(_) => return true,
+                }
+            }
+        }
+        false
+    }
+
+    /// Converts the error of a request that changes nothing.
+    pub(crate) fn read_error(&self, error: RequestError) -> StoreError {
+        let no_reply =
+            |reason: &str| StoreError::Unavailable(format!("etcd does not reply: {reason}"));
+        match error {
+            RequestError::Unreachable(reason) => {
+                let members = (0..self.members.count()).map(|it| &*self.members.get(it).name);
+                let members = members.collect::<Vec<_>>().join(", ");
+                no_reply(&format!("no connection to {members} ({reason})"))
+            }
+            RequestError::NotReady(reason) | RequestError::UnknownOutcome(reason) => {
+                no_reply(&reason)
+            }
+            RequestError::NoSpace => StoreError::Full(
+                "etcd's database has reached its quota (--quota-backend-bytes). Compact it, \
+                 defragment each member (`etcdctl defrag`) or raise the quota, and then clear the \
+                 alarm (`etcdctl alarm disarm`)"
+                    .to_owned(),
+            ),
+            RequestError::Rejected(error) => error,
+            RequestError::Compacted | RequestError::FutureRevision | RequestError::TooLarge(_) => {
+                StoreError::Unavailable(format!("unexpected error of etcd: {error:?}"))
+            }
+        }
+    }
+
+    /// Converts the error of a request that names the revision `wanted`.
+    pub(crate) async fn revision_error(&self, error: RequestError, wanted: Revision) -> StoreError {
+        let converted = match error {
+            RequestError::Compacted => {
+                let compacted = self.compacted_revision().await;
+                compacted.map(|compacted| StoreError::Compacted { wanted, compacted })
+            }
+            RequestError::FutureRevision => {
+                let revision = self.revision().await;
+                revision.map(|revision| StoreError::FutureRevision { wanted, revision })
+            }
+            error => Err(self.read_error(error)),
+        };
+        converted.unwrap_or_else(|error| error)
+    }
+}
+
+/// Approximate size of a transaction in bytes, as etcd encodes it.
+fn encoded_size(transaction: &Transaction) -> u64 {
+    let ops = transaction.success.len() + transaction.failure.len();
+    let parts = 1 + transaction.conditions.len() + ops;
+    (transaction.size() + OVERHEAD_BYTES_PER_OP * parts) as u64
+}
+
+/// The error for a transaction above etcd's limit for requests.
+fn too_large_error(transaction: &Transaction, limit: u64) -> StoreError {
+    StoreError::TooLarge {
+        what: "a transaction",
+        size: encoded_size(transaction).max(limit + 1),
+        limit,
+        hint: "; etcd's --max-request-bytes sets it, on each member",
+    }
+}
+
+/// The client for keys. It accepts replies of any size: the caller limits what it reads.
+pub(crate) fn kv_client(client: &Client) -> KvClient {
+    client.kv_client().max_decoding_message_size(usize::MAX)
+}
+
+/// The last acknowledged writes of this process.
+///
+/// etcd acknowledges a write shortly before its watches deliver it. A caller that writes and then
+/// polls a watch expects its own write, so the watch waits for the revisions recorded here.
+#[derive(Debug, Default)]
+pub(crate) struct RecentWrites(Mutex<VecDeque<(Revision, Vec<Bytes>)>>);
+
+impl RecentWrites {
+    /// Number of writes to remember. Callers poll their watches more often than this.
+    const CAPACITY: usize = 256;
+
+    /// Records the keys that a revision changed.
+    fn record(&self, revision: Revision, keys: Vec<Bytes>) {
+        let mut writes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if writes.len() >= Self::CAPACITY {
+            writes.pop_front();
+        }
+        writes.push_back((revision, keys));
+    }
+
+    fn clear(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
+    }
+
+    /// Whether a key with a prefix was written at revision `from` or later.
+    pub(crate) fn has_write_since(&self, prefix: &[u8], from: Revision) -> bool {
+        let writes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        writes.iter().any(|(revision, keys)| {
+            *revision >= from && keys.iter().any(|key| key.starts_with(prefix))
+        })
+    }
+}

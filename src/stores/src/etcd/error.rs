@@ -1,0 +1,138 @@
+//! [`RequestError`]: what the error of a request to etcd says about its outcome.
+
+use std::error::Error as _;
+
+use etcd_client::Error;
+use leasehold_metastorage::store::StoreError;
+use tonic::{Code, ConnectError, Status};
+
+/// The reason of an unknown outcome for which the member is not at fault.
+pub(crate) const LOST_WRITE: &str = "a write got no reply, but a later one did";
+
+/// Why a request to etcd failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RequestError {
+    /// The member was not reached. Nothing was changed, and another member may reply.
+    Unreachable(String),
+    /// The member can't process requests now, for example because there is no leader. Nothing was
+    /// changed.
+    NotReady(String),
+    /// The request was sent, but its outcome is unknown.
+    UnknownOutcome(String),
+    /// The requested revision has been compacted.
+    Compacted,
+    /// The requested revision does not exist yet.
+    FutureRevision,
+    /// The request exceeds etcd's limit, which the error may name in bytes. Nothing was changed.
+    TooLarge(Option<u64>),
+    /// The database has reached its quota. The write that reaches it gets this error although it is
+    /// applied.
+    NoSpace,
+    /// etcd rejected the request for another reason. Nothing was changed.
+    Rejected(StoreError),
+}
+
+impl From<Error> for RequestError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::GRpcStatus(status) => Self::from_status(&status),
+            Error::TransportError(_) | Error::EndpointError(_) => {
+                Self::Unreachable(error.to_string())
+            }
+            Error::WatchError(_) | Error::IoError(_) | Error::Internal(_) => {
+                Self::UnknownOutcome(error.to_string())
+            }
+            other => Self::Rejected(StoreError::Unavailable(other.to_string())),
+        }
+    }
+}
+
+impl RequestError {
+    fn from_status(status: &Status) -> Self {
+        let text = status.message();
+        let has = |part: &str| text.contains(part);
+        if let Some(reason) = connection_error(status) {
+            return Self::Unreachable(reason);
+        }
+        let unavailable = |text: String| Self::Rejected(StoreError::Unavailable(text));
+        match status.code() {
+            Code::OutOfRange if has("has been compacted") => Self::Compacted,
+            Code::OutOfRange if has("future revision") => Self::FutureRevision,
+            Code::InvalidArgument if has("request is too large") => Self::TooLarge(None),
+            Code::ResourceExhausted if has("larger than max") => {
+                Self::TooLarge(parse_request_limit(text))
+            }
+            Code::ResourceExhausted if has("database space exceeded") => Self::NoSpace,
+            Code::ResourceExhausted if has("too many requests") => Self::NotReady(text.to_owned()),
+            Code::Unavailable if has("no leader") || has("not capable") => {
+                Self::NotReady(text.to_owned())
+            }
+            Code::PermissionDenied => unavailable(format!(
+                "{text}: the user needs the permission readwrite for the prefix (`etcdctl role \
+                 grant-permission --prefix=true`)"
+            )),
+            Code::InvalidArgument if has("authentication failed") => unavailable(text.to_owned()),
+            Code::InvalidArgument if has("user name is empty") => {
+                unavailable("etcd requires a user: set one with --user".to_owned())
+            }
+            Code::DataLoss => Self::Rejected(StoreError::Damaged(text.to_owned())),
+            Code::InvalidArgument => Self::Rejected(StoreError::Invalid(text.to_owned())),
+            Code::Unauthenticated | Code::FailedPrecondition | Code::Unimplemented => {
+                unavailable(text.to_owned())
+            }
+            _ => Self::UnknownOutcome(with_root_cause(text, status)),
+        }
+    }
+}
+
+/// Whether etcd has refused a request because its token is missing or outdated. It has then changed nothing.
+pub(crate) fn needs_login(error: &Error) -> bool {
+    let reasons = [
+        "invalid auth token",
+        "user name is empty",
+        "revision of auth store is old",
+        "revision in header is old",
+    ];
+    matches!(error, Error::GRpcStatus(status) if reasons.iter().any(|it| status.message().contains(it)))
+}
+
+/// The reason, if the request failed before there was a connection.
+fn connection_error(status: &Status) -> Option<String> {
+    if status.message().contains("Service was not ready") {
+        return Some(status.message().to_owned());
+    }
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        if error.is::<ConnectError>() {
+            return Some(root_cause(error).to_string());
+        }
+        cause = error.source();
+    }
+    None
+}
+
+/// Adds the root cause of an error to its message: those of tonic are very general.
+pub(crate) fn with_root_cause(message: &str, error: &(dyn std::error::Error + 'static)) -> String {
+    match error.source() {
+        Some(cause) => format!("{message}: {}", root_cause(cause)),
+        None => message.to_owned(),
+    }
+}
+
+fn root_cause<'a>(mut error: &'a (dyn std::error::Error + 'static)) -> &'a dyn std::error::Error {
+    while let Some(cause) = error.source() {
+        error = cause;
+    }
+    error
+}
+
+/// Extracts etcd's `--max-request-bytes` from the error of gRPC, for example `received message
+/// larger than max (4712658 vs. 2097152)`.
+pub(crate) fn parse_request_limit(text: &str) -> Option<u64> {
+    /// gRPC's limit is larger than etcd's by this number of bytes.
+    const GRPC_OVERHEAD: u64 = 512 << 10;
+
+    let (_, limit) = text.split_once(" vs. ")?;
+    let limit: u64 = limit.trim_end_matches(')').parse().ok()?;
+    limit.checked_sub(GRPC_OVERHEAD)
+}

@@ -1,0 +1,187 @@
+//! [`Login`]: one token of etcd for all connections of a process.
+//!
+//! A login costs etcd a bcrypt hash, which can take longer than the delay after which a request is hedged. With a login
+//! for each connection, hedged requests would overload an etcd that has just started.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use etcd_client::{Channel, Client, ConnectOptions, Error};
+use leasehold_format::bom::strip_bom;
+use leasehold_metastorage::notify::Deadline;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Request};
+use tonic::transport::Endpoint;
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, ServiceExt};
+
+use crate::etcd::error::{RequestError, needs_login};
+use crate::etcd::transport::sleep;
+use crate::etcd_options::{EtcdOptions, User};
+
+/// Time for which a refused password is not tried again.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time without any reply after which the token may be the cause.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// Requests that are sent without the token, so that they work if it is invalid.
+const WITHOUT_TOKEN: [&str; 2] = [
+    "/etcdserverpb.Auth/Authenticate",
+    "/etcdserverpb.Cluster/MemberList",
+];
+
+/// The user and its token. All members accept the token that one of them has issued.
+pub(crate) struct Login {
+    user: Option<User>,
+    password_file: Option<PathBuf>,
+    timeout: Duration,
+    token: RwLock<Option<HeaderValue>>,
+    /// Number of successful logins.
+    count: AtomicU64,
+    /// Number of requests with a token that have succeeded.
+    successes: AtomicU64,
+    /// The last refusal, and until when it counts. Locked during a login.
+    refusal: Arc<Mutex<Option<(RequestError, Deadline)>>>,
+}
+
+impl Login {
+    pub(crate) fn new(options: &EtcdOptions) -> Arc<Self> {
+        Arc::new(Self {
+            user: options.user.clone(),
+            password_file: options.password_file.clone(),
+            timeout: options.timeout / 2,
+            token: RwLock::default(),
+            count: AtomicU64::new(0),
+            successes: AtomicU64::new(0),
+            refusal: Arc::default(),
+        })
+    }
+
+    /// A client with its own connection, which it opens when it is first used. Each request has the newest token.
+    pub(crate) async fn client(self: &Arc<Self>, endpoint: &Endpoint) -> Result<Client, Error> {
+        let login = Arc::clone(self);
+        let channel = endpoint
+            .connect_lazy()
+            .map_request(move |mut request: Request<Body>| {
+                if let Some(token) = &*login.token.read().unwrap_or_else(PoisonError::into_inner)
+                    && !WITHOUT_TOKEN.contains(&request.uri().path())
+                {
+                    request.headers_mut().insert("token", token.clone());
+                }
+                request
+            });
+        let channel = Channel::Custom(BoxCloneSyncService::new(channel.map_err(BoxError::from)));
+        Client::from_channel(
+            channel,
+            Some(ConnectOptions::new().with_require_leader(true)),
+        )
+        .await
+    }
+
+    /// Sends a request. If etcd refuses the token, logs in and sends it again.
+    ///
+    /// All requests wait for the same login, so that goes only to a member that has just replied.
+    pub(crate) async fn call<T, F>(
+        self: &Arc<Self>,
+        client: &Client,
+        send: impl Fn(Client) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        if let Some(user) = &self.user {
+            let count = self.count.load(Ordering::Acquire);
+            match count {
+                // Without a token, etcd would take the user from the client's certificate.
+                0 => drop(client.cluster_client().member_list().await),
+                _ => {
+                    let result = tokio::select! {
+                        result = send(client.clone()) => result,
+                        never = self.renew_after_silence(client, user, count) => match never {},
+                    };
+                    if !result.as_ref().is_err_and(needs_login) {
+                        self.successes
+                            .fetch_add(result.is_ok().into(), Ordering::Relaxed);
+                        return Ok(result?);
+                    }
+                }
+            }
+            self.renew(client.clone(), user.clone(), count).await?;
+        }
+        Ok(send(client.clone()).await?)
+    }
+
+    /// Gets a new token for later requests if only those without one get replies. A token has an index of etcd's log, and
+    /// requests wait until a member has reached that. After a restore from a snapshot they would wait for good.
+    async fn renew_after_silence(
+        self: &Arc<Self>,
+        client: &Client,
+        user: &User,
+        count: u64,
+    ) -> Infallible {
+        let before = self.successes.load(Ordering::Relaxed);
+        sleep(MAX_SILENCE).await;
+        let _ = client.cluster_client().member_list().await;
+        if self.successes.load(Ordering::Relaxed) == before {
+            let _ = self.renew(client.clone(), user.clone(), count).await;
+        }
+        pending().await
+    }
+
+    /// Logs in, unless there have been more than `count` logins meanwhile.
+    async fn renew(
+        self: &Arc<Self>,
+        client: Client,
+        user: User,
+        count: u64,
+    ) -> Result<(), RequestError> {
+        let mut refusal = Arc::clone(&self.refusal).lock_owned().await;
+        match &*refusal {
+            _ if self.count.load(Ordering::Acquire) > count => return Ok(()),
+            Some((error, until)) if !until.remaining().is_zero() => return Err(error.clone()),
+            _ => {}
+        }
+        let login = Arc::clone(self);
+        // A task, so that the login is completed even if this request is cancelled.
+        let task = tokio::spawn(async move {
+            let result = timeout(login.timeout, login.authenticate(client, user))
+                .await
+                .ok()?;
+            if let Err(error @ RequestError::Rejected(_)) = &result {
+                *refusal = Some((error.clone(), Deadline::new(REFUSAL_PAUSE)));
+            }
+            Some(result)
+        });
+        // The request itself has changed nothing.
+        match task.await.ok().flatten() {
+            Some(Err(RequestError::UnknownOutcome(reason))) => Err(RequestError::NotReady(reason)),
+            Some(result) => result,
+            None => Err(RequestError::NotReady("a login got no answer".to_owned())),
+        }
+    }
+
+    async fn authenticate(&self, client: Client, user: User) -> Result<(), RequestError> {
+        // A pipe can be read only once.
+        let file = self.password_file.as_ref().filter(|file| file.is_file());
+        let bytes = file
+            .and_then(|file| std::fs::read(file).ok())
+            .unwrap_or_default();
+        let text = str::from_utf8(strip_bom(&bytes)).unwrap_or_default();
+        let password = text.lines().next().map_or(user.password, str::to_owned);
+        let token = match client.auth_client().authenticate(user.name, password).await {
+            // Then the user is ignored, as etcdctl does.
+            Err(error) if error.to_string().contains("authentication is not enabled") => None,
+            reply => reply?.token().parse().ok(),
+        };
+        *self.token.write().unwrap_or_else(PoisonError::into_inner) = token;
+        self.count.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+}

@@ -1,0 +1,157 @@
+//! Compactions of [`EtcdClient`], and defragmentation, which returns the freed space to the file
+//! system.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use etcd_client::{Error, WatchOptions};
+use leasehold_metastorage::notify::Deadline;
+use leasehold_metastorage::store::{Revision, StoreError};
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use crate::etcd::client::{EtcdClient, kv_client};
+use crate::etcd::error::RequestError;
+use crate::etcd::members::RetryPolicy;
+use crate::etcd::namespace::{to_signed, to_unsigned};
+use crate::etcd::transport::sleep;
+
+/// Minimum time between two checks of the members.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Time that etcd needs to free space after it has acknowledged a compaction.
+const COMPACTION_DELAY: Duration = Duration::from_secs(2);
+/// How long to wait for a member. It continues afterwards.
+const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(120);
+
+impl EtcdClient {
+    /// The highest revision that any user has compacted, or 0. etcd reports it only to a watch that
+    /// starts below it.
+    pub(crate) async fn compacted_revision(&self) -> Result<Revision, StoreError> {
+        // etcd still serves reads at the compacted revision, but not below it.
+        if self.is_readable(1).await? {
+            return Ok(0);
+        }
+        let compacted = self
+            .members
+            .call(RetryPolicy::Repeatable, |client| async move {
+                let options = WatchOptions::new().with_start_revision(1);
+                let key = self.namespace.with_prefix(b"");
+                let mut watch = client.watch_client().watch(key, Some(options)).await?;
+                while let Some(reply) = watch.message().await? {
+                    if reply.compact_revision() > 0 {
+                        return Ok(to_unsigned(reply.compact_revision()));
+                    }
+                }
+                Err(Error::WatchError("the stream has ended".to_owned()))
+            });
+        compacted.await.map_err(|error| self.read_error(error))
+    }
+
+    /// Checks that the changes of a revision, which may be in the future, are not compacted.
+    pub(crate) async fn check_has_changes(&self, revision: Revision) -> Result<(), StoreError> {
+        match self.is_readable(revision.saturating_sub(1).max(1)).await? {
+            true => Ok(()),
+            false => Err(self.revision_error(RequestError::Compacted, revision).await),
+        }
+    }
+
+    async fn is_readable(&self, at: Revision) -> Result<bool, StoreError> {
+        match self.probe_revision(Some(at)).await {
+            Ok(_) | Err(RequestError::FutureRevision) => Ok(true),
+            Err(RequestError::Compacted) => Ok(false),
+            Err(error) => Err(self.read_error(error)),
+        }
+    }
+
+    /// Compacts the history of all users of this etcd.
+    pub(crate) async fn compact(&self, revision: Revision) -> Result<(), StoreError> {
+        if revision == 0 {
+            return Ok(());
+        }
+        let compacted = self
+            .members
+            .call(RetryPolicy::Repeatable, |client| async move {
+                kv_client(&client).compact(to_signed(revision), None).await
+            });
+        match compacted.await {
+            Ok(_) => {
+                self.known_compacted.fetch_max(revision, Ordering::Relaxed);
+                Ok(())
+            }
+            // Already done.
+            Err(RequestError::Compacted) => Ok(()),
+            Err(error) => Err(self.revision_error(error, revision).await),
+        }
+    }
+
+    /// Defragments members whose file is mostly free, unless they were checked recently. Called
+    /// after a compaction. etcd reuses the space that a compaction frees, but its file only shrinks
+    /// when it is defragmented.
+    ///
+    /// A member processes no requests in the meantime. So the members are defragmented rarely, one
+    /// after the other, while requests go to the next one.
+    pub(crate) async fn defragment_if_due(&self) {
+        let Ok(mut next_check) = self.next_size_check.try_lock() else {
+            return;
+        };
+        let next = next_check.as_ref();
+        if next.is_some_and(|deadline| !deadline.remaining().is_zero()) {
+            return;
+        }
+        sleep(COMPACTION_DELAY).await;
+        // The current member is the last one.
+        let (count, current) = (self.members.count(), self.members.current());
+        for step in 1..=count {
+            let index = (current + step) % count;
+            if let Err(reason) = self.defragment(index).await {
+                let name = &self.members.get(index).name;
+                warn!(
+                    "{name} was not defragmented, its file may stay larger than needed: {reason}"
+                );
+            }
+        }
+        *next_check = Some(Deadline::new(CHECK_INTERVAL));
+    }
+
+    async fn defragment(&self, index: usize) -> Result<(), String> {
+        let describe = |error| self.read_error(error).to_string();
+        let member = self.members.get(index);
+        let status = async {
+            let client = member.client().await?;
+            // Unlike the status, a read makes sure that this member accepts the token.
+            let read = |client| async move {
+                kv_client(&client)
+                    .get(self.namespace.with_prefix(b""), None)
+                    .await
+            };
+            member.call(&client, read).await?;
+            let status = client.maintenance_client().status().await?;
+            Ok::<_, RequestError>((client, status))
+        };
+        let status = timeout(self.members.timeout(), status).await;
+        let status = status.map_err(|_| "no answer".to_owned())?;
+        let (mut client, status) = status.map_err(describe)?;
+        let size = to_unsigned(status.db_size());
+        let in_use = to_unsigned(status.raft_used_db_size());
+        if !should_defragment(size, in_use, self.defragment_above) {
+            return Ok(());
+        }
+        self.members.switch_from(index);
+        let result = timeout(DEFRAGMENT_TIMEOUT, client.defragment()).await;
+        let result = result.map_err(|_| {
+            let limit = DEFRAGMENT_TIMEOUT.as_secs();
+            format!("it is not finished after {limit} s")
+        })?;
+        result.map_err(|error| describe(error.into()))?;
+        info!(
+            "{} was defragmented, its file had {size} bytes",
+            member.name
+        );
+        Ok(())
+    }
+}
+
+/// Whether a file is large and less than half in use. Old releases of etcd report 0 bytes in use.
+pub const fn should_defragment(size: u64, in_use: u64, min_file_bytes: u64) -> bool {
+    size > min_file_bytes && in_use > 0 && in_use < size / 2
+}

@@ -1,0 +1,184 @@
+//! [`Member`]: one member of etcd, and the connection to it.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use etcd_client::{Client, Error};
+use leasehold_format::bom::strip_bom;
+use leasehold_metastorage::store::StoreError;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+
+use crate::etcd::error::{RequestError, with_root_cause};
+use crate::etcd::login::Login;
+use crate::etcd_options::EtcdOptions;
+
+/// Time-out for a new connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval of pings on a silent connection. etcd closes connections that ping more often than
+/// every 5 s.
+const PING_INTERVAL: Duration = Duration::from_secs(6);
+
+/// The authorities, the client's certificate and its key.
+type PemFiles = [Option<Vec<u8>>; 3];
+
+/// One member and the connection to it.
+pub(crate) struct Member {
+    /// Host and port.
+    pub name: String,
+    options: EtcdOptions,
+    login: Arc<Login>,
+    connection: Mutex<Connection>,
+}
+
+struct Connection {
+    files: PemFiles,
+    endpoint: Endpoint,
+    /// Created when first used.
+    client: Option<Client>,
+}
+
+impl Member {
+    /// Does not connect yet.
+    pub(crate) fn new(
+        name: &str,
+        options: &EtcdOptions,
+        files: PemFiles,
+        login: &Arc<Login>,
+    ) -> Result<Self, StoreError> {
+        let connection = Connection::new(name, options, files);
+        Ok(Self {
+            name: name.to_owned(),
+            options: options.clone(),
+            login: Arc::clone(login),
+            connection: Mutex::new(connection.map_err(StoreError::Unavailable)?),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Connection> {
+        self.connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        self.lock().endpoint.clone()
+    }
+
+    /// The client that all requests share.
+    pub(crate) async fn client(&self) -> Result<Client, RequestError> {
+        if let Some(client) = &self.lock().client {
+            return Ok(client.clone());
+        }
+        let client = self.connect().await?;
+        Ok(self.lock().client.get_or_insert(client).clone())
+    }
+
+    /// Replaces the shared client. After `None` the next request opens a new connection. Pending requests keep
+    /// the old one.
+    pub(crate) fn set_client(&self, client: Option<Client>) {
+        self.lock().client = client;
+    }
+
+    /// A client with its own connection.
+    pub(crate) async fn connect(&self) -> Result<Client, RequestError> {
+        self.reload_files();
+        Ok(self.login.client(&self.endpoint()).await?)
+    }
+
+    /// Sends a request with a client of this member, and logs in if necessary.
+    pub(crate) async fn call<T, F>(
+        &self,
+        client: &Client,
+        send: impl Fn(Client) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let result = self.login.call(client, send).await;
+        // A client reconnects by itself, but with the certificates that it began with.
+        if result.is_err() {
+            self.reload_files();
+        }
+        result
+    }
+
+    /// Uses the TLS files for further requests if they have changed and are valid.
+    fn reload_files(&self) {
+        // A pipe can be read only once.
+        if paths(&self.options)
+            .into_iter()
+            .flatten()
+            .all(|path| path.is_file())
+            && let Ok(files) = read_files(&self.options)
+            && files != self.lock().files
+            && let Ok(connection) = Connection::new(&self.name, &self.options, files)
+        {
+            *self.lock() = connection;
+        }
+    }
+}
+
+impl Connection {
+    fn new(name: &str, options: &EtcdOptions, files: PemFiles) -> Result<Self, String> {
+        let tls = match &files {
+            [Some(authorities), ..] => {
+                ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities))
+            }
+            [None, ..] => ClientTlsConfig::new().with_native_roots(),
+        };
+        let tls = match &files {
+            [_, Some(cert), Some(key)] => tls.identity(Identity::from_pem(cert, key)),
+            [_, None, None] => tls,
+            _ => return Err("--cert and --key must be used together".to_owned()),
+        };
+        let endpoint = endpoint(name, options.timeout, options.is_tls().then_some(&tls));
+        let endpoint = endpoint
+            .map_err(|error| format!("{name}: {}", with_root_cause(&error.to_string(), &error)))?;
+        Ok(Self {
+            files,
+            endpoint,
+            client: None,
+        })
+    }
+}
+
+fn endpoint(
+    name: &str,
+    timeout: Duration,
+    tls: Option<&ClientTlsConfig>,
+) -> Result<Endpoint, tonic::transport::Error> {
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let endpoint = Endpoint::from_shared(format!("{scheme}://{name}"))?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        // Long, because on a slow link the reply to a ping waits behind those to requests.
+        .keep_alive_timeout(timeout)
+        .keep_alive_while_idle(false);
+    match tls {
+        Some(tls) => endpoint.tls_config(tls.clone()),
+        None => Ok(endpoint),
+    }
+}
+
+fn paths(options: &EtcdOptions) -> [Option<&PathBuf>; 3] {
+    [&options.cacert, &options.cert, &options.key].map(Option::as_ref)
+}
+
+/// Reads the TLS files.
+pub(crate) fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> {
+    let read = |path: &PathBuf| {
+        let reason = match std::fs::read(path) {
+            Ok(bytes) if !bytes.is_empty() => return Ok(strip_bom(&bytes).to_vec()),
+            Ok(_) => "it is empty".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(StoreError::Unavailable(format!(
+            "can't read {}: {reason}",
+            path.display()
+        )))
+    };
+    let [authorities, cert, key] = paths(options).map(|path| path.map(read).transpose());
+    Ok([authorities?, cert?, key?])
+}

@@ -1,0 +1,256 @@
+//! [`Members`]: sends requests to a member of etcd that replies.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use etcd_client::{Client, Error};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leasehold_format::model::time::{SHORT_LEASE_MS, scaled};
+use leasehold_metastorage::notify::Deadline;
+use leasehold_metastorage::store::StoreError;
+use tracing::debug;
+
+use crate::etcd::error::{LOST_WRITE, RequestError};
+use crate::etcd::login::Login;
+use crate::etcd::member::{Member, read_files};
+use crate::etcd::transport::sleep;
+use crate::etcd_options::EtcdOptions;
+
+/// First and maximum delay before members that can't process requests are tried again.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The delay between attempts is the age of the request divided by this. An exponential back-off would add up to the
+/// length of an election to it, which is more than the leases have left.
+const AGE_PER_DELAY: u32 = 16;
+/// Minimum of [`Members::hedge_delay`].
+const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
+
+/// Whether a request may be sent again if its outcome is unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RetryPolicy {
+    /// A read, or a write that changes nothing when it is repeated.
+    Repeatable,
+    /// A repeatable request that must find out soon when etcd works again. It is hedged at short intervals.
+    Probe,
+    /// Any other write.
+    NonRepeatable,
+}
+
+/// The members of an etcd. Requests go to the current one as long as it replies.
+pub(crate) struct Members {
+    /// Never empty.
+    members: Vec<Member>,
+    /// Index of the current member.
+    current: AtomicUsize,
+    timeout: Duration,
+    /// Smoothed latency of replies in microseconds; 0 before the first one.
+    latency: AtomicU64,
+    /// The cluster's lease interval, milliseconds.
+    pub lease_interval_ms: AtomicU64,
+}
+
+impl Members {
+    /// Prepares the connections, but opens none.
+    ///
+    /// # Errors
+    /// If a TLS file is invalid or there are no members.
+    pub(crate) fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
+        let (files, login) = (read_files(options)?, Login::new(options));
+        let members = options
+            .address
+            .members
+            .iter()
+            .map(|name| Member::new(name, options, files.clone(), &login));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
+        if members.is_empty() {
+            let reason = "the address of etcd has no members";
+            return Err(StoreError::Unavailable(reason.to_owned()));
+        }
+        Ok(Self {
+            members,
+            current: AtomicUsize::new(0),
+            timeout: options.timeout,
+            lease_interval_ms: AtomicU64::new(SHORT_LEASE_MS),
+            latency: AtomicU64::new(0),
+        })
+    }
+
+    /// Time-out of a request, including all attempts.
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    pub(crate) const fn count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// The member with an index, which wraps around.
+    pub(crate) fn get(&self, index: usize) -> &Member {
+        &self.members[index % self.members.len()]
+    }
+
+    /// Index of the member that requests go to first.
+    pub(crate) fn current(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
+    }
+
+    /// Makes the next member the current one, if `index` is the current one.
+    pub(crate) fn switch_from(&self, index: usize) {
+        let next = (index + 1) % self.count();
+        let _ = (self.current).compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// How long to wait for a reply before the request also goes to another member: twice the usual
+    /// latency, so that a slow etcd does not get more requests because it is slow.
+    pub(crate) fn hedge_delay(&self) -> Duration {
+        let latency = Duration::from_micros(self.latency.load(Ordering::Relaxed));
+        (latency * 2)
+            .max(self.scaled(MIN_HEDGE_DELAY))
+            .min(self.timeout / 4)
+    }
+
+    /// A fixed time, which is shorter for short leases.
+    pub(crate) fn scaled(&self, time: Duration) -> Duration {
+        let interval_ms = self.lease_interval_ms.load(Ordering::Relaxed);
+        Duration::from_millis(scaled(time.as_millis() as u64, interval_ms))
+    }
+
+    fn record_reply(&self, index: usize, latency: Duration) {
+        let latency = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        let smoothed = match self.latency.load(Ordering::Relaxed) {
+            0 => latency,
+            usual => usual - usual / 4 + latency / 4,
+        };
+        self.latency.store(smoothed, Ordering::Relaxed);
+        self.current.store(index, Ordering::Relaxed);
+    }
+
+    /// Sends a request, see [`attempt`](Self::attempt).
+    pub(crate) async fn call<T, F>(
+        &self,
+        policy: RetryPolicy,
+        send: impl Fn(Client) -> F + Send + Sync,
+    ) -> Result<T, RequestError>
+    where
+        T: Send,
+        F: Future<Output = Result<T, Error>> + Send,
+    {
+        let send = &send;
+        self.attempt(policy, |member, is_repeated| async move {
+            if !is_repeated {
+                return member.call(&member.client().await?, send).await;
+            }
+            // The shared connection is slow or dead. A new one replaces it only if it replies first:
+            // otherwise all further requests would wait for handshakes.
+            let client = member.connect().await?;
+            let reply = member.call(&client, send).await;
+            if !matches!(
+                reply,
+                Err(RequestError::Unreachable(_) | RequestError::UnknownOutcome(_))
+            ) {
+                member.set_client(Some(client));
+            }
+            reply
+        })
+        .await
+    }
+
+    /// Calls `start` with one member after the other until a request succeeds or the time-out has
+    /// passed. The second argument is true if a new connection is due, because an earlier request
+    /// to the same member is still pending.
+    ///
+    /// Repeatable requests are hedged: without a reply after [`hedge_delay`](Self::hedge_delay),
+    /// the request also goes to the next member, and the first reply counts. Other requests are
+    /// repeated only if they have certainly changed nothing.
+    pub(crate) async fn attempt<'a, T, F>(
+        &'a self,
+        policy: RetryPolicy,
+        start: impl Fn(&'a Member, bool) -> F + Send + Sync,
+    ) -> Result<T, RequestError>
+    where
+        T: Send,
+        F: Future<Output = Result<T, RequestError>> + Send,
+    {
+        let is_repeatable = policy != RetryPolicy::NonRepeatable;
+        let count = self.count();
+        let first = self.current();
+        let mut timeout = pin!(sleep(self.timeout));
+        let mut next_start = pin!(sleep(Duration::ZERO));
+        let mut hedge_delay = self.hedge_delay();
+        let age = Deadline::new(self.timeout);
+        let mut pending = FuturesUnordered::new();
+        let (mut started, mut failed, mut unreachable_in_a_row) = (0, 0, 0);
+        let mut last_error = None;
+        loop {
+            tokio::select! {
+                biased;
+                Some((index, latency, result)) = pending.next() => {
+                    let error = match result {
+                        Ok(reply) => {
+                            self.record_reply(index, latency);
+                            return Ok(reply);
+                        }
+                        Err(error) => error,
+                    };
+                    debug!("request to etcd member {} failed: {error:?}", self.get(index).name);
+                    match &error {
+                        RequestError::Unreachable(_) => unreachable_in_a_row += 1,
+                        // The current member is the one that has replied to the later write.
+                        RequestError::UnknownOutcome(reason) if reason.ends_with(LOST_WRITE) => return Err(error),
+                        RequestError::UnknownOutcome(_) if !is_repeatable => {
+                            self.switch_from(index);
+                            return Err(error);
+                        }
+                        RequestError::NotReady(_) | RequestError::UnknownOutcome(_) => {
+                            unreachable_in_a_row = 0;
+                        }
+                        _ => return Err(error),
+                    }
+                    if unreachable_in_a_row >= count && pending.is_empty() {
+                        return Err(error);
+                    }
+                    self.switch_from(index);
+                    failed += 1;
+                    last_error = Some(error);
+                    // Wait only after all members have failed.
+                    let delay = match failed % count {
+                        0 => (age.elapsed() / AGE_PER_DELAY).clamp(self.scaled(FIRST_RETRY_DELAY), MAX_RETRY_DELAY),
+                        _ => Duration::ZERO,
+                    };
+                    next_start.set(sleep(delay));
+                }
+                () = &mut next_start, if is_repeatable || pending.is_empty() => {
+                    let index = (first + started) % count;
+                    let round = started / count;
+                    let is_repeated = round > 0 && (policy != RetryPolicy::Probe || round.is_power_of_two());
+                    let request = start(self.get(index), is_repeated && !pending.is_empty());
+                    started += 1;
+                    pending.push(async move {
+                        let clock = Deadline::new(self.timeout);
+                        let result = request.await;
+                        (index, clock.elapsed(), result)
+                    });
+                    next_start.set(sleep(match policy {
+                        RetryPolicy::Probe => (age.elapsed() / AGE_PER_DELAY).max(self.hedge_delay() / 4),
+                        _ => hedge_delay,
+                    }));
+                    hedge_delay = (hedge_delay * 2).min(self.timeout);
+                }
+                () = &mut timeout => break,
+            }
+        }
+        if let Some(error) = last_error.filter(|_| pending.is_empty()) {
+            return Err(error);
+        }
+        let member = self.get(first);
+        member.set_client(None);
+        self.switch_from(first);
+        Err(RequestError::UnknownOutcome(format!(
+            "no answer from {} within {}",
+            member.name,
+            humantime::format_duration(self.timeout)
+        )))
+    }
+}

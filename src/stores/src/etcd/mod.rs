@@ -1,0 +1,94 @@
+//! [`EtcdStore`], a metastorage in etcd, which other applications may also use. Revisions are
+//! etcd's: they count the changes of all users, so there are gaps between ours.
+
+mod client;
+mod error;
+mod login;
+mod maintenance;
+mod member;
+mod members;
+mod namespace;
+mod read;
+mod transaction;
+mod transport;
+mod watch;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use leasehold_metastorage::store::{
+    Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
+};
+
+use crate::etcd::client::EtcdClient;
+pub use crate::etcd::error::RequestError;
+pub use crate::etcd::maintenance::should_defragment;
+use crate::etcd::transport::{block_on, runtime};
+use crate::etcd::watch::EtcdWatch;
+use crate::etcd_options::EtcdOptions;
+
+/// A store in etcd. Its methods block the thread until etcd replies or [`EtcdOptions::timeout`] has
+/// passed; some make a second request to find the reason of an error. They panic in an asynchronous
+/// task, except in `block_in_place` or `spawn_blocking`.
+pub struct EtcdStore {
+    client: Arc<EtcdClient>,
+}
+
+impl EtcdStore {
+    /// Connects to etcd.
+    ///
+    /// # Errors
+    /// If etcd does not reply or rejects the user, or if a TLS file is invalid.
+    pub fn open(options: &EtcdOptions) -> Result<Self, StoreError> {
+        let client = Arc::new(EtcdClient::new(options)?);
+        block_on(client.connect())?;
+        Ok(Self { client })
+    }
+
+    /// Maximum size of a transaction in bytes: etcd's limit for requests or our own, whichever is
+    /// lower.
+    pub fn request_limit(&self) -> usize {
+        self.client.max_transaction_bytes()
+    }
+}
+
+impl Metastorage for EtcdStore {
+    fn revision(&self) -> Result<Revision, StoreError> {
+        block_on(self.client.revision())
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn set_lease_interval(&self, lease_interval_ms: u64) {
+        (self.client.members.lease_interval_ms).store(lease_interval_ms, Ordering::Relaxed);
+    }
+
+    fn compacted_revision(&self) -> Result<Revision, StoreError> {
+        block_on(self.client.compacted_revision())
+    }
+
+    fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<Entry>, StoreError> {
+        block_on(self.client.get(key, at))
+    }
+
+    fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
+        block_on(self.client.range(range))
+    }
+
+    fn invoke(&self, transaction: Transaction) -> Result<Outcome, StoreError> {
+        block_on(self.client.invoke(&transaction))
+    }
+
+    fn watch(&self, prefix: &[u8], from: Revision) -> Result<Box<dyn Watch>, StoreError> {
+        Ok(Box::new(EtcdWatch::new(&self.client, prefix, from)?))
+    }
+
+    fn compact(&self, revision: Revision) -> Result<(), StoreError> {
+        block_on(self.client.compact(revision))?;
+        let client = Arc::clone(&self.client);
+        runtime()?.spawn(async move { client.defragment_if_due().await });
+        Ok(())
+    }
+}

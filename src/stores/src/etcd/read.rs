@@ -1,0 +1,102 @@
+//! Reads of [`EtcdClient`]. Long ranges are read in pages at one revision, so that no message
+//! contains all of a range.
+
+use etcd_client::{GetOptions, SortOrder, SortTarget};
+use leasehold_metastorage::store::{Entry, Range, Revision, StoreError};
+
+use crate::etcd::client::{EtcdClient, kv_client};
+use crate::etcd::error::RequestError;
+use crate::etcd::members::RetryPolicy;
+use crate::etcd::namespace::to_signed;
+
+/// Number of keys in a page. Almost all keys are size rows or their buckets, below 200 bytes.
+const PAGE_KEYS: usize = 2_000;
+
+impl EtcdClient {
+    pub(crate) async fn get(
+        &self,
+        key: &[u8],
+        at: Option<Revision>,
+    ) -> Result<Option<Entry>, StoreError> {
+        let only_key = Range {
+            start: key.to_vec(),
+            end: Some([key, b"\0"].concat()),
+            at,
+            ..Range::default()
+        };
+        Ok(self.range(&only_key).await?.pop())
+    }
+
+    pub(crate) async fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
+        loop {
+            match self.read_pages(range).await {
+                Ok(entries) => return Ok(entries),
+                // Between two pages another user has compacted the revision that was the latest.
+                Err(RequestError::Compacted) if range.at.is_none() => {}
+                Err(error) => {
+                    return Err(self.revision_error(error, range.at.unwrap_or(0)).await);
+                }
+            }
+        }
+    }
+
+    async fn read_pages(&self, range: &Range) -> Result<Vec<Entry>, RequestError> {
+        let limit = range.limit.unwrap_or(usize::MAX);
+        // etcd reads a whole range before it sorts it. So without a limit it is cheaper to read
+        // forwards and to reverse the result.
+        let is_descending = range.reverse && range.limit.is_some();
+        let mut end = self.namespace.range_end(range.end.as_deref());
+        let mut start = self.namespace.with_prefix(&range.start);
+        // In etcd 0 means the latest revision, and the empty store has revision 1.
+        let mut at = range.at.map(|at| at.max(1));
+        let mut entries: Vec<Entry> = Vec::new();
+        loop {
+            // At least 1, because 0 would mean no limit.
+            let page_keys = PAGE_KEYS.min(limit - entries.len()).max(1);
+            let mut options = GetOptions::new()
+                .with_range(end.clone())
+                .with_limit(page_keys as i64)
+                .with_revision(at.map_or(0, to_signed));
+            if is_descending {
+                options = options.with_sort(SortTarget::Key, SortOrder::Descend);
+            }
+            let before = self.latest_revision();
+            let reply = self.members.call(RetryPolicy::Repeatable, |client| {
+                let (start, options) = (start.clone(), options.clone());
+                async move { kv_client(&client).get(start, Some(options)).await }
+            });
+            let reply = reply.await?;
+            let revision = self.observe_revision(before, reply.header());
+            at = at.or(Some(revision));
+            entries.extend(reply.kvs().iter().map(|it| self.namespace.to_entry(it)));
+            match reply.kvs().last() {
+                Some(last) if reply.more() && entries.len() < limit => match is_descending {
+                    true => end = last.key().to_vec(),
+                    false => start = [last.key(), b"\0"].concat(),
+                },
+                _ => break,
+            }
+        }
+        entries.truncate(limit);
+        if range.reverse && !is_descending {
+            entries.reverse();
+        }
+        Ok(entries)
+    }
+
+    /// The highest modification revision of the existing keys with a prefix, or 0.
+    pub(crate) async fn last_put_revision(&self, prefix: &[u8]) -> Result<Revision, StoreError> {
+        let options = self.namespace.prefix_options(prefix);
+        let options =
+            (options.with_keys_only().with_limit(1)).with_sort(SortTarget::Mod, SortOrder::Descend);
+        let before = self.latest_revision();
+        let reply = self.members.call(RetryPolicy::Repeatable, |client| {
+            let (start, options) = (self.namespace.with_prefix(prefix), options.clone());
+            async move { kv_client(&client).get(start, Some(options)).await }
+        });
+        let reply = reply.await.map_err(|error| self.read_error(error))?;
+        self.observe_revision(before, reply.header());
+        let last = reply.kvs().first().map(|it| self.namespace.to_entry(it));
+        Ok(last.map_or(0, |entry| entry.mod_revision))
+    }
+}

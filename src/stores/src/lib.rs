@@ -1,0 +1,15 @@
+//! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with the feature of that name.
+//! [`backup`] copies any store to a file and back.
+//!
+//! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction. `tests/store/contract.rs` runs the same tests on
+//! each implementation, also on the one in memory. docs/STORE.md describes the files and the keys.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod backup;
+#[cfg(feature = "etcd")]
+pub mod etcd;
+pub mod etcd_options;
+pub mod retry;
+pub mod sled;

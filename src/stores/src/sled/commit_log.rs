@@ -1,0 +1,141 @@
+//! [`CommitLog`]: a file that makes small commits durable until their rows are in sled.
+//!
+//! sled rewrites an index page of several kB whenever a page of rows splits. Most rows of small commits are compacted
+//! within minutes, so with this file they never reach sled.
+
+use std::fs::{File, OpenOptions};
+use std::io::{
+    Read, Write, {self},
+};
+use std::path::Path;
+
+use leasehold_metastorage::mvcc::Position;
+use leasehold_metastorage::store::StoreError;
+
+use crate::sled::durability::{REVISION_FILE, sync_directory};
+use crate::sled::error::file_error;
+use crate::sled::overlay::Overlay;
+use crate::sled::rows;
+
+/// Name of the file. Its records have the checksums of rows with this name.
+const LOG_FILE: &str = "leasehold.log";
+
+/// The commits since rows last moved to sled. Each has its length u32, the revision and the compacted revision after
+/// it u64, its [rows](Overlay::encode), and a checksum.
+#[derive(Debug)]
+pub(crate) struct CommitLog {
+    file: File,
+    bytes: u64,
+}
+
+impl CommitLog {
+    /// Opens or creates the file. Returns the rows of the commits after `position`, and advances it.
+    ///
+    /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the revision file shows that.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one. No crash has these effects.
+    pub(crate) fn open(
+        directory: &Path,
+        position: &mut Position,
+    ) -> Result<(Self, Overlay), StoreError> {
+        let path = directory.join(LOG_FILE);
+        let is_new = !path.exists();
+        let revision_file = directory.join(REVISION_FILE);
+        let damaged = |what: &str| {
+            StoreError::Damaged(format!(
+                "{} {what}: restore a backup. To continue without the lost revisions, delete both it and {}",
+                path.display(),
+                revision_file.display()
+            ))
+        };
+        // The log is created before the revision file.
+        if is_new && revision_file.exists() {
+            return Err(damaged("is missing"));
+        }
+        let mut open = || {
+            let mut options = OpenOptions::new();
+            let mut file = options.read(true).append(true).create(true).open(&path)?;
+            let mut content = Vec::new();
+            file.read_to_end(&mut content)?;
+            let (mut overlay, mut rest) = (Overlay::default(), &*content);
+            while let Some((after, rows, next)) = read_commit(rest) {
+                // Revisions before this one are lost.
+                if after.revision > position.revision.saturating_add(1) {
+                    break;
+                }
+                if after.revision > position.revision || after.compacted > position.compacted {
+                    overlay.append(rows);
+                    *position = after;
+                }
+                rest = next;
+            }
+            let bytes = (content.len() - rest.len()) as u64;
+            let mut later = (0..rest.len()).filter_map(|offset| read_commit(rest.get(offset..)?));
+            let has_gap = later.any(|(after, ..)| after.revision > position.revision);
+            Ok((Self { file, bytes }, overlay, has_gap))
+        };
+        let (log, overlay, has_gap) = open().map_err(|error| file_error("open", &path, &error))?;
+        if has_gap {
+            return Err(damaged(&format!(
+                "has lost revision {} at byte {}, but has later ones",
+                position.revision + 1,
+                log.bytes
+            )));
+        }
+        if is_new {
+            sync_directory(directory)?;
+        }
+        Ok((log, overlay))
+    }
+
+    /// Cuts off what follows the last valid commit. Call it before the first [`append`](Self::append), but only if no
+    /// acknowledged commit is lost: a damaged log must stay as it is.
+    pub(crate) fn cut_invalid_end(&mut self) -> io::Result<()> {
+        if self.file.metadata()?.len() == 0 {
+            return Ok(());
+        }
+        self.file.set_len(self.bytes)?;
+        // The last commit becomes readable, although its process may have been killed before the sync.
+        self.file.sync_data()
+    }
+
+    /// Writes and syncs a commit.
+    pub(crate) fn append(&mut self, after: Position, rows: &Overlay) -> io::Result<()> {
+        let [revision, compacted] = [after.revision, after.compacted].map(u64::to_le_bytes);
+        let content = [&revision[..], &compacted, &rows.encode()].concat();
+        let record = rows::append_checksum(LOG_FILE.as_bytes(), content);
+        let commit = [&(record.len() as u32).to_le_bytes()[..], &record].concat();
+        self.file.write_all(&commit)?;
+        self.bytes += commit.len() as u64;
+        self.file.sync_data()
+    }
+
+    /// Size of the file, bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Deletes all commits. They must be durable in sled.
+    pub(crate) fn clear(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.bytes) == 0 {
+            return Ok(());
+        }
+        self.file.set_len(0)?;
+        self.file.sync_data()
+    }
+}
+
+/// Reads a valid commit. Also returns the bytes after it.
+fn read_commit(bytes: &[u8]) -> Option<(Position, Overlay, &[u8])> {
+    let (len, bytes) = bytes.split_first_chunk()?;
+    let (record, rest) = bytes.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    let content = rows::verify_checksum(LOG_FILE.as_bytes(), record).ok()?;
+    let (revision, content) = content.split_first_chunk()?;
+    let (compacted, content) = content.split_first_chunk()?;
+    let position = Position {
+        revision: u64::from_le_bytes(*revision),
+        compacted: u64::from_le_bytes(*compacted),
+    };
+    Some((position, Overlay::decode(content)?, rest))
+}

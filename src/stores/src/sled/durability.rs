@@ -1,0 +1,188 @@
+//! Files beside those of sled that show at the next start whether the store is complete: the
+//! store's marker, its last acknowledged revision, and deferred writes that sled has failed to take.
+
+use std::fs::{
+    File, OpenOptions, {self},
+};
+use std::io::{
+    Read, Seek, SeekFrom, Write, {self},
+};
+use std::path::{Path, PathBuf};
+
+use leasehold_metastorage::store::{Revision, StoreError};
+
+use crate::sled::error::file_error;
+use crate::sled::overlay::Overlay;
+use crate::sled::rows;
+
+/// An empty file that exists once a store is completely created. Under its other name,
+/// `leasehold.store.suspect`, it means that sled may contain a part of a failed write or of an
+/// unfinished restore.
+#[derive(Debug)]
+pub(crate) struct StoreMarker {
+    path: PathBuf,
+    suspect_path: PathBuf,
+}
+
+impl StoreMarker {
+    pub(crate) fn new(directory: &Path) -> Self {
+        Self {
+            path: directory.join("leasehold.store"),
+            suspect_path: directory.join("leasehold.store.suspect"),
+        }
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.path.exists() || self.is_suspect()
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.suspect_path.exists()
+    }
+
+    pub(crate) fn create(&self) -> Result<(), StoreError> {
+        let created = File::create(&self.path).and_then(|file| file.sync_all());
+        created.map_err(|error| file_error("create", &self.path, &error))
+    }
+
+    /// Renames the marker, which needs no disk space.
+    pub(crate) fn set_suspect(&self, is_suspect: bool) -> Result<(), StoreError> {
+        let (from, to) = match is_suspect {
+            true => (&self.path, &self.suspect_path),
+            false => (&self.suspect_path, &self.path),
+        };
+        fs::rename(from, to).map_err(|error| file_error("rename", from, &error))
+    }
+}
+
+/// Makes the creation and renaming of files in a directory durable.
+pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
+    if cfg!(unix) {
+        let synced = File::open(path).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| file_error("sync", path, &error))?;
+    }
+    Ok(())
+}
+
+/// Name of the redo file. Its content is the record of an overlay in a row of this name.
+const REDO_FILE: &str = "leasehold.redo";
+
+/// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
+/// rows, so the next start can only complete them. A crash needs no copy, so the file is not synced.
+#[derive(Debug)]
+pub(crate) struct RedoFile(PathBuf);
+
+impl RedoFile {
+    pub(crate) fn new(directory: &Path) -> Self {
+        Self(directory.join(REDO_FILE))
+    }
+
+    pub(crate) fn write(&self, overlay: &Overlay) -> io::Result<()> {
+        let record = rows::append_checksum(REDO_FILE.as_bytes(), overlay.encode());
+        fs::write(&self.0, record).inspect_err(|_| drop(self.remove()))
+    }
+
+    /// Returns `None` if there is no such file.
+    pub(crate) fn read(&self) -> Result<Option<Overlay>, StoreError> {
+        let record = match fs::read(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            record => record.map_err(|error| file_error("read", &self.0, &error))?,
+        };
+        let content = rows::verify_checksum(REDO_FILE.as_bytes(), &record).ok();
+        content.and_then(Overlay::decode).map(Some).ok_or_else(|| {
+            StoreError::Damaged(format!(
+                "{} is invalid, so a failed write can't be completed: replace the directory with a copy",
+                self.0.display()
+            ))
+        })
+    }
+
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        match fs::remove_file(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Name of the revision file. Its content is the record of a number in a row of this name.
+pub(crate) const REVISION_FILE: &str = "leasehold.revision";
+const REVISION_BYTES: u64 = 12;
+
+/// The last acknowledged revision, in a file. sled takes damage in its log for the end of the log
+/// and silently opens an earlier state; this file reveals it.
+///
+/// The file is written after the transaction is synced and is not synced itself. So after a crash
+/// of the machine it may contain an earlier revision, but never a later one.
+#[derive(Debug)]
+pub(crate) struct DurableRevision {
+    path: PathBuf,
+    file: File,
+}
+
+impl DurableRevision {
+    /// Opens the file in a store's directory, or creates it with revision 0.
+    pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
+        let path = directory.join(REVISION_FILE);
+        let open = || {
+            let mut options = OpenOptions::new();
+            let options = options.read(true).write(true).create(true).truncate(false);
+            let file = options.open(&path)?;
+            if file.metadata()?.len() == 0 {
+                write_revision(&file, 0)?;
+                // Later writes then change only the content, which needs no disk space.
+                file.sync_all()?;
+            }
+            Ok(file)
+        };
+        match open() {
+            Ok(file) => Ok(Self { path, file }),
+            Err(error) => Err(file_error("open", &path, &error)),
+        }
+    }
+
+    /// Checks the revision that sled recovered, and updates the file if it is behind.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if revisions are missing.
+    pub(crate) fn check(&self, recovered: Revision) -> Result<(), StoreError> {
+        let path = self.path.display();
+        let record = read_record(&self.file);
+        let record = record.map_err(|error| file_error("read", &self.path, &error))?;
+        let Ok(acknowledged) = rows::decode_number(REVISION_FILE.as_bytes(), &record) else {
+            return Err(StoreError::Damaged(format!(
+                "{path} is invalid, so lost revisions can't be detected: delete it to continue \
+                 without this check"
+            )));
+        };
+        if acknowledged > recovered {
+            return Err(StoreError::Damaged(format!(
+                "revisions {} to {acknowledged} are lost: replace the directory with a copy, or \
+                 delete {path} to continue without them",
+                recovered + 1
+            )));
+        }
+        if acknowledged < recovered {
+            self.advance(recovered);
+        }
+        Ok(())
+    }
+
+    /// Records a durable revision. An error is ignored: the file then stays behind and detects
+    /// fewer losses.
+    pub(crate) fn advance(&self, revision: Revision) {
+        let _ = write_revision(&self.file, revision);
+    }
+}
+
+fn read_record(mut file: &File) -> io::Result<Vec<u8>> {
+    let mut record = Vec::new();
+    file.seek(SeekFrom::Start(0))?;
+    file.take(REVISION_BYTES + 1).read_to_end(&mut record)?;
+    Ok(record)
+}
+
+fn write_revision(mut file: &File, revision: Revision) -> io::Result<()> {
+    file.seek(SeekFrom::Start(0))?;
+    file.write_all(&rows::encode_number(REVISION_FILE.as_bytes(), revision))
+}

@@ -1,0 +1,321 @@
+//! Opening a database: creates or checks the directory, waits for its lock, and removes files that
+//! prevent sled from opening.
+
+use std::fs::{
+    File, OpenOptions, {self},
+};
+use std::io::{
+    ErrorKind, {self},
+};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fs2::FileExt;
+use leasehold_metastorage::store::StoreError;
+use tempfile::TempDir;
+
+use crate::sled::database::Database;
+use crate::sled::durability::{StoreMarker, sync_directory};
+use crate::sled::error::{catch_panic, file_error, is_disk_full, read_error};
+use crate::sled::options::SledOptions;
+use crate::sled::overlay::{Overlay, Tree};
+use crate::sled::rows::{
+    Rows, {self},
+};
+use crate::sled::space::{
+    MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_error, disk_size, free_space,
+};
+
+/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
+/// created with.
+const SEGMENT_BYTES: usize = 512 << 10;
+
+/// Size of sled's page cache. It can take several times this amount of memory.
+const CACHE_BYTES: u64 = 16 << 20;
+
+/// Interval between attempts to lock the directory.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
+    catch_panic(|| {
+        let exists = StoreMarker::new(path).exists();
+        if !exists {
+            check_can_create(path, options.create_if_missing)?;
+            create_directory(path)?;
+        }
+        let cleanup_ms = options.cleanup_interval.as_millis();
+        let config = ::sled::Config::new()
+            .path(path)
+            .cache_capacity(CACHE_BYTES)
+            .segment_size(SEGMENT_BYTES)
+            .flush_every_ms(Some(u64::try_from(cleanup_ms).unwrap_or(u64::MAX).max(1)));
+        let db = open_sled(&config, path, exists, &options)?;
+        if exists {
+            check_format(path, &db)?;
+        } else {
+            initialize(path, &db)?;
+        }
+        Database::recover(path, options, config, db)
+    })
+}
+
+/// Creates a database in a temporary directory.
+pub(crate) fn create_temporary() -> Result<Database, StoreError> {
+    let parent = std::env::temp_dir();
+    let directory = tempfile::Builder::new()
+        .prefix("leasehold-")
+        .tempdir_in(&parent)
+        .map_err(|error| file_error("create a directory in", &parent, &error))?;
+    let mut database = open(directory.path(), SledOptions::create_if_missing())?;
+    database.temporary_directory = Some(directory);
+    Ok(database)
+}
+
+/// Opens a temporary copy of a database, for reading. sled writes when it opens a database, and
+/// deletes everything after a damaged place. `on_create` is called with the directory of the copy
+/// while it is empty.
+pub(crate) fn open_to_read(
+    path: &Path,
+    options: SledOptions,
+    on_create: impl FnOnce(&Path),
+) -> Result<Database, StoreError> {
+    if !StoreMarker::new(path).exists() {
+        return open(path, options);
+    }
+    let copy = create_temporary_copy(path, options.lock_timeout, on_create)?;
+    let mut database = open(copy.path(), options).map_err(|error| match error {
+        // The original has the same damage.
+        StoreError::Damaged(message) => {
+            let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
+            StoreError::Damaged(message.replace(&copy, &original))
+        }
+        error => error,
+    })?;
+    // sled has the file open. Without a name its space is freed even if the process is killed.
+    let _ = fs::remove_file(copy.path().join("db"));
+    database.temporary_directory = Some(copy);
+    Ok(database)
+}
+
+/// Checks that a store may be created: the caller allows it, and the directory contains no foreign
+/// files.
+fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreError> {
+    let no_store = |reason: &str| {
+        let path = path.display();
+        StoreError::Unavailable(format!("no store in {path}: {reason}"))
+    };
+    let files = match fs::read_dir(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound && create_if_missing => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Err(no_store("the directory does not exist"));
+        }
+        files => files.map_err(|error| file_error("read", path, &error))?,
+    };
+    if !create_if_missing {
+        return Err(no_store("the directory contains none"));
+    }
+    for file in files {
+        let file = file.map_err(|error| file_error("read", path, &error))?;
+        let name = file.file_name();
+        let name = name.to_string_lossy();
+        // An interrupted creation leaves files of sled.
+        let is_own = name.starts_with("leasehold.") || name.starts_with("snap.");
+        if !is_own && !["db", "conf", "blobs"].contains(&&*name) {
+            return Err(no_store(&format!(
+                "the directory contains other files, such as `{name}`; choose an empty one"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn create_directory(path: &Path) -> Result<(), StoreError> {
+    fs::create_dir_all(path).map_err(|error| file_error("create", path, &error))?;
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
+        _ => Ok(()),
+    }
+}
+
+/// Opens sled as soon as no other process has the directory open. `exists` is false while the store
+/// is being created.
+fn open_sled(
+    config: &::sled::Config,
+    path: &Path,
+    exists: bool,
+    options: &SledOptions,
+) -> Result<::sled::Db, StoreError> {
+    let mut waited = Duration::ZERO;
+    loop {
+        let is_locked = remove_leftovers(path, exists)
+            .map_err(|error| file_error("remove leftovers in", path, &error))?;
+        if !is_locked {
+            check_space_to_open(options.free_space, path)?;
+        }
+        match config.open() {
+            Err(::sled::Error::Io(error)) if error.to_string().contains("acquire lock") => {
+                wait_for_lock(path, &mut waited, options.lock_timeout)?;
+            }
+            Err(::sled::Error::Io(error)) if is_disk_full(&error) => {
+                return Err(disk_full_error(path, &error.to_string()));
+            }
+            Err(::sled::Error::Io(error)) => return Err(file_error("open", path, &error)),
+            Err(error @ (::sled::Error::Corruption { .. } | ::sled::Error::Unsupported(_)))
+                if exists =>
+            {
+                let reason = match read_error(error) {
+                    StoreError::Damaged(reason) => reason,
+                    _ => "sled can't read its own settings".to_owned(),
+                };
+                return Err(StoreError::Damaged(format!(
+                    "cannot open {}: {reason}. Replace the directory with a copy. If only snap.* or \
+                     conf is damaged, delete it: sled creates them from db",
+                    path.display()
+                )));
+            }
+            result => return result.map_err(read_error),
+        }
+    }
+}
+
+/// Waits for another process that has the database open. Fails if that takes longer than `timeout`.
+fn wait_for_lock(path: &Path, waited: &mut Duration, timeout: Duration) -> Result<(), StoreError> {
+    if *waited >= timeout {
+        return Err(StoreError::Locked(format!(
+            "{} is in use by another process: stop it, or query it over HTTP",
+            path.display()
+        )));
+    }
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "another process holds the lock, so there is no event to wait for"
+    )]
+    std::thread::sleep(LOCK_RETRY_INTERVAL);
+    *waited += LOCK_RETRY_INTERVAL;
+    Ok(())
+}
+
+/// Removes files that sled leaves behind when it is killed while opening, and then can't open.
+/// Returns true and removes nothing if another process has the database open.
+///
+/// * `snap.*.generating`, an unfinished snapshot: sled takes it for its newest one and finds it
+///   corrupt. All its data is also in the log.
+/// * `conf` without `db`, if the store was not completely created: it may be incomplete.
+fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
+    let mut options = OpenOptions::new();
+    match options.read(true).write(true).open(path.join("db")) {
+        Ok(db) => {
+            // Another process may be writing a snapshot. The lock ends with this function.
+            if db.try_lock_exclusive().is_err() {
+                return Ok(true);
+            }
+            for file in fs::read_dir(path)? {
+                let file = file?;
+                let name = file.file_name();
+                let name = name.to_string_lossy();
+                if name.starts_with("snap.") && name.ends_with(".generating") {
+                    remove_if_exists(&file.path())?;
+                }
+            }
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound && !exists => {
+            remove_if_exists(&path.join("conf"))?;
+        }
+        // Opening sled reports the error.
+        Err(_) => {}
+    }
+    Ok(false)
+}
+
+fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn initialize(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
+    if !db.is_empty() || db.tree_names().len() != 1 {
+        check_format(path, db)?;
+    }
+    let row = rows::FORMAT_ROW;
+    let record = rows::encode_number(row, rows::FORMAT);
+    db.insert(row, record).map_err(read_error)?;
+    db.flush().map_err(read_error)?;
+    let sync_file = |name| {
+        let file = OpenOptions::new().write(true).open(path.join(name))?;
+        file.sync_all()
+    };
+    // sled does not sync its settings.
+    let synced = sync_file("conf").and_then(|()| sync_file("db"));
+    synced.map_err(|error| file_error("write to", path, &error))?;
+    StoreMarker::new(path).create()?;
+    sync_directory(path)
+}
+
+fn check_format(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
+    let path = path.display();
+    let overlay = &Overlay::default();
+    match Rows(Tree { sled: db, overlay }).read_number(rows::FORMAT_ROW)? {
+        Some(rows::FORMAT) => Ok(()),
+        Some(format) => Err(StoreError::Unavailable(format!(
+            "the store in {path} has format {format}, this program reads format {}",
+            rows::FORMAT
+        ))),
+        None if db.is_empty() => Err(StoreError::Damaged(format!(
+            "{path} contained a store, but none of its data is readable"
+        ))),
+        None => Err(StoreError::Unavailable(format!(
+            "the database in {path} is not a store of leasehold"
+        ))),
+    }
+}
+
+/// Copies a store to the first directory with enough space: `TMPDIR`, memory, or the store's parent.
+fn create_temporary_copy(
+    path: &Path,
+    lock_timeout: Duration,
+    on_create: impl FnOnce(&Path),
+) -> Result<TempDir, StoreError> {
+    let database = path.join("db");
+    let lock = File::open(&database).map_err(|error| file_error("open", &database, &error))?;
+    let mut waited = Duration::ZERO;
+    while lock.try_lock_exclusive().is_err() {
+        wait_for_lock(path, &mut waited, lock_timeout)?;
+    }
+    let needed = disk_size(path)? + MIN_FREE_BYTES_TO_OPEN;
+    let parent = path.parent().unwrap_or(path).to_owned();
+    let candidates = [std::env::temp_dir(), PathBuf::from("/dev/shm"), parent];
+    let has_space = |directory: &&PathBuf| free_space(directory).is_ok_and(|free| free >= needed);
+    let Some(parent) = candidates.iter().find(has_space) else {
+        return Err(StoreError::Full(format!(
+            "reading {} needs a temporary copy: set TMPDIR to a directory on a disk with {} MB free",
+            path.display(),
+            needed.div_ceil(1_000_000)
+        )));
+    };
+    let create = || {
+        let copy = tempfile::Builder::new()
+            .prefix("leasehold-copy-")
+            .tempdir_in(parent)?;
+        on_create(copy.path());
+        copy_files(path, copy.path())?;
+        Ok(copy)
+    };
+    create().map_err(|error| file_error("copy the store to", parent, &error))
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    for file in fs::read_dir(from)? {
+        let file = file?;
+        let target = to.join(file.file_name());
+        if file.file_type()?.is_dir() {
+            fs::create_dir(&target)?;
+            copy_files(&file.path(), &target)?;
+        } else {
+            // `fs::copy` would also copy the permissions. The originals may be read-only.
+            io::copy(&mut File::open(file.path())?, &mut File::create(target)?)?;
+        }
+    }
+    Ok(())
+}

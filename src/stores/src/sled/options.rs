@@ -1,0 +1,62 @@
+//! [`SledOptions`]: how to open a store.
+
+use std::time::Duration;
+
+use crate::sled::space::FreeSpaceFn;
+
+/// How to open a store.
+#[derive(Clone, Debug)]
+pub struct SledOptions {
+    /// Creates the store if the directory contains none.
+    pub create_if_missing: bool,
+    /// Values above this size are split into chunks of this size, 512 to 65,536 bytes. Stored
+    /// values keep the chunk size they were written with.
+    ///
+    /// A page of sled has up to 19 rows (16, and 3 of a merged sibling), and a page above a quarter
+    /// of a segment becomes a file that is never reclaimed. The default is the largest size that
+    /// avoids this. benches/store_size.rs compares sizes.
+    pub chunk_bytes: usize,
+    /// How long to wait for the lock of the directory. sled may release it only some time after a
+    /// store was closed.
+    pub lock_timeout: Duration,
+    /// Interval at which sled reclaims mostly empty segments, at least 1 ms. The directory grows if
+    /// many writes happen in between.
+    pub cleanup_interval: Duration,
+    /// Measures the free disk space. Tests replace it.
+    pub free_space: FreeSpaceFn,
+    /// Keeps transactions and compactions in memory until [`sync`](leasehold_metastorage::store::Metastorage::sync) is
+    /// called, they take 4 MiB, or the store is dropped. A crash loses the newest ones. Only for a store on whose writes
+    /// no other process depends.
+    pub defer_sync: bool,
+    /// Syncs small commits in a file of their own, and moves their rows to sled later and together. That writes fewer
+    /// bytes. No effect with `defer_sync`.
+    pub log_small_commits: bool,
+    /// Acknowledges writes before they are on disk. Only for the test of the test for durability.
+    #[doc(hidden)]
+    pub skip_sync: bool,
+}
+
+impl Default for SledOptions {
+    fn default() -> Self {
+        Self {
+            create_if_missing: false,
+            chunk_bytes: 6 << 10,
+            lock_timeout: Duration::from_secs(1),
+            cleanup_interval: Duration::from_millis(250),
+            free_space: |path| fs2::available_space(path),
+            defer_sync: false,
+            log_small_commits: false,
+            skip_sync: false,
+        }
+    }
+}
+
+impl SledOptions {
+    /// The default options with `create_if_missing`.
+    pub fn create_if_missing() -> Self {
+        Self {
+            create_if_missing: true,
+            ..Self::default()
+        }
+    }
+}

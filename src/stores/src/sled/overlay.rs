@@ -1,0 +1,240 @@
+//! [`Overlay`]: changes of rows that are not in sled yet, and [`Tree`], which reads sled with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::ops::Bound::{Excluded, Included};
+use std::sync::{Mutex, PoisonError};
+
+use ::sled::{Batch, IVec};
+use leasehold_metastorage::store::StoreError;
+
+use crate::sled::error::read_error;
+
+/// Memory that an overlay takes for a row besides its key and record, bytes.
+const ROW_OVERHEAD_BYTES: usize = 100;
+
+/// Number of removed rows at the start of a range from which later reads begin behind them.
+const MIN_SKIPPED_ROWS: usize = 16;
+
+/// A row's key and record.
+pub(crate) type Row = (IVec, IVec);
+
+/// Inserted and removed rows.
+///
+/// A row that is inserted and then removed is forgotten, so it must not be in sled. That holds for all rows that the
+/// store removes, because their keys contain the revision that has written them.
+#[derive(Debug, Default)]
+pub(crate) struct Overlay {
+    inserted: BTreeMap<IVec, IVec>,
+    removed: BTreeSet<IVec>,
+    bytes: usize,
+    /// For the start of a range: a key up to which all rows of sled are removed. Compactions and deletions of old
+    /// keys read the same range each time, and would otherwise skip more and more rows.
+    removed_until: Mutex<BTreeMap<IVec, IVec>>,
+}
+
+impl Overlay {
+    pub(crate) fn insert(&mut self, key: &[u8], record: impl Into<IVec>) {
+        self.insert_row((key.into(), record.into()));
+    }
+
+    fn insert_row(&mut self, (key, record): Row) {
+        let key_bytes = ROW_OVERHEAD_BYTES + key.len();
+        self.bytes += key_bytes + record.len();
+        if let Some(replaced) = self.inserted.insert(key, record) {
+            self.bytes -= key_bytes + replaced.len();
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: IVec) {
+        let key_bytes = ROW_OVERHEAD_BYTES + key.len();
+        match self.inserted.remove(&key) {
+            Some(record) => self.bytes -= key_bytes + record.len(),
+            None => self.bytes += usize::from(self.removed.insert(key)) * key_bytes,
+        }
+    }
+
+    /// Adds later changes.
+    pub(crate) fn append(&mut self, later: Self) {
+        later
+            .inserted
+            .into_iter()
+            .for_each(|row| self.insert_row(row));
+        later.removed.into_iter().for_each(|key| self.remove(key));
+    }
+
+    /// Approximate size in memory, bytes. 0 without changes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// For each row: 1 if it is inserted, else 0; then its key and its record, each with its length u32.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let inserted = self
+            .inserted
+            .iter()
+            .map(|(key, record)| (1, key, &**record));
+        let removed = self.removed.iter().map(|key| (0, key, &[][..]));
+        let mut bytes = Vec::with_capacity(self.bytes);
+        for (kind, key, record) in inserted.chain(removed) {
+            bytes.push(kind);
+            for field in [key, record] {
+                bytes.extend((field.len() as u32).to_le_bytes());
+                bytes.extend(field);
+            }
+        }
+        bytes
+    }
+
+    /// The inverse of [`encode`](Self::encode). `None` if the bytes are invalid.
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut overlay = Self::default();
+        while let Some(&kind) = bytes.split_off_first() {
+            let mut field = || {
+                let len = u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?);
+                bytes.split_off(..len as usize)
+            };
+            match (kind, field()?, field()?) {
+                (0, key, []) => overlay.remove(key.into()),
+                (1, key, record) => overlay.insert(key, record),
+                _ => return None,
+            }
+        }
+        Some(overlay)
+    }
+
+    pub(crate) fn into_batch(self) -> Batch {
+        let mut batch = Batch::default();
+        for (key, record) in self.inserted {
+            batch.insert(key, record);
+        }
+        self.removed.into_iter().for_each(|key| batch.remove(key));
+        batch
+    }
+}
+
+/// The rows of sled with an overlay on top. Ranges include their start, which must not be above their end, and
+/// exclude the end.
+#[derive(Clone, Copy)]
+pub(crate) struct Tree<'a> {
+    pub sled: &'a ::sled::Tree,
+    pub overlay: &'a Overlay,
+}
+
+impl<'a> Tree<'a> {
+    pub(crate) fn get(self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
+        match self.overlay.inserted.get(key) {
+            Some(record) => Ok(Some(record.clone())),
+            None if self.overlay.removed.contains(key) => Ok(None),
+            None => self.sled.get(key).map_err(read_error),
+        }
+    }
+
+    /// The rows of a range that are not in sled yet.
+    pub(crate) fn unwritten(
+        self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Row> + use<'a> {
+        let rows = (self.overlay.inserted).range::<[u8], _>((Included(start), Excluded(end)));
+        rows.map(|(key, record)| (key.clone(), record.clone()))
+    }
+
+    /// The rows of a range that are in sled and not removed, ascending or descending.
+    pub(crate) fn written(
+        self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+    ) -> impl Iterator<Item = Result<Row, StoreError>> + use<'a> {
+        let overlay = self.overlay;
+        let removed_until =
+            || (overlay.removed_until.lock()).unwrap_or_else(PoisonError::into_inner);
+        let first = removed_until().get(start).cloned();
+        let mut rows = self
+            .sled
+            .range(first.as_deref().unwrap_or(start).min(end)..end);
+        let mut unread_start = (!reverse).then(|| IVec::from(start));
+        iter::from_fn(move || {
+            let (mut skipped, mut last_skipped) = (0, None);
+            let next = loop {
+                match if reverse {
+                    rows.next_back()
+                } else {
+                    rows.next()
+                } {
+                    Some(Ok((key, _))) if overlay.removed.contains(&key) => {
+                        (skipped, last_skipped) = (skipped + 1, Some(key));
+                    }
+                    next => break next,
+                }
+            };
+            if let (Some(start), Some(last), MIN_SKIPPED_ROWS..) =
+                (unread_start.take(), last_skipped, skipped)
+            {
+                removed_until().insert(start, last);
+            }
+            next.map(|row| row.map_err(read_error))
+        })
+    }
+
+    /// All rows of a range, ascending or descending. No key of the range may be both in sled and in the overlay.
+    pub(crate) fn range(
+        self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+    ) -> impl Iterator<Item = Result<Row, StoreError>> + use<'a> {
+        let mut written = self.written(start, end, reverse).peekable();
+        let mut unwritten = self.unwritten(start, end);
+        let mut unwritten = iter::from_fn(move || match reverse {
+            true => unwritten.next_back(),
+            false => unwritten.next(),
+        })
+        .peekable();
+        iter::from_fn(move || {
+            let is_first = |(key, _): &Row| match written.peek() {
+                Some(Ok((other, _))) => (key < other) != reverse,
+                next => next.is_none(),
+            };
+            (unwritten.next_if(is_first).map(Ok)).or_else(|| written.next())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_merge_sled_with_the_overlay() {
+        let sled = ::sled::Config::new().temporary(true).open().unwrap();
+        let mut overlay = Overlay::default();
+        let mut expected = BTreeSet::new();
+        for key in 0..200_u8 {
+            match key % 3 {
+                0 => overlay.insert(&[key], vec![key]),
+                _ => drop(sled.insert([key], vec![key]).unwrap()),
+            }
+            expected.insert(key);
+        }
+        // Each round skips enough rows to move the start of the next one.
+        for removed in [150..160, 0..40, 40..90, 91..200] {
+            for key in removed.filter(|key| expected.remove(key)) {
+                overlay.remove((&[key]).into());
+            }
+            let (sled, overlay) = (&sled, &overlay);
+            for end in [200, 95, 20] {
+                let keys = |reverse| -> Vec<u8> {
+                    let rows = Tree { sled, overlay }.range(&[0], &[end], reverse);
+                    rows.map(|row| row.unwrap().0[0]).collect()
+                };
+                assert!(keys(false).iter().eq(expected.range(..end)));
+                assert!(keys(true).iter().eq(expected.range(..end).rev()));
+            }
+        }
+        let overlay = Overlay::decode(&overlay.encode()).unwrap();
+        sled.apply_batch(overlay.into_batch()).unwrap();
+        assert_eq!(sled.len(), 1);
+    }
+}

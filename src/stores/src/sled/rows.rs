@@ -1,0 +1,515 @@
+//! The rows of the sled tree: their keys, their records, and [`Rows`], which reads them as a
+//! history. docs/STORE.md has the same as a table.
+//!
+//! All records except chunks end with a CRC-32 of their row key and content. So a damaged or
+//! misplaced row is detected.
+
+use std::iter;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use ::sled::IVec;
+use leasehold_metastorage::mvcc::{History, Version};
+use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
+
+use crate::sled::overlay::{Row, Tree};
+
+/// Version of this layout.
+pub(crate) const FORMAT: u64 = 1;
+
+/// Row of the layout's version.
+pub(crate) const FORMAT_ROW: &[u8] = b"mformat";
+/// Row of the compacted revision.
+pub(crate) const COMPACTED_ROW: &[u8] = b"mcompacted";
+
+const CHUNK_PREFIX: u8 = b'c';
+const EVENT_PREFIX: u8 = b'e';
+const VERSION_PREFIX: u8 = b'k';
+
+const TOMBSTONE: u8 = 0;
+const INLINE: u8 = 1;
+const CHUNKED: u8 = 2;
+
+/// Size in bytes of a version record before the value.
+const VERSION_HEADER_BYTES: usize = 17;
+const CHECKSUM_BYTES: usize = 4;
+
+/// Reads the rows of a tree.
+#[derive(Clone, Copy)]
+pub(crate) struct Rows<'a>(pub Tree<'a>);
+
+impl Rows<'_> {
+    /// Reads a number, if its row exists.
+    pub(crate) fn read_number(&self, row: &[u8]) -> Result<Option<u64>, StoreError> {
+        let record = self.0.get(row)?;
+        record.map(|record| decode_number(row, &record)).transpose()
+    }
+
+    /// The first revision that has an event, or with `reverse` the last one.
+    pub(crate) fn first_event(&self, reverse: bool) -> Result<Option<Revision>, StoreError> {
+        let (start, end) = event_row_range(0..=Revision::MAX).into_inner();
+        let mut rows = self.0.range(&start, &end, reverse);
+        let first = rows.next().transpose()?;
+        first.map(|(row, _)| event_revision(&row)).transpose()
+    }
+
+    /// The rows of a revision's event.
+    pub(crate) fn event_rows(&self, revision: Revision) -> Result<Vec<Row>, StoreError> {
+        let (start, end) = event_row_range(revision..=revision).into_inner();
+        let rows: Vec<_> = self.0.unwritten(&start, &end).collect();
+        match rows.is_empty() {
+            true => self.0.written(&start, &end, false).collect(),
+            false => Ok(rows),
+        }
+    }
+
+    /// Row keys of a version: first its chunks, then its record, which lists them.
+    pub(crate) fn version_rows(
+        &self,
+        key: &[u8],
+        revision: Revision,
+    ) -> Result<Vec<IVec>, StoreError> {
+        let mut rows = Vec::new();
+        if let Some(version) = self.newest(key, revision)?
+            && version.mod_revision == revision
+            && let Some(StoredValue::Chunked(chunks)) = version.value
+        {
+            rows.extend(chunks.row_keys(revision).map(|row| IVec::from(&row)));
+        }
+        rows.push(version_row(key, revision).into());
+        Ok(rows)
+    }
+
+    fn read_chunks(&self, revision: Revision, chunks: ChunkedValue) -> Result<Bytes, StoreError> {
+        let mut value = Vec::new();
+        for row in chunks.row_keys(revision) {
+            let chunk = self.0.get(&row)?;
+            let chunk = chunk.ok_or_else(|| damaged(&row, "a chunk of a value is missing"))?;
+            if value.is_empty() {
+                // Only now: an invalid length must not allocate memory.
+                value.reserve_exact(usize::try_from(chunks.len).unwrap_or(0));
+            }
+            value.extend_from_slice(&chunk);
+        }
+        if value.len() as u64 != chunks.len || crc32fast::hash(&value) != chunks.checksum {
+            let first = chunk_row(revision, chunks.slot, 0);
+            let reason = "the checksum of the value that starts here does not match";
+            return Err(damaged(&first, reason));
+        }
+        Ok(value.into())
+    }
+}
+
+impl History for Rows<'_> {
+    type Value = StoredValue;
+
+    fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<StoredValue>>, StoreError> {
+        let end = version_row(key, at.saturating_add(1));
+        let (start, _) = split_version_row(&end)?;
+        // The versions in the overlay are newer than those in sled.
+        let newest = match self.0.unwritten(start, &end).next_back() {
+            None => self.0.written(start, &end, true).next().transpose()?,
+            newest => newest,
+        };
+        newest
+            .map(|(row, record)| decode_version(&row, &record))
+            .transpose()
+    }
+
+    fn load_value(&self, revision: Revision, value: &StoredValue) -> Result<Bytes, StoreError> {
+        match value {
+            StoredValue::Inline(value) => Ok(value.as_ref().into()),
+            StoredValue::Chunked(chunks) => self.read_chunks(revision, *chunks),
+        }
+    }
+
+    fn scan(
+        &self,
+        range: &Range,
+        at: Revision,
+    ) -> impl Iterator<Item = Result<(Bytes, Version<StoredValue>), StoreError>> {
+        let end = range.end.as_deref();
+        let end = end.map_or_else(versions_end, version_prefix);
+        let reverse = range.reverse;
+        let rows = self.0.range(&version_prefix(&range.start), &end, reverse);
+        // Rows without a revision are kept: decoding them returns the error.
+        let is_later = move |row: &[u8]| split_version_row(row).is_ok_and(|it| it.1 > at);
+        let mut rows = rows
+            .filter(move |row| !matches!(row, Ok((row, _)) if is_later(row)))
+            .peekable();
+        iter::from_fn(move || {
+            let mut newest = rows.next()?;
+            while let Some(next) = rows.next_if(|next| match (next, &newest) {
+                (Ok((next, _)), Ok((newest, _))) => have_same_key(next, newest),
+                _ => false,
+            }) {
+                if !reverse {
+                    newest = next;
+                }
+            }
+            Some(newest.and_then(|(row, record)| {
+                let key = decode_key(split_version_row(&row)?.0)?;
+                Ok((key, decode_version(&row, &record)?))
+            }))
+        })
+    }
+
+    fn changed_keys(&self, revision: Revision) -> Result<Arc<[Bytes]>, StoreError> {
+        let mut keys = Vec::new();
+        let (mut found, mut expected) = (0, 1);
+        for (row, record) in self.event_rows(revision)? {
+            let (parts, mut part) = decode_event(&row, &record)?;
+            keys.append(&mut part);
+            expected = parts;
+            found += 1;
+        }
+        if found != expected {
+            let reason = "a part of the revision's list of keys is missing";
+            return Err(damaged(&event_row(revision, 0), reason));
+        }
+        Ok(keys.into())
+    }
+}
+
+/// A value or the location of its chunks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum StoredValue {
+    /// The value, stored in the version's record.
+    Inline(IVec),
+    /// A value in rows of its own.
+    Chunked(ChunkedValue),
+}
+
+/// The location of a value in rows of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ChunkedValue {
+    /// Index of the write in its transaction.
+    pub slot: u32,
+    /// Length of the value in bytes.
+    pub len: u64,
+    /// Length of each chunk except the last, in bytes.
+    pub chunk_bytes: u32,
+    /// CRC-32 of the value.
+    pub checksum: u32,
+}
+
+impl ChunkedValue {
+    /// Row keys of the chunks, in order.
+    pub(crate) fn row_keys(self, revision: Revision) -> impl Iterator<Item = [u8; 17]> {
+        let count = self.len.div_ceil(u64::from(self.chunk_bytes.max(1)));
+        (0..count).map(move |index| chunk_row(revision, self.slot, index as u32))
+    }
+}
+
+fn chunk_row(revision: Revision, slot: u32, index: u32) -> [u8; 17] {
+    let mut row = [CHUNK_PREFIX; 17];
+    row[1..9].copy_from_slice(&revision.to_be_bytes());
+    row[9..13].copy_from_slice(&slot.to_be_bytes());
+    row[13..].copy_from_slice(&index.to_be_bytes());
+    row
+}
+
+/// Row keys of all chunks at `revision` or later.
+pub(crate) fn chunk_rows_from(revision: Revision) -> RangeInclusive<[u8; 17]> {
+    chunk_row(revision, 0, 0)..=chunk_row(Revision::MAX, u32::MAX, u32::MAX)
+}
+
+/// Row key of a part of an event, the list of keys that a revision changed.
+fn event_row(revision: Revision, part: u32) -> [u8; 13] {
+    let mut row = [EVENT_PREFIX; 13];
+    row[1..9].copy_from_slice(&revision.to_be_bytes());
+    row[9..].copy_from_slice(&part.to_be_bytes());
+    row
+}
+
+/// Row keys of the events of a range of revisions.
+pub(crate) fn event_row_range(revisions: RangeInclusive<Revision>) -> RangeInclusive<[u8; 13]> {
+    event_row(*revisions.start(), 0)..=event_row(*revisions.end(), u32::MAX)
+}
+
+fn event_revision(row: &[u8]) -> Result<Revision, StoreError> {
+    let revision = row.get(1..9).and_then(|bytes| bytes.try_into().ok());
+    let revision = revision.ok_or_else(|| damaged(row, "the row key has no revision"))?;
+    Ok(Revision::from_be_bytes(revision))
+}
+
+/// Common prefix of the row keys of a key's versions. It sorts like the key: a byte 0 is written as
+/// 0 255, and 0 1 ends the key.
+pub(crate) fn version_prefix(key: &[u8]) -> Vec<u8> {
+    let mut row = Vec::with_capacity(key.len() + 11);
+    row.push(VERSION_PREFIX);
+    for &byte in key {
+        row.push(byte);
+        if byte == 0 {
+            row.push(0xFF);
+        }
+    }
+    row.extend([0, 1]);
+    row
+}
+
+/// Exclusive end of the row keys of all versions.
+pub(crate) fn versions_end() -> Vec<u8> {
+    vec![VERSION_PREFIX + 1]
+}
+
+/// Row key of a version.
+pub(crate) fn version_row(key: &[u8], revision: Revision) -> Vec<u8> {
+    let mut row = version_prefix(key);
+    row.extend(revision.to_be_bytes());
+    row
+}
+
+/// Splits the row key of a version into its prefix and its revision.
+pub(crate) fn split_version_row(row: &[u8]) -> Result<(&[u8], Revision), StoreError> {
+    let split = row.split_last_chunk::<8>();
+    let (prefix, revision) = split.ok_or_else(|| damaged(row, "the row key is too short"))?;
+    Ok((prefix, Revision::from_be_bytes(*revision)))
+}
+
+/// Whether two row keys are those of versions of the same key.
+fn have_same_key(one: &[u8], other: &[u8]) -> bool {
+    match (split_version_row(one), split_version_row(other)) {
+        (Ok((one, _)), Ok((other, _))) => one == other,
+        _ => false,
+    }
+}
+
+/// The inverse of [`version_prefix`].
+fn decode_key(prefix: &[u8]) -> Result<Bytes, StoreError> {
+    let invalid = || damaged(prefix, "the row key is not that of a version");
+    let escaped = prefix.strip_prefix(&[VERSION_PREFIX]).ok_or_else(invalid)?;
+    let escaped = escaped.strip_suffix(&[0, 1]).ok_or_else(invalid)?;
+    let mut key = Vec::with_capacity(escaped.len());
+    let mut bytes = escaped.iter();
+    while let Some(&byte) = bytes.next() {
+        key.push(byte);
+        if byte == 0 && bytes.next() != Some(&0xFF) {
+            return Err(invalid());
+        }
+    }
+    Ok(key.into())
+}
+
+/// The record of a version in the row `row`.
+pub(crate) fn encode_version(row: &[u8], version: &Version<StoredValue>) -> Vec<u8> {
+    let (kind, inline): (u8, &[u8]) = match &version.value {
+        None => (TOMBSTONE, &[]),
+        Some(StoredValue::Inline(value)) => (INLINE, value),
+        Some(StoredValue::Chunked(_)) => (CHUNKED, &[]),
+    };
+    let mut record = Vec::with_capacity(VERSION_HEADER_BYTES + inline.len() + 24);
+    record.push(kind);
+    record.extend(version.create_revision.to_le_bytes());
+    record.extend(version.version.to_le_bytes());
+    record.extend(inline);
+    if let Some(StoredValue::Chunked(chunks)) = &version.value {
+        record.extend(chunks.slot.to_le_bytes());
+        record.extend(chunks.len.to_le_bytes());
+        record.extend(chunks.chunk_bytes.to_le_bytes());
+        record.extend(chunks.checksum.to_le_bytes());
+    }
+    append_checksum(row, record)
+}
+
+fn decode_version(row: &[u8], record: &IVec) -> Result<Version<StoredValue>, StoreError> {
+    let mut content = verify_checksum(row, record)?;
+    let invalid = || damaged(row, "the record is not that of a version");
+    let kind = *take::<1>(&mut content).ok_or_else(invalid)?;
+    let create_revision = take(&mut content).ok_or_else(invalid)?;
+    let version = take(&mut content).ok_or_else(invalid)?;
+    let value = match kind {
+        [TOMBSTONE] => None,
+        [INLINE] => Some(StoredValue::Inline(
+            record.subslice(VERSION_HEADER_BYTES, content.len()),
+        )),
+        [CHUNKED] => Some(StoredValue::Chunked(ChunkedValue {
+            slot: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
+            len: u64::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
+            chunk_bytes: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
+            checksum: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
+        })),
+        _ => return Err(invalid()),
+    };
+    Ok(Version {
+        create_revision: u64::from_le_bytes(*create_revision),
+        mod_revision: split_version_row(row)?.1,
+        version: u64::from_le_bytes(*version),
+        value,
+    })
+}
+
+/// The rows of an event: the changed keys, in parts of about `part_bytes`.
+pub(crate) fn encode_event<'a>(
+    revision: Revision,
+    keys: impl Iterator<Item = &'a Bytes>,
+    part_bytes: usize,
+) -> Vec<([u8; 13], Vec<u8>)> {
+    let mut parts = vec![Vec::new()];
+    for key in keys {
+        if parts.last().is_some_and(|part| part.len() >= part_bytes) {
+            parts.push(Vec::new());
+        }
+        if let Some(part) = parts.last_mut() {
+            part.extend((key.len() as u32).to_le_bytes());
+            part.extend(&**key);
+        }
+    }
+    let count = (parts.len() as u32).to_le_bytes();
+    let rows = parts.into_iter().zip(0..).map(|(part, index)| {
+        let row = event_row(revision, index);
+        let record = append_checksum(&row, [count.as_slice(), &part].concat());
+        (row, record)
+    });
+    rows.collect()
+}
+
+/// Reads a part of an event. Returns the total number of parts and the keys in this part.
+fn decode_event(row: &[u8], record: &[u8]) -> Result<(u32, Vec<Bytes>), StoreError> {
+    let mut content = verify_checksum(row, record)?;
+    let invalid = || damaged(row, "the record is not that of an event");
+    let parts = u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?);
+    let mut keys = Vec::new();
+    while let Some(len) = take(&mut content) {
+        let len = u32::from_le_bytes(*len) as usize;
+        let (key, rest) = content.split_at_checked(len).ok_or_else(invalid)?;
+        keys.push(key.into());
+        content = rest;
+    }
+    Ok((parts, keys))
+}
+
+/// The record of a number in the row `row`.
+pub(crate) fn encode_number(row: &[u8], number: u64) -> Vec<u8> {
+    append_checksum(row, number.to_le_bytes().to_vec())
+}
+
+/// The inverse of [`encode_number`].
+pub(crate) fn decode_number(row: &[u8], record: &[u8]) -> Result<u64, StoreError> {
+    let number = verify_checksum(row, record)?.try_into();
+    let number = number.map_err(|_| damaged(row, "the record is not a number"))?;
+    Ok(u64::from_le_bytes(number))
+}
+
+fn damaged(row: &[u8], reason: &str) -> StoreError {
+    StoreError::Damaged(format!("row `{}`: {reason}", row.escape_ascii()))
+}
+
+pub(crate) fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {
+    content.extend(checksum(row, &content).to_le_bytes());
+    content
+}
+
+/// Returns the record without its checksum.
+pub(crate) fn verify_checksum<'a>(row: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
+    match record.split_last_chunk::<CHECKSUM_BYTES>() {
+        Some((content, sum)) if checksum(row, content) == u32::from_le_bytes(*sum) => Ok(content),
+        _ => Err(damaged(row, "the checksum does not match")),
+    }
+}
+
+fn checksum(row: &[u8], content: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(row);
+    hasher.update(content);
+    hasher.finalize()
+}
+
+fn take<'a, const N: usize>(content: &mut &'a [u8]) -> Option<&'a [u8; N]> {
+    let (taken, rest) = content.split_first_chunk()?;
+    *content = rest;
+    Some(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        // Mostly bytes with a meaning in the escaping.
+        vec(prop_oneof![Just(0), Just(1), Just(0xFF), any::<u8>()], 0..6)
+    }
+
+    fn version() -> impl Strategy<Value = Version<StoredValue>> {
+        let chunked =
+            any::<(u32, u64, u32, u32)>().prop_map(|(slot, len, chunk_bytes, checksum)| {
+                StoredValue::Chunked(ChunkedValue {
+                    slot,
+                    len,
+                    chunk_bytes,
+                    checksum,
+                })
+            });
+        let inline = vec(any::<u8>(), 0..40).prop_map(|value| StoredValue::Inline(value.into()));
+        let value = prop_oneof![inline.prop_map(Some), chunked.prop_map(Some), Just(None)];
+        (any::<(u64, u64, u64)>(), value).prop_map(
+            |((create_revision, mod_revision, version), value)| Version {
+                create_revision,
+                mod_revision,
+                version,
+                value,
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn version_rows_sort_by_key_and_revision(
+            one in (key(), any::<u64>()),
+            other in (key(), any::<u64>()),
+        ) {
+            let rows = [&one, &other].map(|(key, revision)| version_row(key, *revision));
+            prop_assert_eq!(one.cmp(&other), rows[0].cmp(&rows[1]));
+        }
+
+        #[test]
+        fn row_keys_round_trip(key in key(), revision: u64) {
+            let row = version_row(&key, revision);
+            let (prefix, decoded) = split_version_row(&row).unwrap();
+            prop_assert_eq!(&*decode_key(prefix).unwrap(), &*key);
+            prop_assert_eq!(decoded, revision);
+            prop_assert_eq!(event_revision(&event_row(revision, 3)).unwrap(), revision);
+        }
+
+        #[test]
+        fn versions_round_trip_only_in_their_row(key in key(), version in version()) {
+            let row = version_row(&key, version.mod_revision);
+            let record = encode_version(&row, &version).into();
+            prop_assert_eq!(decode_version(&row, &record).unwrap(), version.clone());
+            let other = version_row(&key, version.mod_revision.wrapping_add(1));
+            prop_assert!(decode_version(&other, &record).is_err());
+        }
+
+        #[test]
+        fn events_round_trip(keys in vec(key(), 0..40), part_bytes in 1usize..100) {
+            let keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
+            let parts = encode_event(7, keys.iter(), part_bytes);
+            let mut decoded = Vec::new();
+            for (row, record) in &parts {
+                let (count, mut keys) = decode_event(row, record).unwrap();
+                prop_assert_eq!(count as usize, parts.len());
+                decoded.append(&mut keys);
+            }
+            prop_assert_eq!(decoded, keys);
+        }
+
+        #[test]
+        fn malformed_rows_do_not_panic(
+            row in vec(any::<u8>(), 0..30),
+            content in vec(any::<u8>(), 0..60),
+        ) {
+            // Also with a valid checksum, to reach the decoding after it.
+            for record in [content.clone(), append_checksum(&row, content)] {
+                let _ = decode_event(&row, &record);
+                let _ = decode_number(&row, &record);
+                let _ = decode_version(&row, &record.into());
+            }
+            let _ = split_version_row(&row);
+            let _ = decode_key(&row);
+            let _ = event_revision(&row);
+        }
+    }
+}

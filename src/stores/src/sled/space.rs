@@ -1,0 +1,130 @@
+//! Free disk space. The store stops writing while the disk still has space, because sled hangs on a
+//! full disk.
+
+use std::path::Path;
+use std::{fs, io};
+
+use leasehold_metastorage::store::StoreError;
+
+use crate::sled::error::file_error;
+
+/// Writes stop when fewer bytes are free.
+const STOP_BELOW_BYTES: u64 = 64 << 20;
+
+/// Writes resume when this many bytes are free again.
+const RESUME_ABOVE_BYTES: u64 = 128 << 20;
+
+/// Compactions, which free space later, stop when fewer bytes are free.
+const STOP_COMPACTION_BELOW_BYTES: u64 = 16 << 20;
+
+/// Maximum space in bytes that opening a store takes: sled fills its last segment of 512 KiB and
+/// writes a snapshot of its page table, and the store completes an interrupted compaction.
+pub(crate) const MIN_FREE_BYTES_TO_OPEN: u64 = 4 << 20;
+
+/// Returns the number of free bytes on the disk of a directory.
+pub(super) type FreeSpaceFn = fn(&Path) -> io::Result<u64>;
+
+/// Decides whether there is enough space to write.
+#[derive(Debug)]
+pub(crate) struct SpaceChecker {
+    free_space: FreeSpaceFn,
+    is_stopped: bool,
+}
+
+impl SpaceChecker {
+    pub(crate) const fn new(free_space: FreeSpaceFn) -> Self {
+        Self {
+            free_space,
+            is_stopped: false,
+        }
+    }
+
+    /// Checks that a transaction may be written.
+    pub(crate) fn check_write(&mut self, path: &Path) -> Result<(), StoreError> {
+        let needed = match self.is_stopped {
+            true => RESUME_ABOVE_BYTES,
+            false => STOP_BELOW_BYTES,
+        };
+        let free = free_bytes(self.free_space, path)?;
+        self.is_stopped = free < needed;
+        check_free_bytes(path, free, needed)
+    }
+
+    /// Checks that a compaction may start.
+    pub(crate) fn check_compaction(&self, path: &Path) -> Result<(), StoreError> {
+        let free = free_bytes(self.free_space, path)?;
+        check_free_bytes(path, free, STOP_COMPACTION_BELOW_BYTES)
+    }
+}
+
+fn check_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
+    if free < needed {
+        return Err(StoreError::Full(format!(
+            "{} has {free} bytes free, a write needs {needed}",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+fn free_bytes(free_space: FreeSpaceFn, path: &Path) -> Result<u64, StoreError> {
+    free_space(path).map_err(|error| file_error("determine the free space of", path, &error))
+}
+
+/// Checks that sled can open a store without running out of space.
+pub(crate) fn check_space_to_open(free_space: FreeSpaceFn, path: &Path) -> Result<(), StoreError> {
+    match free_bytes(free_space, path)? {
+        MIN_FREE_BYTES_TO_OPEN.. => Ok(()),
+        free => Err(disk_full_error(path, &format!("{free} bytes free"))),
+    }
+}
+
+/// The error of opening a store on a full disk.
+pub(crate) fn disk_full_error(path: &Path, reason: &str) -> StoreError {
+    StoreError::Full(format!(
+        "the disk of {} is full ({reason}), and opening a store writes to it: free {} MB there, or \
+         copy the data directory to another disk and use the copy",
+        path.display(),
+        STOP_BELOW_BYTES.div_ceil(1_000_000)
+    ))
+}
+
+/// Free bytes on the disk of a directory.
+///
+/// # Errors
+/// If the file system does not report it.
+pub fn free_space(path: &Path) -> Result<u64, StoreError> {
+    free_bytes(|path| fs2::available_space(path), path)
+}
+
+/// Bytes that the files in a directory and its subdirectories take on disk.
+///
+/// # Errors
+/// If the directory can't be read.
+pub fn disk_size(path: &Path) -> Result<u64, StoreError> {
+    let read_error = |error| file_error("read", path, &error);
+    let mut total = 0;
+    for file in fs::read_dir(path).map_err(read_error)? {
+        let file = file.map_err(read_error)?;
+        // sled renames and removes files at any time.
+        let Ok(metadata) = file.metadata() else {
+            continue;
+        };
+        total += if metadata.is_dir() {
+            disk_size(&file.path())?
+        } else {
+            allocated_bytes(&metadata)
+        };
+    }
+    Ok(total)
+}
+
+#[cfg(unix)]
+fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
+    std::os::unix::fs::MetadataExt::blocks(metadata) * 512
+}
+
+#[cfg(not(unix))]
+fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
+    metadata.len()
+}

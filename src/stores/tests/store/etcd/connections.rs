@@ -1,0 +1,222 @@
+//! Connecting to etcd: unreachable servers, users and permissions, TLS.
+
+use std::time::Duration;
+
+use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_stores::etcd::EtcdStore;
+use leasehold_stores::etcd_options::{EtcdOptions, User};
+use leasehold_test_util::etcd::{Etcd, certificate, put};
+use leasehold_test_util::{TIMEOUT, wait_until};
+
+fn user(name: &str, password: &str) -> Option<User> {
+    let (name, password) = (name.to_owned(), password.to_owned());
+    Some(User { name, password })
+}
+
+/// The error of opening a store, or of its first write.
+fn connection_error(options: &EtcdOptions) -> String {
+    match EtcdStore::open(options).map(|store| put(&store, "a", b"")) {
+        Err(StoreError::Unavailable(error)) | Ok(Err(StoreError::Unavailable(error))) => error,
+        Ok(result) => panic!("{result:?}"),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn silent_or_missing_server_is_reported() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("etcd://{}", listener.local_addr().unwrap())
+        .parse()
+        .unwrap();
+    // The listener accepts connections, but sends no replies.
+    let silent = EtcdOptions {
+        timeout: Duration::from_millis(300),
+        ..EtcdOptions::new(address)
+    };
+    let error = connection_error(&silent);
+    assert!(error.contains("no answer"), "{error}");
+    drop(listener);
+    let error = connection_error(&silent);
+    assert!(error.contains(&silent.address.members[0]), "{error}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn user_needs_the_password_and_permissions() {
+    let etcd = Etcd::start(&[]);
+    drop(etcd.open("ours"));
+    for command in [
+        "user add root:secret",
+        "user grant-role root root",
+        "role add keeper",
+        "role grant-permission keeper --prefix=true readwrite ours/",
+        "user add keeper:word",
+        "user grant-role keeper keeper",
+        "auth enable",
+    ] {
+        etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
+    }
+    let options = |prefix, user| EtcdOptions {
+        user,
+        ..etcd.options(prefix)
+    };
+    let keeper = EtcdStore::open(&options("ours", user("keeper", "word"))).unwrap();
+    let mut watch = keeper.watch(b"", 1).unwrap();
+    let revision = put(&keeper, "a", b"").unwrap().revision;
+    let event = watch.next(Duration::ZERO).unwrap();
+    assert_eq!(event.map(|event| event.revision), Some(revision));
+    keeper.compact(revision).unwrap();
+
+    for (prefix, user, expected) in [
+        ("ours", None, "--user"),
+        ("ours", user("keeper", "xyzzy"), "authentication failed"),
+        ("ours", user("nobody", "word"), "authentication failed"),
+        ("theirs", user("keeper", "word"), "permission denied"),
+    ] {
+        let error = connection_error(&options(prefix, user));
+        assert!(error.contains(expected), "{error}");
+        assert!(!error.contains("xyzzy"), "{error}");
+    }
+    let debug = format!("{:?}", options("ours", user("keeper", "xyzzy")));
+    assert!(!debug.contains("xyzzy"), "{debug}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn tls_requires_ca_and_client_certificate() {
+    let etcd = Etcd::with_tls();
+    let options = EtcdOptions {
+        cacert: Some(certificate("ca.pem")),
+        cert: Some(certificate("member.pem")),
+        key: Some(certificate("member.key")),
+        ..etcd.options("tls")
+    };
+    let store = etcd.open_with(&options);
+    let mut watch = store.watch(b"", 1).unwrap();
+    let revision = put(&store, "a", b"").unwrap().revision;
+    let event = watch.next(Duration::ZERO).unwrap();
+    assert_eq!(event.map(|event| event.revision), Some(revision));
+    assert_eq!(store.request_limit(), 1_572_864);
+    // etcd refuses a client without a certificate. The store refuses a server with an unknown authority.
+    for (cacert, cert, key) in [
+        (options.cacert.clone(), None, None),
+        (None, options.cert.clone(), options.key.clone()),
+    ] {
+        let mut options = etcd.options("tls");
+        options.address.tls = true;
+        options.timeout = Duration::from_secs(5);
+        (options.cacert, options.cert, options.key) = (cacert, cert, key);
+        println!("{}", connection_error(&options));
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn requests_and_watches_share_one_login_with_the_present_password() {
+    let etcd = Etcd::start(&[]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let store = etcd.open_with(&EtcdOptions {
+        user: user("root", "old"),
+        password_file: Some(file.path().to_owned()),
+        ..etcd.options("ours")
+    });
+    let logins = || {
+        let response = ureq::get(format!("http://{}/metrics", etcd.endpoint(0))).call();
+        let metrics = response.unwrap().body_mut().read_to_string().unwrap();
+        let line = metrics
+            .lines()
+            .find(|it| it.contains("started_total{grpc_method=\"Authenticate\""));
+        line.unwrap()
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .parse::<u32>()
+            .unwrap()
+    };
+    // Each of these makes the token invalid.
+    for (password, before) in [
+        ("old", &[][..]),
+        ("new", &["--user root:old auth disable", "user delete root"]),
+    ] {
+        let add = format!("user add root:{password}");
+        for command in before
+            .iter()
+            .chain(&[&add, "user grant-role root root", "auth enable"])
+        {
+            etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
+        }
+        std::fs::write(&file, password).unwrap();
+        let before = logins();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| {
+                    let revision = put(&store, "a", b"").unwrap().revision;
+                    assert!(
+                        store
+                            .watch(b"", revision)
+                            .unwrap()
+                            .next(TIMEOUT)
+                            .unwrap()
+                            .is_some()
+                    );
+                });
+            }
+        });
+        assert_eq!(logins(), before + 1);
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn new_connections_use_the_present_tls_files() {
+    let mut etcd = Etcd::with_tls();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let trust = |name| std::fs::copy(certificate(name), &file).unwrap();
+    trust("ca.pem");
+    let store = etcd.open_with(&EtcdOptions {
+        cacert: Some(file.path().to_owned()),
+        cert: Some(certificate("member.pem")),
+        key: Some(certificate("member.key")),
+        ..etcd.options("tls")
+    });
+    trust("member.pem");
+    etcd.kill_member(0);
+    assert!(store.revision().is_err());
+    etcd.start_member(0);
+    wait_until("etcd is not trusted", || {
+        store
+            .revision()
+            .is_err_and(|it| it.to_string().contains("certificate"))
+    });
+    trust("ca.pem");
+    wait_until("etcd is trusted again", || store.revision().is_ok());
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn token_of_a_longer_log_is_replaced() {
+    let enable_users = |etcd: &Etcd, writes| {
+        let store = etcd.open("other");
+        for _ in 0..writes {
+            put(&store, "a", b"").unwrap();
+        }
+        for command in [
+            "user add root:word",
+            "user grant-role root root",
+            "auth enable",
+        ] {
+            etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
+        }
+    };
+    let mut etcd = Etcd::start(&[]);
+    enable_users(&etcd, 50);
+    let store = etcd.open_with(&EtcdOptions {
+        user: user("root", "word"),
+        ..etcd.options("ours")
+    });
+    etcd.kill_member(0);
+    std::fs::remove_dir_all(etcd.data(0)).unwrap();
+    etcd.start_member(0);
+    enable_users(&etcd, 0);
+    store.revision().unwrap();
+}

@@ -1,0 +1,132 @@
+//! The limits of etcd: request size, operations per transaction, and the size of the database.
+
+use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError};
+use leasehold_stores::etcd_options::EtcdOptions;
+use leasehold_test_util::etcd::{Etcd, put};
+use leasehold_test_util::{eventually, wait_until};
+
+use crate::contract::run;
+
+const DEFAULT_LIMIT: u64 = 1_572_864;
+
+#[test]
+#[ignore = "needs etcd"]
+fn request_limit_is_detected() {
+    for (arguments, expected) in [
+        (vec![], DEFAULT_LIMIT),
+        (vec!["--max-request-bytes=3000000"], 3_000_000),
+    ] {
+        let etcd = Etcd::start(&arguments);
+        let store = etcd.open("limit");
+        assert_eq!(store.request_limit() as u64, expected);
+        put(&store, "a", &vec![1; expected as usize - 200]).unwrap();
+        // With 0, the value is below the limit, but the whole request is not.
+        for over in [1_000_000, 0, 3_000_000] {
+            let refused = put(&store, "a", &vec![2; expected as usize - 1 + over]);
+            let Err(StoreError::TooLarge { size, limit, .. }) = &refused else {
+                panic!("{refused:?}");
+            };
+            assert_eq!(*limit, expected);
+            assert!(size > limit);
+            assert!(
+                refused
+                    .unwrap_err()
+                    .to_string()
+                    .contains("--max-request-bytes")
+            );
+        }
+        assert_eq!(store.get(b"a", None).unwrap().unwrap().version, 1);
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
+    let etcd = Etcd::start(&[]);
+    let store = etcd.open("long");
+    let key = |number: usize| format!("{number:04}").into_bytes().into();
+    // Exceeds 128 operations per transaction, the page size of the store, and gRPC's default of 4 MB.
+    for part in 0..3 {
+        let value = vec![part; 1_000];
+        let puts =
+            (0..1_000).map(|it| Op::Put(key(1_000 * usize::from(part) + it), value[..].into()));
+        run(&store, puts.collect());
+    }
+    for part in 0..4 {
+        put(&store, &format!("large/{part}"), &vec![part; 1_500_000]).unwrap();
+    }
+    let all = store.range(&Default::default()).unwrap();
+    assert_eq!(all.len(), 3_004);
+    assert!(all.is_sorted_by(|a, b| a.key < b.key));
+    let outcome = run(&store, vec![Op::GetPrefix(b"".as_slice().into())]);
+    let read: Vec<_> = outcome.reads.into_iter().flatten().collect();
+    assert!(read == all);
+    let reversed = Range {
+        reverse: true,
+        limit: Some(2_500),
+        ..Default::default()
+    };
+    let reversed = store.range(&reversed).unwrap();
+    assert!(reversed.iter().eq(all.iter().rev().take(2_500)));
+    let deletes = (0..3_000).map(|number| Op::Delete(key(number)));
+    run(&store, deletes.collect());
+    assert_eq!(store.range(&Default::default()).unwrap().len(), 4);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn full_database_is_readable_and_can_be_repaired() {
+    let etcd = Etcd::start(&["--quota-backend-bytes=16777216"]);
+    let store = etcd.open("quota");
+    let full = eventually("the database fills up", || {
+        match put(&store, "a", &[7; 1_000_000]) {
+            // The write that fills the database may be executed.
+            Ok(_) | Err(StoreError::UnknownOutcome(_)) => Err("not yet"),
+            Err(error) => Ok(error),
+        }
+    });
+    let StoreError::Full(instructions) = &full else {
+        panic!("{full:?}");
+    };
+    assert!(
+        instructions.contains("etcdctl alarm disarm"),
+        "{instructions}"
+    );
+    // Reads and compactions work.
+    assert!(store.get(b"a", None).unwrap().is_some());
+    store.compact(store.revision().unwrap()).unwrap();
+    assert!(matches!(put(&store, "a", b""), Err(StoreError::Full(_))));
+    etcd.etcdctl(&["defrag"]);
+    etcd.etcdctl(&["alarm", "disarm"]);
+    put(&store, "a", b"").unwrap();
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn members_are_defragmented_after_a_compaction() {
+    let etcd = Etcd::cluster(3, &[]);
+    let store = etcd.open_with(&EtcdOptions {
+        defragment_above: 8 << 20,
+        ..etcd.options("space")
+    });
+    let sizes = || -> Vec<u64> {
+        let status = etcd.etcdctl(&["endpoint", "status", "--cluster", "--write-out=json"]);
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        let members = status.as_array().unwrap().iter();
+        members
+            .map(|member| member["Status"]["dbSize"].as_u64().unwrap())
+            .collect()
+    };
+    for _ in 0..20 {
+        put(&store, "a", &vec![7; 1_000_000]).unwrap();
+    }
+    wait_until("the databases grow", || {
+        sizes().iter().all(|size| *size > 16 << 20)
+    });
+    store.compact(store.revision().unwrap()).unwrap();
+    // One member is defragmented at a time, so that writes always succeed.
+    wait_until("the databases shrink", || {
+        put(&store, "b", b"").unwrap();
+        sizes().iter().all(|size| *size < 8 << 20)
+    });
+}

@@ -1,0 +1,126 @@
+//! Creating, locking and reopening a store's directory.
+
+use std::fs;
+use std::time::Duration;
+
+use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_stores::sled::{SledOptions, SledStore};
+
+use super::{large_value, open, open_database, options, put};
+
+#[test]
+fn store_is_created_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let missing = directory.path().join("missing");
+    let refused = SledStore::open_existing(&missing).unwrap_err();
+    assert!(refused.to_string().contains("missing"), "{refused}");
+    assert!(!missing.exists());
+    let refused = SledStore::open_existing(directory.path()).unwrap_err();
+    assert!(matches!(refused, StoreError::Unavailable(_)), "{refused}");
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+    drop(open(&missing));
+    let existing = SledOptions {
+        create_if_missing: false,
+        ..options()
+    };
+    assert!(SledStore::open(&missing, existing).is_ok());
+}
+
+#[test]
+fn directory_with_unknown_files_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("thesis.tex"), "").unwrap();
+    let refused = SledStore::open(directory.path(), options()).unwrap_err();
+    assert!(refused.to_string().contains("thesis.tex"), "{refused}");
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    // Files of the daemon are accepted.
+    fs::remove_file(directory.path().join("thesis.tex")).unwrap();
+    fs::write(directory.path().join("leasehold.url"), "").unwrap();
+    drop(open(directory.path()));
+}
+
+#[test]
+fn database_of_another_program_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    open_database(directory.path())
+        .insert("theirs", "precious")
+        .unwrap();
+    for _ in 0..2 {
+        let refused = SledStore::open(directory.path(), options()).unwrap_err();
+        assert!(matches!(refused, StoreError::Unavailable(_)), "{refused}");
+    }
+    let exists = |name: &str| directory.path().join(name).exists();
+    assert!(!exists("leasehold.store") && !exists("leasehold.revision"));
+    assert_eq!(open_database(directory.path()).len(), 1);
+}
+
+#[test]
+fn unknown_format_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()));
+    let db = open_database(directory.path());
+    let mut record = 2u64.to_le_bytes().to_vec();
+    let checksum = crc32fast::hash(&[b"mformat".as_slice(), &record].concat());
+    record.extend(checksum.to_le_bytes());
+    db.insert("mformat", record).unwrap();
+    drop(db);
+    let refused = SledStore::open(directory.path(), options()).unwrap_err();
+    assert!(refused.to_string().contains("format 2"), "{refused}");
+}
+
+#[test]
+fn store_without_its_database_is_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()));
+    drop(open_database(directory.path()));
+    for file in ["db", "conf"] {
+        fs::remove_file(directory.path().join(file)).unwrap();
+    }
+    let refused = SledStore::open(directory.path(), options()).unwrap_err();
+    assert!(matches!(refused, StoreError::Damaged(_)), "{refused}");
+}
+
+#[test]
+fn opening_waits_for_the_lock_until_its_timeout() {
+    let directory = tempfile::tempdir().unwrap();
+    let holder = open(directory.path());
+    let no_wait = SledOptions {
+        lock_timeout: Duration::ZERO,
+        ..options()
+    };
+    let refused = SledStore::open(directory.path(), no_wait).unwrap_err();
+    let path = directory.path().display().to_string();
+    assert!(
+        matches!(&refused, StoreError::Locked(error) if error.contains(&path)),
+        "{refused}"
+    );
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| SledStore::open(directory.path(), options()).map(drop));
+        std::thread::sleep(Duration::from_millis(10));
+        drop(holder);
+        assert_eq!(waiting.join().unwrap(), Ok(()));
+    });
+}
+
+#[test]
+fn store_opens_after_sled_was_killed_during_creation_or_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    // Killed during creation: the settings are incomplete, and there is no database.
+    fs::create_dir_all(path.join("blobs")).unwrap();
+    fs::write(
+        path.join("conf"),
+        "segment_size: 524288\nuse_compression: false\nvers",
+    )
+    .unwrap();
+    put(&open(&path), "a", large_value(1));
+    // Killed during a snapshot. sled reads snapshots first.
+    for content in ["", "half a snapshot, long enough to be checked"] {
+        fs::write(path.join("snap.00FFFFFFFFFFFFFF.generating"), content).unwrap();
+        let store = open(&path);
+        assert_eq!(
+            *store.get(b"a", None).unwrap().unwrap().value,
+            large_value(1)
+        );
+    }
+}

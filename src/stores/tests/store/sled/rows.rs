@@ -1,0 +1,152 @@
+//! The rows on disk after compactions, interrupted compactions and failed writes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use leasehold_metastorage::store::{Metastorage, Op, StoreError};
+
+use super::{bytes, large_value, open, open_database, put};
+use crate::contract::{delete, run};
+
+/// Number of chunks, events and versions.
+fn count_rows(path: &Path) -> [usize; 3] {
+    let db = open_database(path);
+    [b'c', b'e', b'k'].map(|table| db.scan_prefix([table]).count())
+}
+
+/// Writes 104 revisions.
+fn fill(path: &Path) {
+    let store = open(path);
+    for round in 0..100 {
+        put(&store, "large", large_value(round));
+    }
+    for key in ["a", "b"] {
+        put(&store, key, *b"1");
+        run(&store, vec![delete(key)]);
+    }
+}
+
+#[test]
+fn compaction_deletes_superseded_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path());
+    let chunks = 50_000usize.div_ceil(6 << 10);
+    assert_eq!(count_rows(directory.path()), [100 * chunks, 104, 104]);
+    let store = open(directory.path());
+    store.compact(90).unwrap();
+    drop(store);
+    assert_eq!(count_rows(directory.path()), [11 * chunks, 14, 15]);
+    open(directory.path()).compact(104).unwrap();
+    assert_eq!(count_rows(directory.path()), [chunks, 0, 1]);
+    let store = open(directory.path());
+    assert_eq!(
+        *store.get(b"large", None).unwrap().unwrap().value,
+        large_value(99)
+    );
+}
+
+#[test]
+fn interrupted_compaction_is_resumed() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path());
+    // The state after a crash: the compaction is recorded, and some chunks of a version are deleted.
+    let db = open_database(directory.path());
+    let mut record = 104u64.to_le_bytes().to_vec();
+    let checksum = crc32fast::hash(&[b"mcompacted".as_slice(), &record].concat());
+    record.extend(checksum.to_le_bytes());
+    db.insert("mcompacted", record).unwrap();
+    for chunk in db.scan_prefix(b"c").keys().take(5) {
+        db.remove(chunk.unwrap()).unwrap();
+    }
+    drop(db);
+    let store = open(directory.path());
+    assert_eq!(store.compacted_revision(), Ok(104));
+    assert_eq!(
+        *store.get(b"large", None).unwrap().unwrap().value,
+        large_value(99)
+    );
+    drop(store);
+    let [_, events, versions] = count_rows(directory.path());
+    assert_eq!([events, versions], [0, 1]);
+}
+
+#[test]
+fn reads_during_compaction_are_correct_or_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut refused = 0;
+            while !done.load(Ordering::Relaxed) {
+                let compacted = store.compacted_revision().unwrap();
+                let last = store.revision().unwrap();
+                for at in compacted + 1..=last.min(compacted + 5) {
+                    match store.get(b"large", Some(at)) {
+                        Ok(entry) => assert!(*entry.unwrap().value == large_value(at)),
+                        Err(StoreError::Compacted { .. }) => refused += 1,
+                        Err(error) => panic!("{error}"),
+                    }
+                }
+            }
+            println!("{refused} reads of compacted revisions");
+        });
+        for round in 1..=300 {
+            let revision = put(&store, "large", large_value(round));
+            if revision > 5 {
+                store.compact(revision - 5).unwrap();
+            }
+        }
+        done.store(true, Ordering::Relaxed);
+    });
+}
+
+/// Renames the store's marker, as the store does after a failed write. Returns both paths.
+fn mark_suspect(path: &Path) -> [PathBuf; 2] {
+    let paths = ["leasehold.store", "leasehold.store.suspect"].map(|name| path.join(name));
+    fs::rename(&paths[0], &paths[1]).unwrap();
+    paths
+}
+
+#[test]
+fn incomplete_transaction_is_removed_after_a_failed_write() {
+    for table in [b'c', b'e', b'k'] {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open(directory.path());
+        put(&store, "large", large_value(1));
+        let puts = ["large", "other"].map(|key| Op::Put(bytes(key), large_value(2).into()));
+        run(&store, puts.to_vec());
+        drop(store);
+        let db = open_database(directory.path());
+        // One row of the second transaction is missing.
+        let row = db.scan_prefix([table]).keys().last().unwrap().unwrap();
+        db.remove(row).unwrap();
+        drop(db);
+        let [marker, suspect] = mark_suspect(directory.path());
+        // The transaction was not acknowledged.
+        fs::remove_file(directory.path().join("leasehold.revision")).unwrap();
+        let store = open(directory.path());
+        assert_eq!(store.revision(), Ok(1));
+        assert_eq!(
+            *store.get(b"large", None).unwrap().unwrap().value,
+            large_value(1)
+        );
+        assert_eq!(store.get(b"other", None), Ok(None));
+        assert_eq!(put(&store, "third", *b"3"), 2);
+        assert_eq!(store.get(b"other", None), Ok(None));
+        assert!(marker.exists() && !suspect.exists());
+        drop(store);
+        assert_eq!(count_rows(directory.path()), [9, 2, 2]);
+    }
+}
+
+#[test]
+fn complete_transaction_is_kept_after_a_failed_write() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path());
+    mark_suspect(directory.path());
+    let before = count_rows(directory.path());
+    assert_eq!(open(directory.path()).revision(), Ok(104));
+    assert_eq!(count_rows(directory.path()), before);
+}

@@ -1,7 +1,0 @@
-//! Snapshots and deltas in the store: how they are written, read, watched and migrated.
-
-mod crash_points;
-mod migration;
-mod requests;
-mod support;
-mod watch_decoder;

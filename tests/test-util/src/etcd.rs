@@ -1,0 +1,234 @@
+//! etcd servers for one test. They end with the test process, even if that is killed.
+#![allow(clippy::disallowed_methods, reason = "real servers take real time")]
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use leasehold_metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};
+use leasehold_stores::etcd::EtcdStore;
+use leasehold_stores::etcd_options::EtcdOptions;
+use tempfile::TempDir;
+
+use crate::{TIMEOUT, eventually};
+
+/// An etcd cluster.
+pub struct Etcd {
+    members: Vec<Member>,
+}
+
+/// One server. It keeps its data and ports when it is restarted.
+pub struct Member {
+    directory: TempDir,
+    client_port: u16,
+    arguments: Vec<String>,
+    /// A shell that kills the server when the shell's standard input is closed.
+    shell: Option<Child>,
+}
+
+impl Etcd {
+    /// Starts one server that requires TLS and client certificates.
+    pub fn with_tls() -> Self {
+        let [ca, cert, key] = ["ca.pem", "member.pem", "member.key"].map(certificate);
+        let arguments = [
+            format!("--cert-file={}", cert.display()),
+            format!("--key-file={}", key.display()),
+            format!("--trusted-ca-file={}", ca.display()),
+            "--client-cert-auth".to_owned(),
+        ];
+        Self::build("https", 1, &arguments.each_ref().map(String::as_str))
+    }
+
+    /// Starts one server.
+    pub fn start(arguments: &[&str]) -> Self {
+        Self::cluster(1, arguments)
+    }
+
+    /// Starts a cluster.
+    pub fn cluster(count: usize, arguments: &[&str]) -> Self {
+        Self::build("http", count, arguments)
+    }
+
+    fn build(scheme: &str, count: usize, arguments: &[&str]) -> Self {
+        let version = Command::new("etcd").arg("--version").output();
+        version.expect("etcd must be installed");
+        let ports: Vec<_> = (0..2 * count).map(|_| free_port()).collect();
+        let url = |port: &u16| format!("http://127.0.0.1:{port}");
+        let (clients, peers) = ports.split_at(count);
+        let names = peers.iter().enumerate();
+        let cluster: Vec<_> = names
+            .map(|(index, peer)| format!("m{index}={}", url(peer)))
+            .collect();
+        let mut members = Vec::new();
+        for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
+            let directory = tempfile::tempdir().unwrap();
+            let data = directory.path().join("data").display().to_string();
+            let common = [
+                ("name", format!("m{index}")),
+                ("data-dir", data),
+                (
+                    "listen-client-urls",
+                    format!("{scheme}://127.0.0.1:{client}"),
+                ),
+                (
+                    "advertise-client-urls",
+                    format!("{scheme}://127.0.0.1:{client}"),
+                ),
+                ("listen-peer-urls", url(peer)),
+                ("initial-advertise-peer-urls", url(peer)),
+                ("initial-cluster", cluster.join(",")),
+                ("heartbeat-interval", "50".to_owned()),
+                ("election-timeout", "500".to_owned()),
+            ];
+            let common = common
+                .into_iter()
+                .map(|(name, value)| format!("--{name}={value}"));
+            members.push(Member {
+                directory,
+                client_port: *client,
+                arguments: common
+                    .chain(arguments.iter().map(|it| (*it).to_owned()))
+                    .collect(),
+                shell: None,
+            });
+        }
+        let mut etcd = Self { members };
+        for index in 0..count {
+            etcd.start_member(index);
+        }
+        etcd
+    }
+
+    /// Starts a member. Does not wait until it is ready.
+    pub fn start_member(&mut self, index: usize) {
+        let member = &mut self.members[index];
+        let log = std::fs::File::create(member.directory.path().join("log")).unwrap();
+        let script = "etcd \"$@\" & echo $! >\"$0\"; cat >/dev/null; kill -9 $!; wait";
+        let shell = Command::new("sh")
+            .args(["-c", script])
+            .arg(member.directory.path().join("pid"))
+            .args(&member.arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .unwrap();
+        member.shell = Some(shell);
+    }
+
+    /// Kills a member with SIGKILL.
+    pub fn kill_member(&mut self, index: usize) {
+        self.members[index].kill();
+    }
+
+    /// Sends a signal to a member.
+    pub fn signal_member(&self, index: usize, name: &str) {
+        let pid = std::fs::read_to_string(self.members[index].directory.path().join("pid"));
+        crate::send_signal(pid.unwrap().trim().parse().unwrap(), name);
+    }
+
+    /// The data directory of a member.
+    pub fn data(&self, index: usize) -> PathBuf {
+        self.members[index].directory.path().join("data")
+    }
+
+    /// Host and port of a member.
+    pub fn endpoint(&self, index: usize) -> String {
+        self.members[index].endpoint()
+    }
+
+    /// Waits until a member has joined the cluster.
+    pub fn wait_until_healthy(&self, index: usize) {
+        let address = format!("etcd://{}/health", self.endpoint(index));
+        let options = EtcdOptions::new(address.parse().unwrap());
+        drop(self.open_with(&options));
+    }
+
+    /// The address of a store below a prefix.
+    pub fn address(&self, prefix: &str) -> String {
+        let members: Vec<_> = self.members.iter().map(Member::endpoint).collect();
+        format!("etcd://{}/{prefix}", members.join(","))
+    }
+
+    /// Options with a long time-out.
+    pub fn options(&self, prefix: &str) -> EtcdOptions {
+        EtcdOptions {
+            timeout: TIMEOUT,
+            ..EtcdOptions::new(self.address(prefix).parse().unwrap())
+        }
+    }
+
+    /// Opens a store as soon as the cluster is ready.
+    pub fn open(&self, prefix: &str) -> EtcdStore {
+        self.open_with(&self.options(prefix))
+    }
+
+    pub fn open_with(&self, options: &EtcdOptions) -> EtcdStore {
+        eventually("etcd is ready", || {
+            let store = EtcdStore::open(options)?;
+            store.revision().map(|_| store)
+        })
+    }
+
+    /// Runs `etcdctl` and returns its output.
+    pub fn etcdctl(&self, arguments: &[&str]) -> String {
+        let output = Command::new("etcdctl")
+            .env("ETCDCTL_API", "3")
+            .arg(format!("--endpoints={}", self.members[0].endpoint()))
+            .args(arguments)
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+}
+
+impl Member {
+    fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.client_port)
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut shell) = self.shell.take() {
+            drop(shell.stdin.take());
+            let _ = shell.wait();
+        }
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The path of a certificate or key in `tests/data/etcd`.
+pub fn certificate(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../data/etcd")
+        .join(name)
+}
+
+/// A free port outside the range of ephemeral ports: no outgoing connection takes it while the server is
+/// down.
+fn free_port() -> u16 {
+    static TRIED: AtomicU16 = AtomicU16::new(0);
+    let first = std::process::id() % 10_000;
+    loop {
+        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
+        let port = 20_000 + (first as u16 + tried) % 12_000;
+        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            return port;
+        }
+    }
+}
+
+/// Sets a key, without a condition.
+pub fn put(store: &dyn Metastorage, key: &str, value: &[u8]) -> Result<Outcome, StoreError> {
+    store.invoke(Transaction {
+        success: vec![Op::Put(key.as_bytes().into(), value.into())],
+        ..Transaction::default()
+    })
+}
