@@ -50,13 +50,15 @@ struct Measurement {
 
 fn main() {
     let options = Options::from_args();
-    let names = std::env::args().skip(1).filter(|it| !it.starts_with('-'));
+    let names = std::env::args()
+        .skip(1)
+        .filter(|argument| !argument.starts_with('-'));
     let mut samples: Vec<Sample> = names.map(|name| name.parse().unwrap()).collect();
     if samples.is_empty() {
         samples.extend(
             Sample::ALL
                 .into_iter()
-                .filter(|it| !options.test || it.name() == "churn"),
+                .filter(|sample| !options.test || sample.name() == "churn"),
         );
     }
     let mut results = Vec::new();
@@ -67,23 +69,23 @@ fn main() {
         }
         results.extend(measured);
     }
-    let rows = results.iter().map(|it| {
+    let rows = results.iter().map(|result| {
         let mut cells = vec![
-            it.workload.into(),
-            it.format.into(),
-            number(it.bytes as f64, 0),
+            result.workload.into(),
+            result.format.into(),
+            number(result.bytes as f64, 0),
         ];
-        let times = it.times.iter().flat_map(|time| [time.min, time.median]);
+        let times = result.times.iter().flat_map(|time| [time.min, time.median]);
         cells.extend(times.map(|seconds| number(seconds * 1e6, 0)));
         cells
     });
-    let json = results.iter().map(|it| {
+    let json = results.iter().map(|result| {
         json!({
-            "workload": it.workload,
-            "format": it.format,
-            "bytes": it.bytes,
-            "serialize_s": it.times[0],
-            "deserialize_s": it.times[1],
+            "workload": result.workload,
+            "format": result.format,
+            "bytes": result.bytes,
+            "serialize_s": result.times[0],
+            "deserialize_s": result.times[1],
         })
     });
     options.print(&HEADER, rows, &json.collect());
@@ -120,7 +122,7 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
         task(|| peers::read_pco(&pco)),
     ]);
     let times = measure(tasks, budget, |_| ());
-    let [min, median] = [times[0].min, times[0].median].map(|it| number(it * 1e6, 0));
+    let [min, median] = [times[0].min, times[0].median].map(|seconds| number(seconds * 1e6, 0));
     eprintln!("{sample}: one table of columnar is read in {min} µs, median {median}");
     let results = sizes.into_iter().zip(times[1..].as_chunks().0);
     let workload = sample.name();

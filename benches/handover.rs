@@ -54,7 +54,7 @@ fn main() {
     match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["node", number, driver] => runtime().block_on(leasehold_node(number, driver)),
         ["owner", number, server, prefix] => {
-            runtime().block_on(etcd_owner(number.parse().unwrap(), server, prefix))
+            runtime().block_on(etcd_owner(number.parse().unwrap(), server, prefix));
         }
         _ => {
             compare_systems();
@@ -115,7 +115,7 @@ fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: D
         .args(format!("init {store} {timings}").split_whitespace())
         .output();
     assert!(
-        init.as_ref().is_ok_and(|it| it.status.success()),
+        init.as_ref().is_ok_and(|output| output.status.success()),
         "{init:?}"
     );
     let address = free_address();
@@ -153,7 +153,7 @@ fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 
     };
     reports.wait_for(|counts| {
         counts.iter().sum::<usize>() == PARTITIONS
-            && counts.iter().all(|it| *it > PARTITIONS / 3 - 200)
+            && counts.iter().all(|count| *count > PARTITIONS / 3 - 200)
     });
     sleep(delay);
     let killed_at = uptime();
@@ -269,7 +269,7 @@ async fn leasehold_node(number: &str, driver: &str) {
         match event {
             Ok(Some(LeaseEvent::Preparing(_))) => {}
             Ok(Some(LeaseEvent::Acquired(leases))) => {
-                count += leases.iter().filter(|it| !ending.remove(*it)).count()
+                count += leases.iter().filter(|lease| !ending.remove(*lease)).count();
             }
             Ok(Some(LeaseEvent::Ending(leases))) => ending.extend(leases),
             Ok(Some(LeaseEvent::Ended(leases))) => {
@@ -278,7 +278,10 @@ async fn leasehold_node(number: &str, driver: &str) {
             }
             Ok(None) => return,
             Err(_) => {
-                if let Some(request) = ending.first().and_then(|it| node.begin_request(it.group)) {
+                if let Some(request) = ending
+                    .first()
+                    .and_then(|lease| node.begin_request(lease.group))
+                {
                     let left = request.deadline().saturating_duration_since(Instant::now());
                     println!("until 0 {}", uptime() + left.as_micros() as u64);
                 }
@@ -318,7 +321,7 @@ async fn etcd_owner(number: usize, server: &str, prefix: &str) {
         if response
             .events()
             .iter()
-            .any(|it| it.event_type() == EventType::Delete)
+            .any(|event| event.event_type() == EventType::Delete)
         {
             take_keys(&client, &half, number, lease.id()).await;
             println!("serves {} {}", own.len() + half.len(), uptime());
@@ -348,7 +351,7 @@ async fn take_keys(client: &Client, keys: &[String], number: usize, lease: i64) 
                     .await
                     .unwrap()
                     .succeeded()
-            )
+            );
         }
     });
     futures_util::future::join_all(transactions).await;

@@ -25,7 +25,9 @@ const COMMANDS: [&str; 6] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut sizes: Vec<u32> = std::env::args().flat_map(|it| it.parse()).collect();
+    let mut sizes: Vec<u32> = std::env::args()
+        .flat_map(|argument| argument.parse())
+        .collect();
     if sizes.is_empty() {
         sizes = vec![1000, 10];
     }

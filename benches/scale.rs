@@ -68,7 +68,9 @@ impl Comparison {
 
 fn main() {
     let options = Options::from_args();
-    let baseline = std::env::args().skip_while(|it| it != "--baseline").nth(1);
+    let baseline = std::env::args()
+        .skip_while(|argument| argument != "--baseline")
+        .nth(1);
     // A test only shows that the commands work.
     let size = |full: u32| {
         if options.test {
@@ -95,14 +97,14 @@ fn main() {
     let by_nodes = |program: &str, max: u32| -> Vec<_> {
         let nodes = [3, 10, 30, 100, 300, 1_000]
             .into_iter()
-            .filter(|it| *it <= max);
+            .filter(|nodes| *nodes <= max);
         nodes
             .map(|nodes| (nodes, check(program, nodes, &[])))
             .collect()
     };
     let by_leases = |program: &str| {
         [1_000, 4_000, 12_000, 40_000]
-            .map(|it| (it * 25, grant(program, it)))
+            .map(|tables| (tables * 25, grant(program, tables)))
             .to_vec()
     };
     let operation_ms = |tables: u32, hours: u32| {
@@ -123,7 +125,7 @@ fn main() {
     let crash = |nodes| check(PROGRAM, nodes, &["--do", "crash-node node2"]);
 
     let (nodes, leases) = (by_nodes(PROGRAM, u32::MAX), by_leases(PROGRAM));
-    let with = |count| nodes.iter().find(|it| it.0 == count).unwrap().1;
+    let with = |count| nodes.iter().find(|measured| measured.0 == count).unwrap().1;
     let mut comparisons = vec![
         Comparison::of("check, 100 nodes / 3", with(100), with(3)),
         Comparison::of("check, 1,000 nodes / 100", with(1_000), with(100)),
@@ -131,7 +133,7 @@ fn main() {
         Comparison {
             name: "operation, 1,000,000 leases / 25,000",
             unit: "ms",
-            values: [operations.0, operations.1].map(|mut it| median(&mut it)),
+            values: [operations.0, operations.1].map(|mut times| median(&mut times)),
             megabytes: None,
         },
     ];
@@ -189,7 +191,7 @@ fn children_seconds() -> f64 {
     fields
         .skip(13)
         .take(2)
-        .map(|it| it.parse::<f64>().unwrap() / 100.0)
+        .map(|ticks| ticks.parse::<f64>().unwrap() / 100.0)
         .sum()
 }
 
@@ -200,22 +202,22 @@ fn peak_megabytes(process: u32) -> Option<f64> {
 }
 
 fn print(options: &Options, comparisons: &[Comparison]) {
-    let row = |it: &Comparison| {
-        let [first, second] = it
+    let row = |comparison: &Comparison| {
+        let [first, second] = comparison
             .values
-            .map(|value| format!("{} {}", number(value, 2), it.unit));
-        let memory = it
+            .map(|value| format!("{} {}", number(value, 2), comparison.unit));
+        let memory = comparison
             .megabytes
-            .map_or(String::new(), |it| number(it, 0) + " MB");
+            .map_or(String::new(), |megabytes| number(megabytes, 0) + " MB");
         vec![
-            it.name.to_owned(),
+            comparison.name.to_owned(),
             first,
             second,
-            number(it.ratio(), 2),
+            number(comparison.ratio(), 2),
             memory,
         ]
     };
-    let object = |it: &Comparison| json!({"name": it.name, "unit": it.unit, "values": it.values, "ratio": it.ratio(), "megabytes": it.megabytes});
+    let object = |comparison: &Comparison| json!({"name": comparison.name, "unit": comparison.unit, "values": comparison.values, "ratio": comparison.ratio(), "megabytes": comparison.megabytes});
     let header = ["CPU time", "first", "second", "ratio", "memory"];
     options.print(
         &header,

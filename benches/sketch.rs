@@ -20,7 +20,7 @@ mod support;
 use std::time::Duration;
 
 use leasehold_cli::timing::{measure, task};
-use leasehold_sketch::benchmark::{SketchSample, Transfer};
+use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
 use leasehold_sketch::encoding::Encoding;
 use peak_alloc::PeakAlloc;
 use serde_json::json;
@@ -42,7 +42,7 @@ fn main() {
     let options = Options::from_args();
     let budget = Duration::from_secs(if options.test { 0 } else { 2 });
     let (mut rows, mut results) = (Vec::new(), Vec::new());
-    for sample in SketchSample::all().filter(|it| !options.test || it.keys <= 100_000) {
+    for sample in SketchSample::all().filter(|sample| !options.test || sample.keys <= 100_000) {
         let count = |count: usize| number(count as f64, 0);
         let case = format!(
             "{}, {} × {}",
@@ -52,8 +52,9 @@ fn main() {
         );
         eprintln!("{case}");
         let snapshot = sample.collect();
-        let transfers = [Encoding::Json, Encoding::Binary].map(|it| Transfer::new(&snapshot, it));
-        let [json, octet] = transfers.each_ref().map(Transfer::write);
+        let transfers = [Encoding::Json, Encoding::Binary]
+            .map(|encoding| SketchTransfer::new(&snapshot, encoding));
+        let [json, octet] = transfers.each_ref().map(SketchTransfer::write);
         assert!(5 * octet < 4 * json, "octet: {octet} bytes, JSON: {json}");
         let mut steps = vec![
             ("collect".to_owned(), None),
@@ -73,8 +74,8 @@ fn main() {
         for ((step, sizes), time) in steps.into_iter().zip(measure(tasks, budget, |_| ())) {
             let (bytes, memory) = sizes.unzip();
             results.push(json!({"case": case, "step": step, "bytes": bytes, "time_s": time, "memory_bytes": memory}));
-            let [bytes, memory] = [bytes, memory].map(|it| it.map(count).unwrap_or_default());
-            let [min, median] = [time.min, time.median].map(|it| number(it * 1e6, 1));
+            let [bytes, memory] = [bytes, memory].map(|size| size.map(count).unwrap_or_default());
+            let [min, median] = [time.min, time.median].map(|seconds| number(seconds * 1e6, 1));
             rows.push(vec![case.clone(), step, bytes, min, median, memory]);
         }
     }

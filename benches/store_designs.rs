@@ -71,9 +71,10 @@ type Cost = [f64; COLUMNS.len()];
 
 fn main() {
     let options = Options::from_args();
-    let sizes: &[usize] = match options.test {
-        true => &[210],
-        false => &[1000, 10_000, 25_000],
+    let sizes: &[usize] = if options.test {
+        &[210]
+    } else {
+        &[1000, 10_000, 25_000]
     };
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for &leases in sizes {
@@ -292,7 +293,7 @@ impl Server {
         assert!(
             stored
                 .into_iter()
-                .map(|it| it.into_key_value())
+                .map(|entry| entry.into_key_value())
                 .eq(expected)
         );
     }

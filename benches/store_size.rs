@@ -32,7 +32,9 @@ const BATCH_BYTES: usize = 193_636;
 const SMALL_ROWS: u64 = 1_000_000;
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).filter(|it| it != "--bench");
+    let mut arguments = std::env::args()
+        .skip(1)
+        .filter(|argument| argument != "--bench");
     let Some(path) = arguments.next().map(PathBuf::from) else {
         println!("bytes per renewal      record     logical     written   syncs");
         print_renewal("naive", "format = 'naive', layout = 'full'", 20);
@@ -47,7 +49,7 @@ fn main() {
     if let Some(millis) = number() {
         options.cleanup_interval = Duration::from_millis(millis);
     }
-    let renewals = number().map_or(RENEWALS, |it| it as usize);
+    let renewals = number().map_or(RENEWALS, |count| count as usize);
     println!("chunks of {} bytes", options.chunk_bytes);
     measure(path.join("hour"), &options, |store| renew(store, renewals));
     if std::env::var_os("ROWS").is_some() {
@@ -83,7 +85,8 @@ fn print_renewal(name: &str, settings: &str, minutes: u32) {
                 let value = change.entry.map_or(0, |entry| entry.value.len());
                 logical += change.key.len() + value;
                 if is_batch_key(&change.key) {
-                    (renewals, record) = (renewals + 1, record + value);
+                    renewals += 1;
+                    record += value;
                 }
             }
         }

@@ -401,3 +401,18 @@ fn circles_are_found_also_through_re_exports() {
     ];
     assert_eq!(circles(&sources), Vec::<String>::new());
 }
+
+#[test]
+fn files_in_the_architecture_document_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let document = fs::read_to_string(root.join("docs/ARCHITECTURE.md")).unwrap();
+    let quoted = document.split('`').skip(1).step_by(2);
+    let paths = quoted.filter(|text| text.ends_with(".rs") || text.ends_with('/'));
+    for (first, rest) in paths.filter_map(|path| path.split_once('/')) {
+        let in_crate = root.join("src").join(first).join("src").join(rest);
+        assert!(
+            in_crate.exists() || root.join(first).join(rest).exists(),
+            "{first}/{rest}"
+        );
+    }
+}

@@ -55,8 +55,8 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
     let (x_range, x_labels) = decades(points().map(|point| point.0));
     let all_points = all
         .iter()
-        .flat_map(|it| &it.series)
-        .flat_map(|it| &it.points);
+        .flat_map(|panel| &panel.series)
+        .flat_map(|series| &series.points);
     let (y_range, y_labels) = decades(all_points.map(|point| point.1));
     let mut chart = ChartBuilder::on(area)
         .caption(panel.title, (FONT, 20))
@@ -84,7 +84,8 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         chart.draw_series(line.point_size(4)).unwrap();
         let last = *series.points.last().unwrap();
         // The labels of the outermost points extend to the left, all others to the right.
-        let is_inner = points().any(|it| it.0 * 1.1 < last.0) && points().any(|it| it.0 > last.0);
+        let is_inner =
+            points().any(|point| point.0 * 1.1 < last.0) && points().any(|point| point.0 > last.0);
         let anchor = if is_inner { HPos::Left } else { HPos::Right };
         let style = TextStyle::from((FONT, 17)).color(color);
         let style = style.pos(Pos::new(anchor, VPos::Bottom));

@@ -33,16 +33,19 @@ pub fn rows(batch: &LeaseBatch) -> Vec<PlainRow> {
         let skipped = group
             .partition()
             .wrapping_sub(if object_step == 0 { next } else { 0 });
-        (object, next) = (group.object(), group.partition() + 1);
+        object = group.object();
+        next = group.partition() + 1;
         let flags = u32::from(row.is_accepted()) << 1 | u32::from(row.is_prolongable());
         PlainRow {
             object_step,
             skipped,
             holder: row.holder(),
-            state: row.candidate().map_or(0, |it| it + 1) << 3 | (group.kind() as u32) << 2 | flags,
+            state: row.candidate().map_or(0, |candidate| candidate + 1) << 3
+                | (group.kind() as u32) << 2
+                | flags,
             start: row.start().physical() - earliest,
             logical: row.start().logical(),
-            expiration: row.own_expiration().map(|it| it.packed()),
+            expiration: row.own_expiration().map(|expiration| expiration.packed()),
         }
     });
     rows.collect()
@@ -64,40 +67,42 @@ pub fn read_bitcode(bytes: &[u8]) -> Vec<PlainRow> {
 fn columns(rows: &[PlainRow], joint: bool) -> Vec<Vec<u64>> {
     let column = |field: &dyn Fn(&PlainRow) -> u64| rows.iter().map(field).collect::<Vec<_>>();
     let runs = rows.chunk_by(|_, next| (next.object_step, next.skipped) == (0, 0));
-    let holders = u64::from(rows.iter().map(|it| it.holder).max().unwrap()) + 1;
+    let holders = u64::from(rows.iter().map(|row| row.holder).max().unwrap()) + 1;
     let mut columns = vec![
         runs.clone().map(|run| run[0].object_step.into()).collect(),
         runs.clone().map(|run| run[0].skipped.into()).collect(),
         runs.map(|run| run.len() as u64).collect(),
-        column(&|it| (it.state ^ 0b11).into()),
-        column(&|it| it.logical.into()),
-        column(&|it| it.expiration.unwrap_or(0)),
+        column(&|row| (row.state ^ 0b11).into()),
+        column(&|row| row.logical.into()),
+        column(&|row| row.expiration.unwrap_or(0)),
     ];
-    match joint {
-        true => columns.push(column(&|it| it.start * holders + u64::from(it.holder))),
-        false => columns.extend([column(&|it| it.start), column(&|it| it.holder.into())]),
+    if joint {
+        columns.push(column(&|row| row.start * holders + u64::from(row.holder)));
+    } else {
+        columns.extend([column(&|row| row.start), column(&|row| row.holder.into())]);
     }
-    columns.retain(|column| column.iter().any(|it| *it != 0));
+    columns.retain(|column| column.iter().any(|value| *value != 0));
     columns
 }
 
 /// The columns with which `pco` is smaller.
 pub fn best_columns(rows: &[PlainRow]) -> Vec<Vec<u64>> {
     let both = [true, false].map(|joint| columns(rows, joint)).into_iter();
-    both.min_by_key(|it| write_pco(it).concat().len()).unwrap()
+    both.min_by_key(|layout| write_pco(layout).concat().len())
+        .unwrap()
 }
 
 pub fn write_pco(columns: &[Vec<u64>]) -> Vec<Vec<u8>> {
     let config = ChunkConfig::default();
     columns
         .iter()
-        .map(|it| simple_compress(it, &config).unwrap())
+        .map(|column| simple_compress(column, &config).unwrap())
         .collect()
 }
 
 pub fn read_pco(columns: &[Vec<u8>]) -> Vec<Vec<u64>> {
     columns
         .iter()
-        .map(|it| simple_decompress(it).unwrap())
+        .map(|column| simple_decompress(column).unwrap())
         .collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! One and a half minutes of cluster time take less than a second. A seed gives the same result on every machine.
 //!
-//! `cargo run --no-default-features --example failure`
+//! `cargo run --example failure`
 
 use std::error::Error;
 use std::sync::Arc;

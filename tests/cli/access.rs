@@ -47,7 +47,7 @@ pub fn assert_role_on_every_route(client: &BlockingHttpClient, role: &str, url: 
     let document: Value = serde_json::from_reader(document).unwrap();
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.contains_key("/metrics"));
-    let rank = |role: &str| ROLES.iter().position(|it| *it == role).unwrap();
+    let rank = |role: &str| ROLES.iter().position(|other| *other == role).unwrap();
     for (path, methods) in paths {
         for (method, description) in methods.as_object().unwrap() {
             let required = expected_role(method, path);
@@ -150,7 +150,7 @@ fn refusals_name_the_role_and_the_log_names_the_client() {
     ] {
         assert!(
             log.iter()
-                .any(|line| parts.iter().all(|it| line.contains(it))),
+                .any(|line| parts.iter().all(|part| line.contains(part))),
             "{parts:?}"
         );
     }
@@ -175,7 +175,7 @@ fn server_and_client_follow_a_token_file_and_ignore_an_invalid_one() {
     let statuses = || {
         clients
             .each_ref()
-            .map(|it| status(it, "get", &node.url(), "/metrics"))
+            .map(|client| status(client, "get", &node.url(), "/metrics"))
     };
     assert_eq!(statuses(), [200, 401, 200]);
     fs::write(&file, "secr").unwrap();

@@ -246,7 +246,7 @@ fn interrupted_restore_leaves_no_data() {
             place.is_dir()
                 && file_names(&place)
                     .iter()
-                    .any(|it| it.starts_with(".restoring"))
+                    .any(|name| name.starts_with(".restoring"))
         };
         wait_until("restore", has_begun);
         let unfinished = || {

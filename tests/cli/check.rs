@@ -30,9 +30,11 @@ pub fn folder() -> TempDir {
 pub fn leasehold(folder: &Path, arguments: &str) -> Output {
     let mut command = program();
     // A `+` stands for a space within an argument.
-    command
-        .current_dir(folder)
-        .args(arguments.split(' ').map(|it| it.replace('+', " ")));
+    command.current_dir(folder).args(
+        arguments
+            .split(' ')
+            .map(|argument| argument.replace('+', " ")),
+    );
     command.output().unwrap()
 }
 

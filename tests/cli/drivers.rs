@@ -102,7 +102,7 @@ fn health_of_all_drivers_follows_the_store() {
             status
                 .store_error
                 .as_ref()
-                .is_some_and(|it| it.contains("not answered"))
+                .is_some_and(|error| error.contains("not answered"))
         });
     }
     etcd.signal_member(0, "CONT");
@@ -119,7 +119,10 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     use crate::queries::{failure, run, text};
 
     let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
-    let (store, [old, new]) = (etcd.open("new"), ["old", "new"].map(|it| etcd.address(it)));
+    let (store, [old, new]) = (
+        etcd.open("new"),
+        ["old", "new"].map(|prefix| etcd.address(prefix)),
+    );
     let file = folder.path().join("backup");
     let file = file.to_str().unwrap();
     let mut driver = Instance::start(&["--store", &old, "--nodes", "1"]);
@@ -149,9 +152,10 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
         .unwrap();
     eventually("the record is repaired", || read_catalog(&store));
     driver.kill();
-    Instance::start_at(&driver.url, &["--store", &old]).until("it is refused", |it| {
-        it.error
+    Instance::start_at(&driver.url, &["--store", &old]).until("it is refused", |status| {
+        status
+            .error
             .as_ref()
-            .is_some_and(|it| it.contains("later generation"))
+            .is_some_and(|error| error.contains("later generation"))
     });
 }

@@ -8,7 +8,9 @@ use crate::tls::leasehold;
 fn output(variables: &str, arguments: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config"), "token-file = 'of-config'").unwrap();
-    let variables = variables.split(' ').filter_map(|it| it.split_once('='));
+    let variables = variables
+        .split(' ')
+        .filter_map(|variable| variable.split_once('='));
     let variables = variables.map(|(name, value)| (format!("LEASEHOLD_{name}"), value));
     let output = leasehold(directory.path(), arguments)
         .envs(variables)

@@ -112,8 +112,8 @@ fn cluster_in_etcd_is_continued_and_queried() {
     let node = Node::start(&driver, "node1", &[]);
     driver.until_held();
     driver.create_tables(2_000);
-    driver.until("the format has changed", |it| {
-        it.format == "columnar" && it.accepted == 10_040
+    driver.until("the format has changed", |status| {
+        status.format == "columnar" && status.accepted == 10_040
     });
     drop((driver, node));
 

@@ -35,7 +35,7 @@ fn statuses(folder: &Path, arguments: &str) -> [Status; 2] {
             let mut response = ureq::get(format!("{url}/v1/status")).call().unwrap();
             let status: Status = response.body_mut().read_json().unwrap();
             Some(status)
-                .filter(|it| it.renewals > renewals)
+                .filter(|status| status.renewals > renewals)
                 .ok_or("not yet")
         })
     };
@@ -70,7 +70,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     let [first, status] = statuses(folder, &on_directory(RUN));
     let [compared, planned] = [&compare["formats"], &plan["storage"]["formats"]].map(|formats| {
         let mut formats = formats.as_array().unwrap().iter();
-        formats.find(|it| it["format"] == "compact-v2").unwrap()
+        formats.find(|cost| cost["format"] == "compact-v2").unwrap()
     });
 
     assert!(run.contains("901 of 901 partitions"), "{run}");

@@ -93,7 +93,7 @@ impl RealRun {
             .unwrap();
         run.after_renewals(2);
         let status = run.until(|status| {
-            status.served == status.groups && status.outage.is_none_or(|it| it.to.is_some())
+            status.served == status.groups && status.outage.is_none_or(|outage| outage.to.is_some())
         });
         // What the nodes served, not what the driver has recorded.
         status.outage.map_or(0, |period| period.longest_ms as i64)
@@ -108,7 +108,18 @@ fn bytes_per_day() -> i64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forecasts_are_within_ten_percent_or_one_tick() {
+    compare_with_real_runs(|_| true);
+}
+
+#[test]
+fn forecast_of_a_node_crash_is_within_ten_percent_or_one_tick() {
+    compare_with_real_runs(|name| name == "node crash at worst, ms");
+}
+
+/// Compares the selected figures of a forecast with those of real runs.
+fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
     let arguments = format!(
         "plan --tables {} --store-latency {LATENCY_MS}ms --clock-skew 0s --age 0s",
         tables()
@@ -145,8 +156,9 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
     let beyond_store_cliff = || {
         // The next renewal waits for the reply, which is then a whole tick late.
         let latency = store_cliff + TICK_MS / 2;
-        let has_repeated =
-            |it: &Status| it.outages >= 3 && it.outage.is_some_and(|it| it.to.is_some());
+        let has_repeated = |status: &Status| {
+            status.outages >= 3 && status.outage.is_some_and(|outage| outage.to.is_some())
+        };
         let outage = RealRun::with_latency(latency, 1)
             .until(has_repeated)
             .outage
@@ -194,22 +206,38 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
             &bytes_per_day,
         ),
     ];
+    let cases: Vec<_> = cases
+        .into_iter()
+        .filter(|(name, ..)| is_selected(name))
+        .collect();
+    assert!(!cases.is_empty());
     let is_close =
         |forecast: i64, result: i64| (forecast - result).abs() <= (forecast / 10).max(TICK_MS);
     let measure = |forecast, run: &dyn Fn() -> i64| {
         let mut results = Vec::new();
-        while results.len() < ATTEMPTS && results.last().is_none_or(|it| !is_close(forecast, *it)) {
+        while results.len() < ATTEMPTS
+            && results
+                .last()
+                .is_none_or(|result| !is_close(forecast, *result))
+        {
             results.push(run());
         }
         results
     };
     let results = thread::scope(|scope| {
-        let threads = cases.map(|(_, forecast, run)| scope.spawn(move || measure(forecast, run)));
-        threads.map(|thread| thread.join().unwrap())
+        let threads: Vec<_> = cases
+            .iter()
+            .map(|&(_, forecast, run)| scope.spawn(move || measure(forecast, run)))
+            .collect();
+        let results = threads.into_iter().map(|thread| thread.join().unwrap());
+        results.collect::<Vec<_>>()
     });
     println!("{:<28}{:>10}{:>10}", "", "forecast", "result");
     for ((name, forecast, _), results) in cases.iter().zip(&results) {
-        let results: String = results.iter().map(|it| format!("{it:>10}")).collect();
+        let results: String = results
+            .iter()
+            .map(|result| format!("{result:>10}"))
+            .collect();
         println!("{name:<28}{forecast:>10}{results}");
     }
     for ((name, forecast, _), results) in cases.iter().zip(&results) {

@@ -144,7 +144,7 @@ fn watched_costs(answers: &[(u64, u64)]) -> Vec<Value> {
     let (_, text) = hot(&["--watch", "--json", "--url", &url], b"");
     let printed = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
     printed
-        .map_while(|it| Some(it.ok()?["cost"].take()))
+        .map_while(|value| Some(value.ok()?["cost"].take()))
         .collect()
 }
 

@@ -78,7 +78,7 @@ fn serve(
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|it| !it.is_empty()).collect();
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
             let path = head.strip_prefix("GET /management/v1/").unwrap();
             let name = path.split(' ').next().unwrap().replace('/', "-");
             let _ = respond(&name, &head, &mut stream);
@@ -110,7 +110,7 @@ fn import(url: &str, more: &str, code: i32, part: &str) -> TempDir {
     assert!(
         !["xyzzy", CREDENTIALS, "\x1b"]
             .iter()
-            .any(|it| text.contains(it)),
+            .any(|secret| text.contains(secret)),
         "{text}"
     );
     assert_eq!(file_names(folder.path()).is_empty(), code != 0);
@@ -157,7 +157,8 @@ fn settings_are_known_and_only_changed_ones_count_as_chosen() {
     let idle = json!({"name": "idle", "id": "00000000-0000-0000-0000-000000000001"});
     answers[NODES].as_array_mut().unwrap().push(idle);
     let record = record(&import(&serve_answers(answers), "", 0, "on 4 nodes"));
-    let values = ["lease-interval", "detection", "drivers"].map(|it| &record.settings.chosen[it]);
+    let values =
+        ["lease-interval", "detection", "drivers"].map(|name| &record.settings.chosen[name]);
     assert_eq!(json!(values), json!(["3s", "3750ms", 1]));
 }
 
@@ -217,7 +218,7 @@ fn node_that_is_down_is_reported() {
         answers[list]["states"]
             .as_array_mut()
             .unwrap()
-            .retain(|it| it["zoneName"] == "Z");
+            .retain(|state| state["zoneName"] == "Z");
     }
     import(
         &serve_answers(answers),
@@ -289,13 +290,13 @@ fn unread_standard_input_is_a_warning() {
 #[test]
 fn password_is_sent_but_neither_printed_nor_stored() {
     let answers = answers("three");
-    let url =
-        serve(
-            move |name, head, stream| match head.contains(&format!("Basic {CREDENTIALS}")) {
-                true => send(stream, &answers[name]),
-                false => send(stream, &json!({"title": "Unauthorized", "status": 401})),
-            },
-        );
+    let url = serve(move |name, head, stream| {
+        if head.contains(&format!("Basic {CREDENTIALS}")) {
+            send(stream, &answers[name])
+        } else {
+            send(stream, &json!({"title": "Unauthorized", "status": 401}))
+        }
+    });
     let file = file_with(b"xyzzy\n");
     let folder = import(
         &url,

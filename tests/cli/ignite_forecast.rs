@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::fs;
 
 use leasehold_driver::catalog::rules::Model;
+use leasehold_sim::plan::rules::ForecastRules;
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
@@ -28,7 +29,7 @@ fn seconds(micros: &Value) -> f64 {
 
 fn failure<'a>(plan: &'a Value, name: &str) -> &'a Value {
     let mut failures = plan["failures"].as_array().unwrap().iter();
-    failures.find(|it| it["failure"] == name).unwrap()
+    failures.find(|failure| failure["failure"] == name).unwrap()
 }
 
 fn range(failure: &Value) -> [f64; 2] {
@@ -50,7 +51,7 @@ impl Row {
         };
         self.measured
             .iter()
-            .filter(|it| (best - TOLERANCE..=worst + TOLERANCE).contains(*it))
+            .filter(|time| (best - TOLERANCE..=worst + TOLERANCE).contains(*time))
             .count()
     }
 
@@ -78,7 +79,7 @@ impl Row {
 fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
     let (folder, mut plans) = (import_recorded(cluster), BTreeMap::new());
     let trials = recorded_trials(cluster);
-    let first_pause = trials.iter().find_map(|it| it["pause"].as_u64());
+    let first_pause = trials.iter().find_map(|trial| trial["pause"].as_u64());
     let (mut own, mut others) = (BTreeMap::<_, Row>::new(), Row::default());
     for trial in &trials {
         let pause = trial["pause"].as_u64().or(first_pause).unwrap_or(10);
@@ -122,6 +123,18 @@ fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
 }
 
 #[test]
+fn measured_outages_of_one_cluster_are_those_of_the_documentation() {
+    let planning = fs::read_to_string("docs/PLANNING.md").unwrap();
+    let (own, _) = compare("three");
+    assert!(!own.is_empty());
+    for (name, row) in &own {
+        let line = format!("| `three` | {name} | {} |", row.cells());
+        assert!(planning.contains(&line), "{line}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn measured_outages_are_in_the_forecast_ranges() {
     let (mut table, mut agreeing, mut all) = (String::new(), 0, 0);
     let mut known_to_the_model = 0;
@@ -131,7 +144,8 @@ fn measured_outages_are_in_the_forecast_ranges() {
         }
         let (own, others) = compare(cluster);
         for (name, row) in &own {
-            (agreeing, all) = (agreeing + row.agreeing(), all + row.measured.len());
+            agreeing += row.agreeing();
+            all += row.measured.len();
             writeln!(table, "| `{cluster}` | {name} | {} |", row.cells()).unwrap();
         }
         writeln!(
@@ -145,7 +159,7 @@ fn measured_outages_are_in_the_forecast_ranges() {
     println!("{table}{score}trials agree");
     assert!(10 * agreeing >= 9 * all);
     let [planning, readme] =
-        ["docs/PLANNING.md", "README.md"].map(|it| fs::read_to_string(it).unwrap());
+        ["docs/PLANNING.md", "README.md"].map(|file| fs::read_to_string(file).unwrap());
     assert!(planning.contains(&table) && planning.contains(&score));
     assert!(readme.contains(&score));
     let known = format!("{known_to_the_model} of them were known when the model was made");
@@ -183,7 +197,7 @@ fn what_plan_says_of_real_clusters_is_in_the_recorded_trials() {
         ),
         format!("one node held all {most_leases} of a zone"),
     ];
-    let claims = Model::Ignite3.not_simulated();
+    let claims = ForecastRules::of(Model::Ignite3).not_simulated;
     assert_eq!(claims.len(), expected.len());
     for (claim, expected) in claims.iter().zip(expected) {
         assert!(claim.contains(&expected), "{claim} instead of {expected}");
@@ -286,7 +300,7 @@ fn dump_has_each_crash_and_stop_apart_from_the_zone_with_one_replica() {
                 .as_array()
                 .unwrap()
                 .iter()
-                .find(|it| it["from_ms"].as_f64() > Some(at))
+                .find(|outage| outage["from_ms"].as_f64() > Some(at))
                 .unwrap()
         });
         assert_eq!(

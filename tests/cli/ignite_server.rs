@@ -84,7 +84,7 @@ fn start(folder: &Path, class_path: &str) -> (RunningProcess, String) {
         .args(
             OPENED_PACKAGES
                 .split(' ')
-                .map(|it| format!("--add-opens=java.base/{it}=ALL-UNNAMED")),
+                .map(|package| format!("--add-opens=java.base/{package}=ALL-UNNAMED")),
         )
         .arg("-Dmicronaut.server.host=127.0.0.1")
         .arg("org.apache.ignite.internal.app.IgniteRunner")
@@ -111,7 +111,7 @@ fn running_server_and_its_dump_are_imported() {
     let log = || fs::read_to_string(path.join("log")).unwrap_or_default();
     let wait_for = |part: &str, attempt: &mut dyn FnMut() -> String| {
         let start = Instant::now();
-        while let Some(text) = Some(attempt()).filter(|it| !it.contains(part)) {
+        while let Some(text) = Some(attempt()).filter(|text| !text.contains(part)) {
             assert!(start.elapsed() < TIMEOUT, "{}\n{part}: {text}", log());
             std::thread::sleep(Duration::from_millis(500));
         }
@@ -127,7 +127,7 @@ fn running_server_and_its_dump_are_imported() {
         let answer = agent
             .post(format!("{url}/management/v1/cluster/init"))
             .send_json(&init);
-        format!("{:?}", answer.map(|it| it.status()))
+        format!("{:?}", answer.map(|response| response.status()))
     });
     wait_for("Lease accepted", &mut || log());
     wait_for("25 of 0 tables and 1 zone, on 1 node", &mut || {
@@ -146,7 +146,7 @@ fn running_server_and_its_dump_are_imported() {
     let record = record(&folder);
     let names = ["lease-interval", "max-skew", "detection", "retain"];
     assert_eq!(
-        json!(names.map(|it| &record.settings.chosen[it])),
+        json!(names.map(|name| &record.settings.chosen[name])),
         json!(["8s", "300ms", "6500ms", "10m"])
     );
     assert_eq!(json!(record.ignite.zone_names), json!({"0": "Default"}));
@@ -155,7 +155,7 @@ fn running_server_and_its_dump_are_imported() {
 
     let rocksdb = class_path
         .split(':')
-        .find(|it| it.contains("rocksdbjni"))
+        .find(|path| path.contains("rocksdbjni"))
         .unwrap();
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/Dump.java");
     let dump = stdout_of(java(path, rocksdb).args([program, "work/metastorage/db"]));

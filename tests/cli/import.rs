@@ -13,7 +13,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::topology::{Assignment, Replica};
+use leasehold_format::model::topology::{AssignedReplica, Assignment};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::{Value, json};
@@ -60,7 +60,7 @@ fn line(revision: u64, time: u64, key: &str, value: Option<&[u8]>) -> String {
 /// The id of the holder is the start.
 fn lease(group: &str, holder: &str, start: u64, expiration: u64) -> Lease {
     let (name, id) = (holder.into(), NodeId::from_halves(0, start));
-    let [start, end] = [start, expiration].map(|it| HybridTimestamp::new(it, 0).unwrap());
+    let [start, end] = [start, expiration].map(|millis| HybridTimestamp::new(millis, 0).unwrap());
     Lease::new(
         group.parse().unwrap(),
         &Incarnation { name, id },
@@ -95,7 +95,7 @@ fn genuine_dumps_have_the_expected_leases_at_every_revision() {
         let expected: Vec<Value> = serde_json::from_slice(&expected.unwrap()).unwrap();
         let first = expected[0]["revision"].as_u64().unwrap();
         for revision in first..=55 {
-            let is_stored = |it: &&Value| it["revision"].as_u64() <= Some(revision);
+            let is_stored = |stored: &&Value| stored["revision"].as_u64() <= Some(revision);
             let expected = expected.iter().rfind(is_stored).unwrap();
             let found = json_of(path, &format!("leases --revision {revision}"));
             let leases = column(&found["leases"], "lease");
@@ -331,9 +331,9 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         (catalog.tables().last_id, catalog.record().replicas),
         (7, 1)
     );
-    assert!(catalog.tables().iter().map(|it| it.1).eq([2, 1]));
+    assert!(catalog.tables().iter().map(|table| table.1).eq([2, 1]));
     assert!(catalog.has_replica_on(leases[1].group, &leases[1].holder_name));
-    let replica = |name: &str, is_voter| Replica {
+    let replica = |name: &str, is_voter| AssignedReplica {
         name: name.into(),
         is_voter,
     };

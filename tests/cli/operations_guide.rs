@@ -61,7 +61,10 @@ fn verify_unit(unit: &str) {
     let output = verify.expect("systemd-analyze must be installed");
     let text = output_text(&output);
     assert!(output.status.success(), "{text}");
-    assert!(!text.lines().any(|it| it.contains("leasehold")), "{text}");
+    assert!(
+        !text.lines().any(|line| line.contains("leasehold")),
+        "{text}"
+    );
 }
 
 #[test]

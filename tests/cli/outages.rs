@@ -40,8 +40,12 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     ];
     let (_, log) = output(path, &run);
     assert!(log.contains("\n3 outages: "), "{log}");
-    for line in (1..=3).flat_map(|it| [format!("outage {it} began"), format!("outage {it} ended")])
-    {
+    for line in (1..=3).flat_map(|number| {
+        [
+            format!("outage {number} began"),
+            format!("outage {number} ended"),
+        ]
+    }) {
         assert_eq!(log.matches(&line).count(), 1, "{log}");
     }
     // The batches of the outages are compacted by now.
@@ -174,7 +178,7 @@ fn outage_of_the_store_keeps_its_duration_and_cause_after_kill() {
         let table = stdout_of(path, &["outages"]);
         minutes
             .into_iter()
-            .any(|it| table.contains(&format!(">{it}m")))
+            .any(|minute| table.contains(&format!(">{minute}m")))
     };
     wait_until("it has lasted 4 minutes", || has_lasted(4..60));
     drop(process);

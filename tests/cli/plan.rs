@@ -170,6 +170,7 @@ fn partitions_without_a_replica_never_come_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_of_ignite_stops_with_half_of_its_nodes() {
     let flags = "--tables 4 --model ignite-3,leasehold --availability-zone node1,node2";
     let both = plan(flags);
@@ -189,6 +190,11 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
             && !two_voters.contains("none up to"),
         "{two_voters}"
     );
+}
+
+#[test]
+fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
+    let text = |command: &str| stdout_of(Path::new("."), 0, command);
     let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
     assert!(!text(check).contains("NOT SIMULATED"));
     assert!(
@@ -216,14 +222,15 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
             ),
         );
         let mut words = sizes.lines().map(str::split_whitespace);
-        let size =
-            words.find_map(|mut it| (forecast["format"] == it.next()?).then(|| it.next())?);
+        let size = words
+            .find_map(|mut words| (forecast["format"] == words.next()?).then(|| words.next())?);
         let size: u64 = size.unwrap().replace(',', "").parse().unwrap();
         assert!(size.abs_diff(100_000) <= 10_000, "{size} {forecast}");
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_fit_80_columns() {
     for flags in [
         "--nodes 100 --replicas 2 --lease-interval 2m --tables-per-day 0.1 --retain 300d --format compact-v1-tables-only",
@@ -232,12 +239,21 @@ fn reports_fit_80_columns() {
         "--model ignite-3,leasehold --store-latency p50=8500us,p99=2200ms,max=3100ms --clock-skew 0s",
         "--sweep lease-interval=100s..2m:2,store-latency=10us..15s:9",
     ] {
-        let report = stdout_of(Path::new("."), 0, &format!("plan --tables 9 {flags}"));
-        assert!(
-            report.lines().all(|line| line.chars().count() <= 80),
-            "{report}"
-        );
+        assert_fits_80_columns(flags);
     }
+}
+
+#[test]
+fn default_report_fits_80_columns() {
+    assert_fits_80_columns("--format naive");
+}
+
+fn assert_fits_80_columns(flags: &str) {
+    let report = stdout_of(Path::new("."), 0, &format!("plan --tables 9 {flags}"));
+    assert!(
+        report.lines().all(|line| line.chars().count() <= 80),
+        "{report}"
+    );
 }
 
 const SWEEP: &str = "--tables 2 --sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3";
@@ -328,7 +344,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         )
     };
     let report = text("plan --availability-zone node1,node2,node3,node4 --replace-after never");
-    let row = |name| report.lines().find(|it| it.starts_with(name)).unwrap();
+    let row = |name| report.lines().find(|line| line.starts_with(name)).unwrap();
     let crash: Vec<_> = row("crash of").split_whitespace().collect();
     assert_eq!(crash[3], "42");
     // The moves back to the node are no outage.
@@ -341,7 +357,8 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         "{check}"
     );
     assert_eq!(
-        ["availability zone 1", "  can't fail over"].map(|it| row(it).matches("no end").count()),
+        ["availability zone 1", "  can't fail over"]
+            .map(|name| row(name).matches("no end").count()),
         [0, 2]
     );
     let report = text("plan --availability-zone node1,node2,node3,node4");

@@ -125,7 +125,7 @@ fn leases_are_read_from_a_directory() {
     let table = json(&run_on(data, &["leases", "table/7", "--json"]));
     let of_table = leases
         .iter()
-        .filter(|it| it["lease"]["group"]["object_id"] == 7);
+        .filter(|entry| entry["lease"]["group"]["object_id"] == 7);
     assert_eq!(table["leases"], of_table.cloned().collect::<Value>());
     failure(&run_on(data, &["leases", "table/7000"]), 1);
 

@@ -130,8 +130,9 @@ fn each_row_is_counted_once_during_a_drain() {
             metric(&nodes, &format!("chunk_{size}_total"))
         );
     }
-    let encodings = [0, 1, 2]
-        .map(|node| ["version", "locality", "compression"].map(|it| &summary["nodes"][node][it]));
+    let encodings = [0, 1, 2].map(|node| {
+        ["version", "locality", "compression"].map(|field| &summary["nodes"][node][field])
+    });
     assert_eq!(
         json!(encodings),
         json!([

@@ -216,7 +216,7 @@ fn all_that_was_shown_is_stored_after_a_kill() {
         let mut digits = text
             .split_once(name)?
             .1
-            .split(|it: char| !it.is_ascii_digit());
+            .split(|character: char| !character.is_ascii_digit());
         digits.next()?.parse().ok()
     }
     let folder = tempfile::tempdir().unwrap();
@@ -243,7 +243,7 @@ fn all_that_was_shown_is_stored_after_a_kill() {
                     .unwrap()
             }),
             "/v1/events" => revision(),
-            "/v1/backup" => backup::Reader::new(get().into_body().into_reader())
+            "/v1/backup" => backup::BackupReader::new(get().into_body().into_reader())
                 .unwrap()
                 .revision(),
             _ => first_revision(process.0.stderr.as_mut().unwrap(), 1),

@@ -26,7 +26,9 @@ fn merged_history() -> (tempfile::TempDir, TestServer) {
     simulation.run_for(time, &mut ()).unwrap();
     let entries = store.range(&Range::default()).unwrap().into_iter();
     let copy = Transaction {
-        success: entries.map(|it| Op::Put(it.key, it.value)).collect(),
+        success: entries
+            .map(|entry| Op::Put(entry.key, entry.value))
+            .collect(),
         ..Transaction::default()
     };
     let data = tempfile::tempdir().unwrap();

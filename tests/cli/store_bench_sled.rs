@@ -15,7 +15,8 @@ fn batches_are_measured_and_leave_no_files() {
     let renewals: Vec<_> = ways.iter().map(|way| way["renewals"].clone()).collect();
     assert_eq!(renewals, [2, 2, 2, 2]);
     assert!(ways[0]["renewal"]["stored_bytes"].as_u64() > Some(5000));
-    let latency = ["p50", "p99", "max"].map(|it| report["write_latency_us"][it].as_u64().unwrap());
+    let latency =
+        ["p50", "p99", "max"].map(|name| report["write_latency_us"][name].as_u64().unwrap());
     assert!(latency.is_sorted());
     assert!(file_names(folder.path()).is_empty());
 

@@ -290,12 +290,12 @@ mod enabled {
         let metrics =
             std::io::read_to_string(following.get(&url.parse().unwrap(), "/metrics").unwrap())
                 .unwrap();
-        let expiries = metrics
-            .lines()
-            .filter(|it| it.starts_with("leasehold_certificate_expiry_timestamp_seconds{file="));
+        let expiries = metrics.lines().filter(|line| {
+            line.starts_with("leasehold_certificate_expiry_timestamp_seconds{file=")
+        });
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
-        let days = expiries.map(|it| {
-            ((it.rsplit(' ').next().unwrap().parse::<f64>().unwrap() - now) / 86_400.0).round()
+        let days = expiries.map(|line| {
+            ((line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() - now) / 86_400.0).round()
         });
         assert_eq!(days.collect::<Vec<_>>(), [30.0; 2]);
         assert!(!node.lines().concat().contains("a certificate"));

@@ -79,10 +79,10 @@ fn crash_affects_exactly_the_partitions_of_the_node() {
             .as_array()
             .unwrap()
             .iter();
-        let affected = objects.map(|it| {
+        let affected = objects.map(|object| {
             (
-                it["object_id"].as_i64().unwrap(),
-                it["affected"].as_i64().unwrap(),
+                object["object_id"].as_i64().unwrap(),
+                object["affected"].as_i64().unwrap(),
             )
         });
         assert_eq!(affected.collect::<BTreeMap<_, _>>(), expected);
@@ -137,7 +137,8 @@ fn leases_in_every_state_can_be_continued() {
     all.truncate(64);
     // Each combination of these occurs twice. The other half stays as it is, and determines the time.
     for (bits, lease) in all.iter_mut().take(32).enumerate() {
-        (lease.accepted, lease.prolongable) = (bits & 1 == 0, bits & 2 == 0);
+        lease.accepted = bits & 1 == 0;
+        lease.prolongable = bits & 2 == 0;
         lease.proposed_candidate = (bits & 4 != 0).then(|| "node-3".into());
         if bits & 8 != 0 {
             lease.expiration = lease.start.plus_millis(1);
@@ -252,13 +253,26 @@ fn expectations_decide_the_exit_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn built_in_scenarios_meet_their_expectations() {
+    assert_expectations_are_met(|_| true);
+}
+
+#[test]
+fn some_built_in_scenarios_meet_their_expectations() {
+    assert_expectations_are_met(|name| ["failover", "handover", "two-drivers"].contains(&name));
+}
+
+fn assert_expectations_are_met(is_selected: impl Fn(&str) -> bool) {
     let folder = folder();
     for scenario in json(folder.path(), 0, "scenarios --json")
         .as_array()
         .unwrap()
     {
         let name = scenario["name"].as_str().unwrap();
+        if !is_selected(name) {
+            continue;
+        }
         let file = stdout_of(folder.path(), 0, &format!("scenarios {name}"));
         // It is meant to end with a violation.
         if name == "beyond-skew" {

@@ -132,7 +132,9 @@ fn random_changes_are_refused_or_valid(decoder: &Decoder) {
         if decoder.samples.contains(&bytes) {
             continue;
         }
-        accepted += usize::from(decoder.accepts_changed(bytes));
+        if decoder.accepts_changed(bytes) {
+            accepted += 1;
+        }
     }
     // Otherwise the changes test only the first fields.
     assert!(

@@ -3,12 +3,12 @@
 use std::sync::{Arc, LazyLock};
 
 use leasehold_driver::records::checksum::with_checksum;
-use leasehold_driver::records::request::{Cause, RecordKind};
+use leasehold_driver::records::request::{RecordKind, WriteCause};
 use leasehold_driver::records::sizes::{SizeSummary, SizeSums};
 use leasehold_driver::records::{SizeRow, size_key};
 use leasehold_exchange::chunk::Chunk;
 use leasehold_exchange::compression::{CompressionLevel, Locality};
-use leasehold_exchange::message::Encoding as ChunkEncoding;
+use leasehold_exchange::message::PacketEncoding;
 use leasehold_exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
 use leasehold_format::codec::delta::update_checksum;
 use leasehold_format::codec::{
@@ -334,7 +334,7 @@ fn chunks<const VERSION: u8, const LEVEL: usize>(name: &'static str) -> Decoder 
     fn encode(chunk: &Chunk, version: u8, level: usize) -> Vec<u8> {
         let (level, locality) = (CompressionLevel::ALL[level], Locality::Remote);
         chunk
-            .encode(ChunkEncoding {
+            .encode(PacketEncoding {
                 version,
                 level,
                 locality,
@@ -386,11 +386,11 @@ fn correct_packet(bytes: &mut [u8]) {
 }
 
 fn size_rows() -> [SizeRow; 3] {
-    let cause = Cause {
+    let cause = WriteCause {
         renewal: true,
         granted: 300,
         for_tables: 200,
-        ..Cause::default()
+        ..WriteCause::default()
     };
     let time = HybridTimestamp::new(1_774_000_000_000, 0).unwrap();
     [RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta].map(|kind| {

@@ -3,19 +3,19 @@
 use std::io::Read;
 
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
-use leasehold_stores::backup::{ReadError, Reader};
+use leasehold_stores::backup::{BackupReadError, BackupReader};
 use leasehold_test_util::wait_until;
 
 use crate::client::open;
 use crate::support::server::{TestServer, serve_simulation};
 
-fn read_entries(mut reader: Reader<impl Read>) -> Vec<Entry> {
+fn read_entries(mut reader: BackupReader<impl Read>) -> Vec<Entry> {
     std::iter::from_fn(|| reader.next().unwrap()).collect()
 }
 
-fn start_backup(url: &str) -> Reader<impl Read + use<>> {
+fn start_backup(url: &str) -> BackupReader<impl Read + use<>> {
     let response = ureq::get(format!("{url}/v1/backup")).call().unwrap();
-    Reader::new(response.into_body().into_reader()).unwrap()
+    BackupReader::new(response.into_body().into_reader()).unwrap()
 }
 
 /// Waits until a backup pins the history, or until none does.
@@ -90,7 +90,7 @@ fn backup_that_the_shutdown_interrupts_is_incomplete() {
     server.stop();
     let mut read_all = || {
         while reader.next()?.is_some() {}
-        Ok::<_, ReadError>(())
+        Ok::<_, BackupReadError>(())
     };
     assert!(read_all().is_err());
 }

@@ -40,18 +40,27 @@ fn node_has_metrics_and_lists_its_leases_in_pages() {
         "leasehold_degraded 0",
         &connected,
     ] {
-        assert!(metrics.lines().any(|it| it == line), "{line}: {metrics}");
+        assert!(
+            metrics.lines().any(|other| other == line),
+            "{line}: {metrics}"
+        );
     }
     let (mut after, mut pages) = (Some(String::new()), Vec::new());
     while let Some(query) = after {
         let page = get(&url, &format!("/v1/leases?limit=20{query}"));
         after = page["next"].as_str().map(|next| format!("&after={next}"));
         let leases = page["leases"].as_array().unwrap().iter();
-        pages.push(leases.map(|it| it["group"].clone()).collect::<Vec<_>>());
+        pages.push(
+            leases
+                .map(|lease| lease["group"].clone())
+                .collect::<Vec<_>>(),
+        );
     }
     let stored = driver.get("/v1/leases");
     let stored = stored["leases"].as_array().unwrap().iter();
-    let stored: Vec<_> = stored.map(|it| it["lease"]["group"].clone()).collect();
+    let stored: Vec<_> = stored
+        .map(|entry| entry["lease"]["group"].clone())
+        .collect();
     assert_eq!(pages, [&stored[..20], &stored[20..]]);
     assert_errors(
         &url,

@@ -69,7 +69,7 @@ fn table_is_split_around_its_hottest_key() {
     let response = get(&server.url, "/v1/hot/table/7?parts=4");
     let keys = &response["table"]["keys"];
     let boundaries = keys["boundaries"].as_array().unwrap().iter();
-    let boundaries: Vec<_> = boundaries.map(|it| &it["key"]).collect();
+    let boundaries: Vec<_> = boundaries.map(|boundary| &boundary["key"]).collect();
     // One part before the hottest key, one for the key, and two after it.
     assert_eq!(boundaries, ["hot\\x00000", "hot\\x00000\\x00", "k075"]);
     let evenness = keys["evenness"].as_f64().unwrap();

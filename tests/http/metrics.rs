@@ -78,7 +78,8 @@ fn dashboards_and_alerts_use_existing_metrics() {
     load::show(&other.view);
     let metrics = scrape(&live.server.url) + &scrape(&other.url);
     // Names of series and, for histograms, of metrics.
-    let existing: BTreeSet<&str> = (metrics.lines())
+    let existing: BTreeSet<&str> = metrics
+        .lines()
         .map(|line| line.strip_prefix("# TYPE ").unwrap_or(line))
         .filter_map(|line| line.split(['{', ' ']).next())
         .collect();

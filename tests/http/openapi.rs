@@ -62,7 +62,9 @@ fn all_actions_that_the_server_accepts_are_described() {
     let action = &body["application/json"]["schema"]["properties"]["do"];
     let described = action["enum"].as_array().unwrap().iter();
     let described: BTreeSet<_> = described.map(|name| name.as_str().unwrap()).collect();
-    let accepted = (Action::ALL.iter()).filter(|action| !action.needs_simulated_store());
+    let accepted = Action::ALL
+        .iter()
+        .filter(|action| !action.needs_simulated_store());
     assert_eq!(described, accepted.map(|action| action.name()).collect());
 }
 

@@ -97,7 +97,10 @@ fn tables_are_created_and_dropped() {
     live.until("its leases are removed", |view| view.status().leases == 23);
     assert_eq!(get(url, "/v1/tables?limit=3")["next"], "table/3");
     let last_page = get(url, "/v1/tables?after=table/3");
-    let ids: Vec<_> = (last_page["tables"].as_array().unwrap().iter())
+    let ids: Vec<_> = last_page["tables"]
+        .as_array()
+        .unwrap()
+        .iter()
         .map(|table| table["id"].as_i64().unwrap())
         .collect();
     assert_eq!((ids, &last_page["next"]), (vec![4, 6], &Value::Null));

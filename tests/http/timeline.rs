@@ -29,10 +29,10 @@ fn show(view: &View, time: u64, nodes: [(&str, u64); 2]) {
         trusted_in_ms: None,
         clock_ahead_ms: 0.0,
     };
-    view.update_status(|it| {
-        it.time = time;
-        it.groups = 10;
-        it.nodes = nodes.into_iter().enumerate().map(status).collect();
+    view.update_status(|shown| {
+        shown.time = time;
+        shown.groups = 10;
+        shown.nodes = nodes.into_iter().enumerate().map(status).collect();
     });
     view.update_timeline();
 }
@@ -79,7 +79,9 @@ fn events_are_limited_in_age_and_number() {
     // While the store is full, each attempt to write fails.
     for time in 2..100 {
         let reason = "disk full".to_owned();
-        (server.view).publish(LiveEvent::WriteUnconfirmed { time, reason });
+        server
+            .view
+            .publish(LiveEvent::WriteUnconfirmed { time, reason });
     }
     let expected = json!([
         {"event": "node-down", "time": 1, "name": "node1"},

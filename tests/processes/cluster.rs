@@ -115,7 +115,9 @@ impl Cluster {
             identity: Some((file("client.pem"), file("client.key"))),
         };
         CLIENT_TLS.set(Tls::load(&files, false).unwrap()).unwrap();
-        (all(Kind::Node).take(3).chain(all(Kind::Driver)))
+        all(Kind::Node)
+            .take(3)
+            .chain(all(Kind::Driver))
             .for_each(|process| cluster.spawn(process));
         cluster
     }
@@ -181,7 +183,7 @@ impl Cluster {
     /// Starts a node in the free place.
     pub fn spawn_node(&mut self, name: String) {
         let process = all(Kind::Node)
-            .find(|it| !self.running.contains_key(it))
+            .find(|process| !self.running.contains_key(process))
             .unwrap();
         self.names[process.1] = name;
         self.spawn(process);
@@ -198,7 +200,7 @@ impl Cluster {
     /// The names of the nodes that a driver lists.
     pub fn listed_nodes(&self, driver: ProcessId) -> Option<Vec<String>> {
         let nodes = get::<Nodes>(&self.address(driver), "/v1/nodes")?.nodes;
-        Some(nodes.iter().map(|it| it.name.to_string()).collect())
+        Some(nodes.iter().map(|node| node.name.to_string()).collect())
     }
 
     /// The address of a process without a proxy.
@@ -213,7 +215,8 @@ impl Cluster {
     /// The links of a process, except those to the spared kind.
     pub fn links(&self, process: ProcessId, spared: Option<Kind>) -> impl Iterator<Item = &Proxy> {
         let links = self.links.iter().filter(move |((from, to), _)| {
-            [*from, *to].contains(&process) && spared.is_none_or(|it| it != from.0 && it != to.0)
+            [*from, *to].contains(&process)
+                && spared.is_none_or(|kind| kind != from.0 && kind != to.0)
         });
         links.map(|(_, proxy)| proxy)
     }
@@ -301,8 +304,9 @@ impl Cluster {
             format!("https://{}", self.address(driver)),
             format!("/v1/nodes/{}/{command}", self.names[node]),
         );
-        CLIENT.with(|it| {
-            it.post_json(&url.parse().unwrap(), &path, Vec::new())
+        CLIENT.with(|client| {
+            client
+                .post_json(&url.parse().unwrap(), &path, Vec::new())
                 .is_ok()
         })
     }
@@ -380,9 +384,10 @@ fn all(kind: Kind) -> impl Iterator<Item = ProcessId> {
 }
 
 fn program() -> PathBuf {
-    env::var_os("LEASEHOLD_PROCESSES_BINARY").map_or(env!("CARGO_BIN_EXE_leasehold").into(), |it| {
-        fs::canonicalize(it).unwrap()
-    })
+    env::var_os("LEASEHOLD_PROCESSES_BINARY")
+        .map_or(env!("CARGO_BIN_EXE_leasehold").into(), |path| {
+            fs::canonicalize(path).unwrap()
+        })
 }
 
 static CLIENT_TLS: OnceLock<Tls> = OnceLock::new();
@@ -396,7 +401,7 @@ pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Option<T> {
     // The first attempt may use a connection to an earlier process.
     serde_json::from_reader(
         CLIENT
-            .with(|it| it.get(&url, path).or_else(|_| it.get(&url, path)))
+            .with(|client| client.get(&url, path).or_else(|_| client.get(&url, path)))
             .ok()?,
     )
     .ok()

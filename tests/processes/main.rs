@@ -94,7 +94,11 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
         wait_for_recovery(&cluster, &observer);
         let gap = observer.take_longest_gap().as_secs_f64();
         println!("{:11}unserved for {gap:.1} s", "");
-        for outage in cluster.outages().iter().filter(|it| !earlier.contains(it)) {
+        for outage in cluster
+            .outages()
+            .iter()
+            .filter(|outage| !earlier.contains(outage))
+        {
             let seconds = outage.duration_ms(outage.from_ms) as f64 / 1e3;
             println!("{:11}recorded: {}, {seconds:.1} s", "", outage.cause);
             causes.insert(outage.cause);
@@ -110,7 +114,7 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
         }
     }
 
-    let is_node_lost = |it| matches!(it, OutageCause::NodeLost | OutageCause::NodeRestarted);
+    let is_node_lost = |cause| matches!(cause, OutageCause::NodeLost | OutageCause::NodeRestarted);
     let has_killed_node = unserved.contains_key(&Fault::Kill(Kind::Node));
     assert!(!has_killed_node || causes.into_iter().any(is_node_lost));
     println!("\nseed {seed}, lease interval {LEASE_INTERVAL:?}; unserved time of a partition:");
@@ -126,7 +130,8 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
 fn shuffled_faults(random: &mut ChaCha8Rng) -> Vec<Fault> {
     let mut faults = Vec::new();
     for kind in [Kind::Driver, Kind::Node, Kind::Etcd] {
-        faults.extend([Fault::Kill, Fault::Stop, Fault::Delay, Fault::Cut].map(|it| it(kind)));
+        faults
+            .extend([Fault::Kill, Fault::Stop, Fault::Delay, Fault::Cut].map(|fault| fault(kind)));
     }
     for loss in [Loss::Restore, Loss::Delete] {
         faults.extend([Fault::Lose(loss), Fault::CutNodeAnd(loss)]);
@@ -186,9 +191,13 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
         }
         Fault::Delay(_) => {
             let delay = LEASE_INTERVAL.mul_f64(random.random_range(0.02..0.7));
-            (cluster.links(process, spared)).for_each(|link| link.set_reply_delay(delay));
+            cluster
+                .links(process, spared)
+                .for_each(|link| link.set_reply_delay(delay));
             sleep(duration);
-            (cluster.links(process, spared)).for_each(|link| link.set_reply_delay(Duration::ZERO));
+            cluster
+                .links(process, spared)
+                .for_each(|link| link.set_reply_delay(Duration::ZERO));
         }
         Fault::Terminate => {
             cluster.signal(process, "TERM");
@@ -207,7 +216,7 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
             }
             wait_until("the node serves nothing", || {
                 let served = get::<Value>(&cluster.address(process), "/v1/leases");
-                served.is_some_and(|it| it["leases"][0].is_null())
+                served.is_some_and(|body| body["leases"][0].is_null())
             });
             wait_until("the node is resumed", || {
                 cluster.change_node(driver, process, "resume")
@@ -230,7 +239,9 @@ fn inject(fault: Fault, cluster: &mut Cluster, observer: &Observer, random: &mut
             wait_until("the old name is forgotten", || {
                 cluster
                     .listed_nodes((Kind::Driver, member))
-                    .is_some_and(|it| it.len() == 3 && !it.contains(&cluster.names[process.1]))
+                    .is_some_and(|names| {
+                        names.len() == 3 && !names.contains(&cluster.names[process.1])
+                    })
             });
         }
         Fault::Zombie => {

@@ -64,14 +64,26 @@ impl Observer {
     }
 
     pub fn latest_expiration(&self) -> Option<HybridTimestamp> {
-        self.with_state(|state| state.served.values().map(|it| it.0.expiration).max())
+        self.with_state(|state| {
+            state
+                .served
+                .values()
+                .map(|served| served.0.expiration)
+                .max()
+        })
     }
 
     /// Whether each partition has been served under a lease with a later expiration.
     pub fn are_all_served_beyond(&self, expiration: Option<HybridTimestamp>) -> bool {
         self.with_state(|state| {
-            let expirations = state.served.values().map(|it| Some(it.0.expiration));
-            expirations.filter(|it| *it > expiration).count() == PARTITIONS
+            let expirations = state
+                .served
+                .values()
+                .map(|served| Some(served.0.expiration));
+            expirations
+                .filter(|served_until| *served_until > expiration)
+                .count()
+                == PARTITIONS
         })
     }
 
@@ -104,7 +116,8 @@ impl State {
             let (highest, served_at) = known.or_insert((lease.clone(), now));
             if lease.start >= highest.start {
                 self.longest_gap = self.longest_gap.max(now - *served_at);
-                (*highest, *served_at) = (lease, now);
+                *highest = lease;
+                *served_at = now;
             }
         }
     }

@@ -75,7 +75,8 @@ async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
     let driver = start_driver("2");
     let join = |name: &str| {
         let mut options = NodeOptions::new(name, [&driver.url]);
-        (options.confirms_readiness, options.advertise) = (true, Some(format!("{name}:80")));
+        options.confirms_readiness = true;
+        options.advertise = Some(format!("{name}:80"));
         EmbeddedNode::join(options)
     };
     let test = async {
@@ -219,7 +220,10 @@ fn no_acknowledged_increment_is_lost() {
     let (driver, directory) = (start_driver("3"), tempfile::tempdir().unwrap());
     let start = || CounterProcess::start(directory.path().to_str().unwrap(), &driver);
     let mut processes = vec![start(), start(), start()];
-    let addresses: Vec<_> = processes.iter().map(|it| it.address.clone()).collect();
+    let addresses: Vec<_> = processes
+        .iter()
+        .map(|process| process.address.clone())
+        .collect();
     // For each partition the acknowledged values in their order, each with the process that gave it.
     let acknowledged = Mutex::new(BTreeMap::<usize, Vec<(u64, String)>>::new());
     let has_ended = AtomicBool::new(false);
@@ -231,7 +235,8 @@ fn no_acknowledged_increment_is_lost() {
             match answer.split_once(' ') {
                 Some(("ok", value)) => {
                     let mut all = acknowledged.lock().unwrap();
-                    (all.entry(partition).or_default())
+                    all.entry(partition)
+                        .or_default()
                         .push((value.parse().unwrap(), address.clone()));
                 }
                 Some(("ask", holder)) => address = holder.to_owned(),
@@ -260,7 +265,7 @@ fn no_acknowledged_increment_is_lost() {
         }
         wait_until("all processes serve", || {
             let servers = last_servers();
-            servers.len() == PARTITIONS && addresses.iter().all(|it| servers.contains(it))
+            servers.len() == PARTITIONS && addresses.iter().all(|address| servers.contains(address))
         });
         processes[0].signal("-STOP");
         wait_until("the others serve", || {
@@ -273,7 +278,7 @@ fn no_acknowledged_increment_is_lost() {
         });
         drop(processes.remove(1));
         wait_until("the stopped one serves all", || {
-            last_servers().iter().all(|it| *it == addresses[0])
+            last_servers().iter().all(|server| *server == addresses[0])
         });
     });
     for (partition, values) in acknowledged.into_inner().unwrap() {

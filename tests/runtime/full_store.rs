@@ -22,7 +22,11 @@ fn run(store: &OpenStore, speed: Speed, seconds: u64) -> (Status, BTreeSet<NodeI
         .unwrap();
     (
         status,
-        stored.batch().leases().map(|it| it.holder_id).collect(),
+        stored
+            .batch()
+            .leases()
+            .map(|lease| lease.holder_id)
+            .collect(),
     )
 }
 

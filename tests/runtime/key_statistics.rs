@@ -35,8 +35,14 @@ fn driver_shows_the_key_statistics_of_a_node() {
 
     let url = format!("{}/v1/nodes/{holder}/key-statistics", instance.url);
     let statistics = eventually("the driver has the statistics", || {
-        let windows = get(&url).and_then(|it| serde_json::from_value::<NodeWindows>(it).ok());
-        let served = windows.filter(|it| it.windows.windows.iter().any(|it| it.cost == 300));
+        let windows = get(&url).and_then(|body| serde_json::from_value::<NodeWindows>(body).ok());
+        let served = windows.filter(|windows| {
+            windows
+                .windows
+                .windows
+                .iter()
+                .any(|window| window.cost == 300)
+        });
         served.ok_or_else(|| nodes[0].lines().join("\n"))
     });
     let window = &statistics.windows.windows[0];

@@ -101,7 +101,9 @@ fn daemon_continues_when_etcd_is_available_again() {
         let daemon = scope.spawn(|| run_cluster(&store, Speed::Max, Duration::from_secs(900)));
         for round in 1..=2 {
             wait_until("the cluster writes", || {
-                (store.revision()).is_ok_and(|revision| revision > begin + 100 * round)
+                store
+                    .revision()
+                    .is_ok_and(|revision| revision > begin + 100 * round)
             });
             etcd.kill_member(0);
             std::thread::sleep(Duration::from_millis(300));

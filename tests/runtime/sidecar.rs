@@ -33,7 +33,7 @@ impl Cluster {
         let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "2"]);
         let ports = [(); 2]
             .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-            .map(|it| it.local_addr().unwrap().port());
+            .map(|listener| listener.local_addr().unwrap().port());
         let nodes = ports.map(|port| {
             let url = format!("http://127.0.0.1:{port}");
             Node::start(
@@ -122,9 +122,10 @@ impl Cluster {
 fn body(mut stream: TcpStream, status: &str) -> Result<String, String> {
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
-    match response.split(' ').nth(1) == Some(status) {
-        true => Ok(response.lines().last().unwrap().to_owned()),
-        false => Err(response),
+    if response.split(' ').nth(1) == Some(status) {
+        Ok(response.lines().last().unwrap().to_owned())
+    } else {
+        Err(response)
     }
 }
 
@@ -134,8 +135,8 @@ fn the_example_loses_no_acknowledged_write() {
     assert!(EXAMPLE.lines().count() < 100);
     let mut cluster = Cluster::start(EXAMPLE);
     cluster.stop_and_kill_services();
-    cluster.driver.until("a service is down", |it| {
-        it.nodes.iter().any(|node| node.state == "service-down")
+    cluster.driver.until("a service is down", |status| {
+        status.nodes.iter().any(|node| node.state == "service-down")
     });
     cluster.start_service(1);
     cluster.nodes[0].signal("STOP");

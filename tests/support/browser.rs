@@ -134,7 +134,10 @@ impl Drop for Browser {
 
 fn post(url: &str, body: &Value) -> Value {
     let request = ureq::post(url).config().http_status_as_error(false).build();
-    let mut response: Value = (request.send_json(body).unwrap().body_mut())
+    let mut response: Value = request
+        .send_json(body)
+        .unwrap()
+        .body_mut()
         .read_json()
         .unwrap();
     let value = response["value"].take();

@@ -48,14 +48,14 @@ fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
     init.env_remove("ETCDCTL_USER")
         .args(["init", "--config"])
         .arg(config);
-    let is_place = |it: &&[&str]| {
-        ["--store", "--data", "--user", "--cacert", "--cert", "--key"].contains(&it[0])
-            && it[1] != "sled"
+    let is_place = |pair: &&[&str]| {
+        ["--store", "--data", "--user", "--cacert", "--cert", "--key"].contains(&pair[0])
+            && pair[1] != "sled"
     };
     init.args(flags.windows(2).filter(is_place).flatten());
     while let Some(at) = flags
         .iter()
-        .position(|it| ["--tables", "--partitions", "--nodes", "--replicas"].contains(it))
+        .position(|flag| ["--tables", "--partitions", "--nodes", "--replicas"].contains(flag))
     {
         init.args(flags.drain(at..at + 2));
     }

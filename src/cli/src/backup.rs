@@ -21,7 +21,7 @@ use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_metastorage::store::{Entry, Revision};
-use leasehold_stores::backup::{BackupSummary, ReadError, Reader, WriteError, export};
+use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -62,15 +62,17 @@ impl Backup {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let to_stdout = self.file == Path::new("-");
         if to_stdout && (self.json || io::stdout().is_terminal()) {
-            let why = match self.json {
-                true => "--json and the backup can't both use standard output: name a file",
-                false => "can't write a backup to a terminal: name a file, or use a pipe",
+            let why = if self.json {
+                "--json and the backup can't both use standard output: name a file"
+            } else {
+                "can't write a backup to a terminal: name a file, or use a pipe"
             };
             return Err(CommandError::Usage(why.to_owned()));
         }
-        let mut target = match to_stdout {
-            true => BackupOutput::Stdout(io::stdout()),
-            false => BackupOutput::create(&self.file, self.force)?,
+        let mut target = if to_stdout {
+            BackupOutput::Stdout(io::stdout())
+        } else {
+            BackupOutput::create(&self.file, self.force)?
         };
         let name = self.file.display().to_string();
         let contents = copy(&self.source.open()?, &mut target, &name)?;
@@ -86,9 +88,10 @@ impl Backup {
             format!("; {name} has {}", counted(size, "byte"))
         });
         let text = format!("{}{size}", contents.text());
-        match to_stdout {
-            true => print_message(&text),
-            false => output::print(&format!("{text}\n"))?,
+        if to_stdout {
+            print_message(&text);
+        } else {
+            output::print(&format!("{text}\n"))?;
         }
         Ok(())
     }
@@ -117,13 +120,13 @@ fn copy(source: &Source, target: &mut BackupOutput, name: &str) -> Result<Conten
         write_error: &mut write_error,
     };
     let read = || {
-        let mut reader = Reader::new(tee)?;
+        let mut reader = BackupReader::new(tee)?;
         while let Some(entry) = reader.next()? {
             progress.add(reader.revision(), &entry);
         }
         Ok(reader.summary())
     };
-    let read: Result<_, ReadError> = read();
+    let read: Result<_, BackupReadError> = read();
     match (read, write_error) {
         (_, Some(error)) => Err(target.write_error(name, error)),
         (Ok(summary), None) => Ok(progress.finish(summary)),
@@ -201,9 +204,10 @@ impl BackupOutput {
         let name = &file.display();
         temporary.as_file().sync_all().context(name)?;
         let size = temporary.as_file().metadata().context(name)?.len();
-        let renamed = match force {
-            true => temporary.persist(file),
-            false => temporary.persist_noclobber(file),
+        let renamed = if force {
+            temporary.persist(file)
+        } else {
+            temporary.persist_noclobber(file)
         };
         renamed.map_err(|error| match error.error.kind() {
             io::ErrorKind::AlreadyExists => already_exists(file),
@@ -281,13 +285,14 @@ impl Restore {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let input = Input::new(self.file);
         let name = input.name();
-        let backup = Reader::new(BufReader::new(input.open()?)).context(&name)?;
+        let backup = BackupReader::new(BufReader::new(input.open()?)).context(&name)?;
         if self.dry_run {
             let contents = check_backup(backup).context(&name)?;
             let text = format!("{}; the backup is complete and valid\n", contents.text());
-            return match self.json {
-                true => output::print_json(&contents.json("file", &name)),
-                false => output::print(&text),
+            return if self.json {
+                output::print_json(&contents.json("file", &name))
+            } else {
+                output::print(&text)
             };
         }
         // For etcd the backup is first restored into a temporary directory, so that a damaged one writes nothing.
@@ -305,14 +310,14 @@ impl Restore {
         });
         let mut record = old
             .as_ref()
-            .map(|it| it.record().clone())
+            .map(|catalog| catalog.record().clone())
             .unwrap_or_default();
         let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
         if is_real {
             confirm_drivers_stopped(
                 record.identity.id,
                 &old.as_ref()
-                    .map(|it| it.settings().timings)
+                    .map(|catalog| catalog.settings().timings)
                     .unwrap_or_default(),
                 self.yes,
             )?;
@@ -332,7 +337,11 @@ impl Restore {
             }
             None => {
                 if is_real {
-                    swap_record(&store, old.map(|it| it.encoded().clone()), &catalog)?;
+                    swap_record(
+                        &store,
+                        old.map(|catalog| catalog.encoded().clone()),
+                        &catalog,
+                    )?;
                 }
                 drop(store);
                 directory.finish()?;
@@ -342,8 +351,8 @@ impl Restore {
         if self.json {
             let mut document = contents.json(flag, &place);
             if is_real {
-                (document["cluster_id"], document["generation"]) =
-                    (json!(identity.id), json!(identity.generation));
+                document["cluster_id"] = json!(identity.id);
+                document["generation"] = json!(identity.generation);
             }
             return output::print_json(&document);
         }
@@ -361,7 +370,7 @@ impl Restore {
     }
 }
 
-fn check_backup(mut backup: Reader<impl Read>) -> Result<Contents, ReadError> {
+fn check_backup(mut backup: BackupReader<impl Read>) -> Result<Contents, BackupReadError> {
     let mut progress = CopyProgress::new();
     while let Some(entry) = backup.next()? {
         progress.add(backup.revision(), &entry);
@@ -371,7 +380,7 @@ fn check_backup(mut backup: Reader<impl Read>) -> Result<Contents, ReadError> {
 
 /// Restores a backup into a new store.
 fn restore_backup(
-    backup: Reader<impl Read>,
+    backup: BackupReader<impl Read>,
     store: &Path,
     name: &str,
 ) -> Result<(SledStore, Contents), CommandError> {
@@ -410,9 +419,10 @@ impl NewDataDirectory {
         if let Some(entry) = fs::read_dir(data).context(name)?.next() {
             let entry = entry.context(name)?.file_name();
             let entry = entry.to_string_lossy();
-            let hint = match entry.starts_with(TEMP_PREFIX) {
-                true => " of another restore or import: if that is not running any more, delete it",
-                false => ": choose an empty or a new directory",
+            let hint = if entry.starts_with(TEMP_PREFIX) {
+                " of another restore or import: if that is not running any more, delete it"
+            } else {
+                ": choose an empty or a new directory"
             };
             let why = format!("the directory contains `{entry}`{hint}");
             return Err(CommandError::with_context(name, why));

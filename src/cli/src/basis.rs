@@ -11,7 +11,8 @@ use leasehold_driver::records::cluster::RECORD_KEY;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::settings::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
-use leasehold_stores::backup::Reader;
+use leasehold_sim::plan::rules::ForecastRules;
+use leasehold_stores::backup::BackupReader;
 use serde_json::Value;
 
 use crate::args::tls::TlsFileArgs;
@@ -76,7 +77,7 @@ impl ClusterArgs {
         let data = self
             .data
             .as_ref()
-            .map(|it| ("data", it.display().to_string()));
+            .map(|directory| ("data", directory.display().to_string()));
         self.url.clone().map(|url| ("url", url)).or(data)
     }
 
@@ -87,7 +88,7 @@ impl ClusterArgs {
         };
         let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
         // A backup has the record and the leases of one revision.
-        let mut backup = Reader::new(client.stream("/v1/backup")?).context(url)?;
+        let mut backup = BackupReader::new(client.stream("/v1/backup")?).context(url)?;
         let mut entries = Vec::new();
         while let Some(entry) = backup.next().context(url)? {
             if entry.key.starts_with(LEASE_PREFIX) || *entry.key == *RECORD_KEY {
@@ -204,11 +205,12 @@ impl Basis {
         let Some(state) = &self.scenario.initial_state else {
             return Vec::new();
         };
-        let by_replicas = Some(state.catalog.objects_by_replicas()).filter(|it| it.len() > 1);
+        let by_replicas =
+            Some(state.catalog.objects_by_replicas()).filter(|groups| groups.len() > 1);
         let names = |objects: Vec<_>| {
             objects
                 .into_iter()
-                .map(|it| state.catalog.object_name(it))
+                .map(|object| state.catalog.object_name(object))
                 .collect()
         };
         by_replicas
@@ -222,11 +224,10 @@ impl Basis {
     /// The replicas if they differ, and what else is assumed for an answer with these settings.
     pub(crate) fn notes(&self, names: &[&str]) -> impl Iterator<Item = String> {
         let scenario = &self.scenario;
-        let caveat = scenario
-            .model
-            .caveat()
+        let caveat = ForecastRules::of(scenario.model)
+            .caveat
             .filter(|_| names.contains(&"election"));
-        let assumes_table_leases = scenario.rules().shares_zone_leases
+        let assumes_table_leases = scenario.world_rules().shares_zone_leases
             && scenario.cluster.tables > 0
             && scenario.initial_state.is_none();
         let tables =
@@ -234,7 +235,7 @@ impl Basis {
         let assumes_holders = scenario
             .initial_state
             .as_ref()
-            .is_some_and(|it| it.catalog.record().ignite.has_assumed_holders);
+            .is_some_and(|state| state.catalog.record().ignite.has_assumed_holders);
         let holders =
             "Assumed: the leases are spread evenly. Ignite's REST API shows no leaseholders.";
         let replicas = self
@@ -262,7 +263,9 @@ impl Basis {
         for (key, is_drawn) in self.keys(names) {
             answer["settings"]["values"][key.name] =
                 key.value(&self.scenario).filter(|_| !is_drawn).into();
-            assumed.extend((self.settings.is_assumed(key.name) && !is_drawn).then_some(key.name));
+            if self.settings.is_assumed(key.name) && !is_drawn {
+                assumed.push(key.name);
+            }
         }
         for (replicas, objects) in self
             .different_replicas()
@@ -273,7 +276,10 @@ impl Basis {
             answer["settings"]["by_replicas"][replicas.to_string()] = objects.into();
         }
         answer["settings"]["assumed"] = assumed.into();
-        answer["settings"]["notes"] = self.notes(names).map(|it| it.replace('\n', " ")).collect();
+        answer["settings"]["notes"] = self
+            .notes(names)
+            .map(|note| note.replace('\n', " "))
+            .collect();
         answer
     }
 

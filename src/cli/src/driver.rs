@@ -43,7 +43,7 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
 colours in log lines.")]
-pub(crate) struct Driver {
+pub(crate) struct DriverArgs {
     /// End after this time, for example 90s or 1h [default: never]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
@@ -59,7 +59,7 @@ pub(crate) struct Driver {
     service: ServiceArgs,
 }
 
-impl Driver {
+impl DriverArgs {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         let live = self.service.log.start()?;
         check_real_settings(given)?;
@@ -100,18 +100,19 @@ impl Driver {
         given
             .settings
             .set("operation", serde_json::json!([]), Origin::Flag)?;
-        let mut start = self
-            .service
-            .start(&context, &given, ClusterKind::Real, false, |it| {
-                self.check_id(it)
-            })?;
+        let mut start =
+            self.service
+                .start(&context, &given, ClusterKind::Real, false, |start| {
+                    self.check_id(start)
+                })?;
         let cluster = start.catalog.record().identity.id;
         let exchange = &mut start.scenario.exchange;
         let versions = self.protocol.versions(VersionRange {
             min: exchange.min_version,
             max: exchange.max_version,
         });
-        (exchange.min_version, exchange.max_version) = (versions.min, versions.max);
+        exchange.min_version = versions.min;
+        exchange.max_version = versions.max;
         let recovered = start.into_driver(self.protocol.host(), context.store.is_shared);
         let catalog = recovered.machine.catalog();
         let settings = catalog.settings();

@@ -50,7 +50,7 @@ pub(crate) fn shorten(command: Command) -> Command {
     let full = command.get_after_help().cloned().unwrap_or_default();
     let mut short = String::new();
     let mut examples = 0;
-    for line in full.to_string().lines().take_while(|it| !it.is_empty()) {
+    for line in full.to_string().lines().take_while(|line| !line.is_empty()) {
         examples += usize::from(line.starts_with("  leasehold"));
         if examples <= MAX_EXAMPLES {
             let _ = writeln!(short, "{line}");

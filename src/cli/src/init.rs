@@ -89,7 +89,7 @@ impl Init {
             }
         };
         if std::env::var("LEASEHOLD_CLUSTER_ID")
-            .is_ok_and(|it| !it.is_empty() && it.parse() != Ok(cluster.cluster_id))
+            .is_ok_and(|id| !id.is_empty() && id.parse() != Ok(cluster.cluster_id))
         {
             output::warn(
                 "LEASEHOLD_CLUSTER_ID has another id than this cluster: change it for drivers and nodes",

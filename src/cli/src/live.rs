@@ -57,7 +57,7 @@ pub(crate) async fn show(
             update(&bar);
         }
     });
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Revision and number of served partitions, within 80 columns. An error replaces time and revision.

@@ -37,7 +37,7 @@ use crate::output::{CommandError, count, counted, print_message};
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
 colours in log lines.")]
-pub(crate) struct Node {
+pub(crate) struct NodeArgs {
     /// URL of a driver. Repeat it for each driver of the cluster, or separate the URLs by commas
     #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
     driver: Vec<String>,
@@ -72,7 +72,7 @@ pub(crate) struct Node {
     tls: TlsArgs,
 }
 
-impl Node {
+impl NodeArgs {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let live = self.log.start()?;
         let access = args::access_for_address(self.listen, &self.tokens, &self.tls)?;

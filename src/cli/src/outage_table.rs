@@ -36,32 +36,35 @@ pub(crate) fn outage_table(
     now: u64,
 ) -> String {
     let table = Table::of(outages)
-        .right("#", |it| it.number.to_string())
-        .left(begin.0, |it| begin.1(it.from_ms))
-        .right("duration", |it| marked_duration(it, now))
-        .right("partitions", |it| {
-            count(it.to_ms.map_or(it.unserved, |_| it.partitions))
+        .right("#", |outage| outage.number.to_string())
+        .left(begin.0, |outage| begin.1(outage.from_ms))
+        .right("duration", |outage| marked_duration(outage, now))
+        .right("partitions", |outage| {
+            count(outage.to_ms.map_or(outage.unserved, |_| outage.partitions))
         })
-        .left("cause", |it| it.cause.to_string())
-        .left("nodes", |it| match it.nodes.join(",") {
+        .left("cause", |outage| outage.cause.to_string())
+        .left("nodes", |outage| match outage.nodes.join(",") {
             names if names.chars().count() <= MAX_NODES_WIDTH => names,
-            names if it.nodes.len() == 1 => {
+            names if outage.nodes.len() == 1 => {
                 let (name, half): (Vec<_>, _) = (names.chars().collect(), MAX_NODES_WIDTH / 2);
                 let (start, end) = (&name[..half], &name[name.len() + 1 - half..]);
                 start.iter().chain(&['…']).chain(end).collect()
             }
-            _ => format!("{} nodes", it.nodes.len()),
+            _ => format!("{} nodes", outage.nodes.len()),
         });
     let mut text = table.text();
-    if outages.iter().any(|it| it.to_ms.is_none()) {
+    if outages.iter().any(|outage| outage.to_ms.is_none()) {
         text.push_str(">: has not ended. Its partitions are those that are still not served\n");
     }
-    if outages.iter().any(|it| it.at_least && it.to_ms.is_some()) {
+    if outages
+        .iter()
+        .any(|outage| outage.at_least && outage.to_ms.is_some())
+    {
         text.push_str("≥: at least. When a node failed, or how slow the store was, is not known\n");
     }
     if outages
         .iter()
-        .any(|it| it.cause == OutageCause::NodeLost && !it.at_least)
+        .any(|outage| outage.cause == OutageCause::NodeLost && !outage.at_least)
     {
         text.push_str(
             "node-lost begins when the node fell silent. If it was cut off, it served longer\n",

@@ -376,9 +376,10 @@ fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -> io
         text.clear();
         for ((cell, width), column) in line.iter().zip(&widths).zip(columns) {
             let padding = " ".repeat(width - cell.chars().count());
-            match column.is_aligned_right {
-                true => text.extend([&padding, cell, "  "]),
-                false => text.extend([cell, &padding, "  "]),
+            if column.is_aligned_right {
+                text.extend([&padding, cell, "  "]);
+            } else {
+                text.extend([cell, &padding, "  "]);
             }
         }
         writeln!(out, "{}", text.trim_end())?;
@@ -509,7 +510,7 @@ pub(crate) fn utc(time: u64) -> String {
     text.trim_end_matches('Z').replace('T', " ")
 }
 
-/// The same without fractions of a second: `2026-03-20 09:46:40`.
+/// A time in milliseconds since the Unix epoch, as UTC without fractions of a second: `2026-03-20 09:46:40`.
 pub(crate) fn utc_seconds(time: u64) -> String {
     let text = utc(time);
     text.split('.').next().unwrap_or(&text).to_owned()
@@ -522,9 +523,10 @@ pub(crate) fn relative_time(time: u64, now: u64) -> String {
         distance = Duration::from_secs(distance.as_secs());
     }
     let distance = short_duration(distance);
-    match time > now {
-        true => format!("in {distance}"),
-        false => format!("{distance} ago"),
+    if time > now {
+        format!("in {distance}")
+    } else {
+        format!("{distance} ago")
     }
 }
 

@@ -73,7 +73,11 @@ pub(crate) fn spawn(write: impl FnOnce() + Send + 'static) {
 #[allow(clippy::disallowed_methods, reason = "the command is ending")]
 pub(crate) fn flush() {
     let started = monotonic();
-    let dropped = || DROPPED_LOG_LINES.get().map_or(0, |it| it.dropped_lines());
+    let dropped = || {
+        DROPPED_LOG_LINES
+            .get()
+            .map_or(0, |counter| counter.dropped_lines())
+    };
     while UNFINISHED.load(Ordering::SeqCst) > dropped() && started.elapsed() < WRITE_TIMEOUT {
         thread::sleep(Duration::from_millis(1));
     }

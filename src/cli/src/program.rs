@@ -7,13 +7,13 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::args::given::Given;
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
-use crate::driver::Driver;
+use crate::driver::DriverArgs;
 use crate::formats::compare::Compare;
 use crate::formats::inspect::Inspect;
 use crate::formats::{Decode, Encode};
 use crate::import::command::Import;
 use crate::init::Init;
-use crate::node::Node;
+use crate::node::NodeArgs;
 use crate::output::{CommandError, USAGE_EXIT_CODE};
 use crate::plan::Plan;
 use crate::query::leases::Leases;
@@ -45,8 +45,8 @@ struct Arguments {
 enum Command {
     Run(Box<Run>),
     Init(Box<Init>),
-    Driver(Box<Driver>),
-    Node(Node),
+    Driver(Box<DriverArgs>),
+    Node(NodeArgs),
     Replay(Replay),
     Check(Check),
     Plan(Plan),
@@ -149,8 +149,9 @@ fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
 fn print_clap_error(error: clap::Error) -> ExitCode {
     // An error is ignored: the output is closed.
     let _ = error.print();
-    match error.use_stderr() {
-        true => ExitCode::from(USAGE_EXIT_CODE),
-        false => ExitCode::SUCCESS,
+    if error.use_stderr() {
+        ExitCode::from(USAGE_EXIT_CODE)
+    } else {
+        ExitCode::SUCCESS
     }
 }

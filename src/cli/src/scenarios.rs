@@ -100,7 +100,8 @@ fn to_text(known: &[(&str, Scenario)]) -> String {
     ] {
         let _ = writeln!(text, "{head}:");
         let scenarios = known.iter();
-        for (name, scenario) in scenarios.filter(|(_, it)| commands_for(it) == commands) {
+        for (name, scenario) in scenarios.filter(|(_, scenario)| commands_for(scenario) == commands)
+        {
             let _ = writeln!(text, "  {name:<width$}  {}", scenario.description);
         }
     }
@@ -232,7 +233,9 @@ fn with_examples(page: &str) -> String {
     };
     let (examples, after) = examples.split_once(".SH ").unwrap_or((examples, ""));
     let headings = ["Examples:\n", "Example:\n"];
-    let text = (headings.iter()).find_map(|heading| examples.strip_prefix(heading));
+    let text = headings
+        .iter()
+        .find_map(|heading| examples.strip_prefix(heading));
     let text = text.unwrap_or(examples);
     format!("{before}.SH EXAMPLES\n.nf\n{text}.fi\n.SH {after}")
 }
@@ -254,7 +257,9 @@ mod tests {
         names.sort();
         known.sort();
         assert_eq!(names, known);
-        let all = (BUILT_IN.iter()).map(|(name, text)| (*name, Scenario::parse(text).unwrap()));
+        let all = BUILT_IN
+            .iter()
+            .map(|(name, text)| (*name, Scenario::parse(text).unwrap()));
         output::assert_fits_80_columns(&to_text(&all.collect::<Vec<_>>()));
         for (name, text) in BUILT_IN {
             assert!(

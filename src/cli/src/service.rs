@@ -122,7 +122,7 @@ impl ServiceArgs {
     ) -> Result<Start, CommandError> {
         let store = &*context.store.store;
         let plan = || Start::plan(store, &given.settings, kind, may_resize);
-        if context.store.is_shared && plan().is_ok_and(|it| it.changes_cluster()) {
+        if context.store.is_shared && plan().is_ok_and(|start| start.changes_cluster()) {
             wait_for_running_drivers();
         }
         loop {
@@ -257,7 +257,7 @@ impl ServiceContext {
         let _runtime = self.runtime.enter();
         let socket = socket2::SockRef::from(&self.listener).try_clone();
         let listener = socket
-            .and_then(|it| TcpListener::from_std(it.into()))
+            .and_then(|socket| TcpListener::from_std(socket.into()))
             .context("can't listen")?;
         let initializer: Initializer = |request, store| Ok(initialize(request, store)?);
         let waiting = serve_until_initialized(

@@ -13,7 +13,7 @@ use leasehold_driver::catalog::change::CatalogChange;
 use leasehold_driver::catalog::command::{AdminError, CommandId};
 use leasehold_driver::catalog::settings::ClusterSettings;
 use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
@@ -122,7 +122,7 @@ impl StateMachine for SimulatedCluster {
         self.cluster.complete_store_call(duration, call, reply)
     }
 
-    fn on_watched(&mut self, at: Micros, event: &LeaseEvent) {
+    fn on_watched(&mut self, at: Micros, event: &WatchedRevision) {
         self.cluster.schedule_watch_event(at, event);
     }
 
@@ -176,7 +176,7 @@ impl StateMachine for SimulatedCluster {
             .cluster
             .nodes()
             .iter()
-            .filter(|it| self.cluster.is_member(it.index))
+            .filter(|node| self.cluster.is_member(node.index))
             .map(node_status)
             .collect();
         status.drivers = self.cluster.driver_roles().map(driver_state).collect();
@@ -203,7 +203,7 @@ impl StateMachine for SimulatedCluster {
                 .unserved_requests()
                 .saturating_sub(unserved.get()),
         );
-        if !self.cluster.scenario().rules().nodes_watch_store {
+        if !self.cluster.scenario().world_rules().nodes_watch_store {
             view.set_exchange(
                 self.cluster.exchange_peers(),
                 self.cluster.exchange_counts(),

@@ -104,9 +104,10 @@ impl StoreBench {
             for renewals in QuietRenewals::all(&make_batch(leases as usize)) {
                 let (id, name) = renewals.id_and_name();
                 let subject = format!("{}, {name}", counted(leases.into(), "lease"));
-                match progress.is_hidden() {
-                    true => print_message(&subject),
-                    false => progress.set_message(subject),
+                if progress.is_hidden() {
+                    print_message(&subject);
+                } else {
+                    progress.set_message(subject);
                 }
                 let is_default = renewals.is_default();
                 let cost = match &etcd {
@@ -129,9 +130,10 @@ impl StoreBench {
             }
         }
         progress.finish_and_clear();
-        match self.json {
-            true => print_json(&to_json(&rows)),
-            false => print(&to_text(&rows, self.wide)),
+        if self.json {
+            print_json(&to_json(&rows))
+        } else {
+            print(&to_text(&rows, self.wide))
         }
     }
 
@@ -317,14 +319,14 @@ fn to_json(rows: &[Row]) -> Value {
     };
     let runs = rows.chunk_by(|a, b| a.leases == b.leases).map(|run| {
         let ways: Vec<_> = run.iter().map(way).collect();
-        json!({"leases": run.first().map(|it| it.leases), "ways": ways})
+        json!({"leases": run.first().map(|row| row.leases), "ways": ways})
     });
-    let defaults = rows.iter().filter(|it| it.is_default);
-    let largest = defaults.max_by_key(|it| it.leases);
+    let defaults = rows.iter().filter(|row| row.is_default);
+    let largest = defaults.max_by_key(|row| row.leases);
     json!({
         "interval_ms": RENEWAL_INTERVAL_MS,
         "runs": runs.collect::<Vec<_>>(),
-        "write_latency_us": largest.and_then(|it| Some(&it.cost.as_ref().ok()?.latency)),
+        "write_latency_us": largest.and_then(|row| Some(&row.cost.as_ref().ok()?.latency)),
     })
 }
 
@@ -335,15 +337,18 @@ fn to_text(rows: &[Row], wide: bool) -> String {
     let mut text = Table::of(rows)
         .right("leases", |row| count(row.leases.into()))
         .left("", |row| row.name.clone())
-        .right("renewals", cell(|it| count(it.renewals)))
+        .right("renewals", cell(|cost| count(cost.renewals)))
         .only_if(wide)
-        .right("bytes", cell(|it| count(it.stored_bytes)))
-        .right("median ms", cell(|it| decimal(millis(it.latency.p50), 2)))
-        .right("p99 ms", cell(|it| decimal(millis(it.latency.p99), 2)))
-        .right("max ms", cell(|it| decimal(millis(it.latency.max), 2)))
+        .right("bytes", cell(|cost| count(cost.stored_bytes)))
+        .right(
+            "median ms",
+            cell(|cost| decimal(millis(cost.latency.p50), 2)),
+        )
+        .right("p99 ms", cell(|cost| decimal(millis(cost.latency.p99), 2)))
+        .right("max ms", cell(|cost| decimal(millis(cost.latency.max), 2)))
         .text();
     text.push_str("\nEach renewal is encoded, written and synced to disk.\n");
-    let refusals = rows.iter().filter_map(|it| it.cost.as_ref().err());
+    let refusals = rows.iter().filter_map(|row| row.cost.as_ref().err());
     text.extend(refusals.map(|why| format!("Not measured: {why}\n")));
     text
 }

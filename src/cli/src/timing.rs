@@ -54,7 +54,9 @@ pub fn measure(
 ) -> Vec<Timing> {
     let _heap_top = retain_freed_memory();
     let mut samples = vec![Vec::new(); tasks.len()];
-    let mut order: Vec<_> = (tasks.iter_mut().zip(&mut samples))
+    let mut order: Vec<_> = tasks
+        .iter_mut()
+        .zip(&mut samples)
         .map(|(task, samples)| (warm_up(task), task, samples))
         .collect();
     let mut random = ChaCha8Rng::seed_from_u64(0);
@@ -138,7 +140,11 @@ mod tests {
         let mut calls = calls.take();
         calls.dedup();
         assert_eq!(calls.len(), 4 * (1 + MIN_ROUNDS as usize));
-        assert!(calls.chunks(4).all(|it| BTreeSet::from_iter(it).len() == 4));
+        assert!(
+            calls
+                .chunks(4)
+                .all(|round| BTreeSet::from_iter(round).len() == 4)
+        );
         assert!(BTreeSet::from_iter(calls.chunks(4)).len() > 1);
     }
 }

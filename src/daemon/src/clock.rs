@@ -153,7 +153,7 @@ mod tests {
             detector.offset -= step;
             let detected = detector.detect_step(500_000);
             assert_eq!(detected.is_some(), is_reported, "{step}: {detected:?}");
-            assert!(detected.is_none_or(|it| it.signum() == step.signum()));
+            assert!(detected.is_none_or(|detected| detected.signum() == step.signum()));
             assert_eq!(detector.detect_step(500_000), None);
         }
     }

@@ -13,7 +13,7 @@ use leasehold_driver::clock::ClockState;
 use leasehold_driver::membership::Member;
 use leasehold_driver::messages::{Input, Output};
 use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_embed::clock::wall_clock;
@@ -116,7 +116,7 @@ impl DriverRuntime {
                 | DriverOutput::Topology(_) => {}
                 DriverOutput::Catalog => self.show_catalog(),
                 DriverOutput::Answer(id, answer) => {
-                    self.outputs.push(DaemonOutput::Answer(id, answer))
+                    self.outputs.push(DaemonOutput::Answer(id, answer));
                 }
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),
@@ -131,7 +131,7 @@ impl DriverRuntime {
                     self.emit(DaemonEvent::NodeDown(node.name));
                 }
                 DriverOutput::Disconnected(node, reason) => {
-                    self.emit(DaemonEvent::Disconnected(node, reason))
+                    self.emit(DaemonEvent::Disconnected(node, reason));
                 }
                 DriverOutput::Clock(state) => self.emit(DaemonEvent::DriverClock {
                     driver: DRIVER_INDEX,
@@ -261,7 +261,7 @@ impl StateMachine for DriverRuntime {
         self.now
     }
 
-    fn on_watched(&mut self, at: Micros, event: &LeaseEvent) {
+    fn on_watched(&mut self, at: Micros, event: &WatchedRevision) {
         self.advance_to(at);
         Input::from_watch(event).for_each(|input| self.step(DriverInput::Placement(input)));
     }
@@ -281,7 +281,7 @@ impl StateMachine for DriverRuntime {
                 self.step(DriverInput::Connected(id, certified_names));
             }
             DriverCommand::Socket(id, SocketEvent::Received(bytes, _permit)) => {
-                self.step(DriverInput::Received(id, &bytes))
+                self.step(DriverInput::Received(id, &bytes));
             }
             DriverCommand::Socket(id, SocketEvent::Sent(bytes)) => {
                 if let Some(connection) = self.connections.get_mut(&id) {
@@ -347,7 +347,7 @@ impl StateMachine for DriverRuntime {
         let node_status = |name: &NodeName| {
             let member = members.get(name);
             let state = match member {
-                Some(member) if member.status.is_some_and(|it| it.is_service_down) => {
+                Some(member) if member.status.is_some_and(|status| status.is_service_down) => {
                     "service-down"
                 }
                 Some(member) if member.is_up || member.status.is_some() => "up",
@@ -382,7 +382,7 @@ impl StateMachine for DriverRuntime {
             _ => None,
         };
         if let Err(reason) = self.driver.endpoint().check_generation() {
-            status.error = Some(reason);
+            status.error = Some(reason.to_string());
         }
         self.served.update(self.now, status);
         self.served.missing_since
@@ -393,12 +393,12 @@ impl StateMachine for DriverRuntime {
         let mut peers = endpoint.peers(|id| {
             self.connections
                 .get(&id)
-                .map_or(0, |it| it.socket.queued_bytes())
+                .map_or(0, |connection| connection.socket.queued_bytes())
         });
         let connected = self
             .connections
             .iter()
-            .filter_map(|(id, it)| Some((&endpoint.peer(*id)?.node.name, it.peer)));
+            .filter_map(|(id, connection)| Some((&endpoint.peer(*id)?.node.name, connection.peer)));
         let addresses: BTreeMap<_, _> = connected.collect();
         for peer in &mut peers {
             // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
@@ -444,7 +444,8 @@ impl ServedGroups {
             });
         }
         if to.is_some() {
-            (self.lower_since, self.lost) = (None, 0);
+            self.lower_since = None;
+            self.lost = 0;
         }
     }
 }

@@ -10,7 +10,7 @@ use leasehold_driver::catalog::command::{AdminCommand, Answer, CommandId, Record
 use leasehold_driver::catalog::settings::{ClusterSettings, StoreSettings};
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_embed::clock::{monotonic as now, wall_clock};
 use leasehold_embed::random_seed;
@@ -78,10 +78,11 @@ impl EventLoop {
         speed: Speed,
         run_for: Option<Duration>,
     ) -> Result<Self, DaemonError> {
-        let start = match recovered.machine.is_simulated() {
-            true => recovered.machine.now(),
+        let start = if recovered.machine.is_simulated() {
+            recovered.machine.now()
+        } else {
             // The time since the driver was created must not be missing on its clock.
-            false => wall_clock().max(recovered.machine.now()),
+            wall_clock().max(recovered.machine.now())
         };
         // Before the store is called, which may take seconds.
         let clock = ScaledClock::new(start, speed);
@@ -141,7 +142,10 @@ impl EventLoop {
             self.machine.advance_to(self.cluster_time());
         }
         loop {
-            let due = (self.machine.next_at()).map_or(self.end, |at| at.min(self.end));
+            let due = self
+                .machine
+                .next_at()
+                .map_or(self.end, |at| at.min(self.end));
             let timeout = match self.refused_call {
                 Some(_) => RETRY_DELAY,
                 None => self.clock.time_until(due),
@@ -220,9 +224,10 @@ impl EventLoop {
         commands: &Receiver<Command>,
         has_stalled: bool,
     ) -> Result<bool, DaemonError> {
-        let deadline = match has_stalled {
-            true => now() + STALL_DRAIN_TIME,
-            false => now(),
+        let deadline = if has_stalled {
+            now() + STALL_DRAIN_TIME
+        } else {
+            now()
         };
         for _ in 0..MAX_COMMANDS_PER_TURN {
             match commands.recv_timeout(deadline.saturating_duration_since(now())) {
@@ -389,7 +394,7 @@ impl EventLoop {
     }
 
     /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
-    fn on_watched(&mut self, visible_at: Micros, event: &LeaseEvent, decode_time: Duration) {
+    fn on_watched(&mut self, visible_at: Micros, event: &WatchedRevision, decode_time: Duration) {
         self.last_visible_at = self.last_visible_at.max(visible_at);
         self.machine.on_watched(self.last_visible_at, event);
         if let Some(update) = &event.update {
@@ -447,7 +452,10 @@ impl EventLoop {
 
     /// Updates the view. `late` is the cluster time by which the latest event was late.
     fn run_periodic_tasks(&mut self, late: Micros) {
-        if (self.tasks_run_at).is_some_and(|at| at.elapsed() < TASK_INTERVAL) {
+        if self
+            .tasks_run_at
+            .is_some_and(|at| at.elapsed() < TASK_INTERVAL)
+        {
             return;
         }
         self.tasks_run_at = Some(now());

@@ -74,7 +74,7 @@ pub fn find_cluster(store: &dyn Metastorage) -> Result<(), DaemonError> {
 /// If there is no record, or it is that of a simulated cluster.
 pub fn check_initialized(catalog: Option<&Catalog>) -> Result<(), DaemonError> {
     let found = match catalog {
-        Some(it) if it.record().identity.is_initialized() => return Ok(()),
+        Some(catalog) if catalog.record().identity.is_initialized() => return Ok(()),
         Some(_) => "only a simulated cluster",
         None => "no cluster",
     };

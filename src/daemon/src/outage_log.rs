@@ -16,7 +16,7 @@ use crate::view::{LiveEvent, View};
 /// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
 const STORE_AGAIN_DIVISOR: u64 = 64;
 
-/// The same, at least; milliseconds of cluster time.
+/// The shortest time after which an open outage of a simulated cluster is stored again, milliseconds of cluster time.
 const MIN_STORE_AGAIN_MS: u64 = 1_000;
 
 /// The outages in the view and in the log.
@@ -44,7 +44,9 @@ impl OutageLog {
             progress: stored.progress,
             view,
             is_simulated,
-            open: open.map(|it| (it.outage.number, Arc::new(it))).collect(),
+            open: open
+                .map(|record| (record.outage.number, Arc::new(record)))
+                .collect(),
             has_changed: false,
             active_driver: 0,
         }
@@ -89,16 +91,17 @@ impl OutageLog {
         };
         // A standby or a starting driver may be waiting for the store.
         let is_waiting = |state: &String| ["standby", "starting"].contains(&&**state);
-        let cause = match status.drivers.iter().any(is_waiting) {
-            true => OutageCause::Unknown,
-            false => OutageCause::NoDriver,
+        let cause = if status.drivers.iter().any(is_waiting) {
+            OutageCause::Unknown
+        } else {
+            OutageCause::NoDriver
         };
         let (timings, rules) = (settings.timings, settings.model.rules());
         if let Some(mut record) =
             OutageDetector::preview(timings, rules, &leases.batch, status.time)
         {
-            (record.outage.number, record.outage.cause) =
-                (self.progress.number.saturating_add(1), cause);
+            record.outage.number = self.progress.number.saturating_add(1);
+            record.outage.cause = cause;
             self.show(&Arc::new(record));
         }
     }
@@ -155,7 +158,8 @@ impl OutageLog {
         } else {
             self.open.insert(number, record.clone());
         }
-        (self.view).set_open_outages(self.open.values().cloned().collect());
+        self.view
+            .set_open_outages(self.open.values().cloned().collect());
         if is_new || outage.to_ms.is_some() {
             self.view.publish(LiveEvent::Outage(outage.clone()));
         }

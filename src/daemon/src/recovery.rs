@@ -39,7 +39,7 @@ impl StoreKind {
         if ![&options.cacert, &options.cert, &options.key]
             .into_iter()
             .flatten()
-            .all(|it| it.is_file())
+            .all(|file| file.is_file())
         {
             return None;
         }

@@ -9,7 +9,7 @@ use leasehold_driver::catalog::settings::ClusterSettings;
 use leasehold_driver::election::Role;
 use leasehold_driver::records::StoredState;
 use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::NodeId;
@@ -75,7 +75,7 @@ pub trait StateMachine: Send {
     fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros;
 
     /// Takes a revision of the store's watch that is visible from a time on.
-    fn on_watched(&mut self, at: Micros, event: &LeaseEvent);
+    fn on_watched(&mut self, at: Micros, event: &WatchedRevision);
 
     /// Takes an input from outside the process.
     fn on_command(&mut self, at: Micros, command: DriverCommand);

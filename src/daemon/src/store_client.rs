@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_driver::outages::{OutageProgress, OutageRecord};
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::{LeaseEvent, WatchDecoder};
+use leasehold_driver::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_driver::records::{
     LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key, {self},
 };
@@ -32,7 +32,7 @@ use crate::view::HistoryPins;
 pub struct OpenStore {
     /// The store.
     pub store: Arc<dyn Metastorage>,
-    /// The same store, if it is sled.
+    /// The store as a [`SledStore`], if it is one.
     pub sled: Option<Arc<SledStore>>,
     /// Whether other processes write to it, too.
     pub is_shared: bool,
@@ -109,7 +109,7 @@ pub enum StoreEvent {
     /// The size row of the batch of a revision; `None` if it can't be read.
     SizeRow(Revision, Option<Box<SizeRow>>),
     /// A revision from the watch, and how long it took to decode.
-    Watched(Box<LeaseEvent>, Duration),
+    Watched(Box<WatchedRevision>, Duration),
     /// The watch has ended, because stored data can't be read.
     WatchFailed(DaemonError),
     /// A call panicked.
@@ -159,9 +159,16 @@ pub struct WriteStats {
     pub encode_time: Duration,
     /// How long the store took; zero if another process wrote the batch.
     pub store_time: Duration,
-    /// When the reply arrived: real time, and cluster time in milliseconds. `None` if another process wrote the
+    /// When the reply arrived. `None` if another process wrote the
     /// batch, or the reply was lost.
-    pub stored_at: Option<(Instant, u64)>,
+    pub(crate) stored_at: Option<ReplyTime>,
+}
+
+/// When a reply of the store has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyTime {
+    pub real: Instant,
+    pub cluster_ms: u64,
 }
 
 impl WriteStats {
@@ -318,7 +325,9 @@ impl StoreClient {
     }
 
     /// The next revision from the watch and how long it took to decode, if the watch is read in place.
-    pub(crate) fn next_watched(&mut self) -> Result<Option<(LeaseEvent, Duration)>, DaemonError> {
+    pub(crate) fn next_watched(
+        &mut self,
+    ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
         match &mut self.watcher {
             Some(watcher) => watcher.next(&*self.store.store, Duration::ZERO),
             None => Ok(None),
@@ -336,7 +345,10 @@ impl StoreClient {
         let revision = write.row.revision;
         let mut stored = Vec::new();
         if write.is_stored() {
-            write.stored_at = Some((now(), time));
+            write.stored_at = Some(ReplyTime {
+                real: now(),
+                cluster_ms: time,
+            });
             match self.unmatched_batches.remove(&revision) {
                 Some(batch) => stored.push((write, batch)),
                 None => {
@@ -368,15 +380,17 @@ impl StoreClient {
             time,
         };
         // The watch delivers revisions in order: it has skipped earlier writes that are still here.
-        (self.unmatched_writes).retain(|revision, _| *revision >= update.revision);
+        self.unmatched_writes
+            .retain(|revision, _| *revision >= update.revision);
         if let Some(write) = self.unmatched_writes.remove(&update.revision) {
             return Some((write, batch));
         }
         self.unmatched_batches.insert(update.revision, batch);
         // The batch may be that of the pending write.
-        match self.has_pending_write() {
-            true => None,
-            false => self.read_size_row(update),
+        if self.has_pending_write() {
+            None
+        } else {
+            self.read_size_row(update)
         }
     }
 
@@ -457,7 +471,7 @@ fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> 
         let began = now();
         encoded = records::encode(batch).ok();
         let encode_time = began.elapsed();
-        let (format, stored_bytes) = (encoded.as_ref()).map_or((batch.format, 0), |encoded| {
+        let (format, stored_bytes) = encoded.as_ref().map_or((batch.format, 0), |encoded| {
             (encoded.format(), encoded.bytes())
         });
         write = Some(WriteStats {
@@ -565,7 +579,8 @@ impl LeaseWatcher {
             match self.next(store, WATCH_POLL_INTERVAL)? {
                 Some((event, decode_time)) => {
                     backoff.reset();
-                    (self.revision, check_at) = (event.revision, now() + MAX_WATCH_SILENCE);
+                    self.revision = event.revision;
+                    check_at = now() + MAX_WATCH_SILENCE;
                     post(StoreEvent::Watched(Box::new(event), decode_time));
                 }
                 None if self.is_behind => thread::sleep(backoff.next_delay()),
@@ -596,7 +611,7 @@ impl LeaseWatcher {
         &mut self,
         store: &dyn Metastorage,
         timeout: Duration,
-    ) -> Result<Option<(LeaseEvent, Duration)>, DaemonError> {
+    ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
         if !self.is_behind {
             let event = self.watch.next(timeout);
             let began = now();
@@ -622,7 +637,7 @@ impl LeaseWatcher {
         }
     }
 
-    fn catch_up(&mut self, store: &dyn Metastorage) -> Result<LeaseEvent, ReadError> {
+    fn catch_up(&mut self, store: &dyn Metastorage) -> Result<WatchedRevision, ReadError> {
         // The watch starts before the read: a revision between the two is delivered twice instead of never.
         self.watch = store.watch(LEASE_PREFIX, store.revision()? + 1)?;
         let event = self.decoder.catch_up(store)?;

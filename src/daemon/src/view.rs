@@ -161,7 +161,8 @@ impl View {
         let mut status = self.status.borrow().clone();
         if let Some(stall) = self.stall() {
             status.error = Some(stall);
-            (status.served, status.unknown) = (0, status.groups);
+            status.served = 0;
+            status.unknown = status.groups;
         }
         status
     }
@@ -288,7 +289,8 @@ impl View {
     /// Adds the present leases by holder to the timeline if they have changed, and removes what is too old.
     pub fn update_timeline(&self) {
         let status = self.status.borrow();
-        (self.timeline).send_modify(|timeline| timeline.update(&status));
+        self.timeline
+            .send_modify(|timeline| timeline.update(&status));
     }
 
     /// The outages that have not ended, as this process knows them. The store may not have them yet.
@@ -354,7 +356,8 @@ impl View {
         let event = Arc::new(event);
         if event.is_in_timeline() {
             let time = self.status.borrow().time;
-            (self.timeline).send_modify(|timeline| timeline.add_event(time, Arc::clone(&event)));
+            self.timeline
+                .send_modify(|timeline| timeline.add_event(time, Arc::clone(&event)));
         }
         if !self.store.defers_sync() {
             // Fails if there are no subscribers.
@@ -372,7 +375,10 @@ impl View {
     /// # Errors
     /// If the store has failed. The event loop then ends at its next write.
     pub fn sync_store(&self) -> Result<(), StoreError> {
-        let mut events = (self.unsynced_events.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut events = self
+            .unsynced_events
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         self.store.sync()?;
         for event in events.drain(..) {
             let _ = self.events.send(event);
@@ -677,7 +683,7 @@ impl Timeline {
 
     fn update(&mut self, status: &Status) {
         let start = status.time.saturating_sub(TIMELINE_MS);
-        while (self.events.front()).is_some_and(|(time, _)| *time < start) {
+        while self.events.front().is_some_and(|(time, _)| *time < start) {
             self.events.pop_front();
         }
         let names = status.nodes.iter().map(|node| &node.name);
@@ -685,7 +691,7 @@ impl Timeline {
             // A node has joined, at any place in the list.
             let earlier = std::mem::replace(&mut self.nodes, names.clone().cloned().collect());
             let indexes: Vec<_> = names
-                .map(|name| earlier.iter().position(|it| it == name))
+                .map(|name| earlier.iter().position(|other| other == name))
                 .collect();
             for counts in &mut self.holders {
                 let leases = indexes
@@ -695,7 +701,10 @@ impl Timeline {
             }
         }
         let max_holders = MAX_HOLDER_VALUES / status.nodes.len().max(1);
-        while (self.holders.get(1)).is_some_and(|second| second.time <= start)
+        while self
+            .holders
+            .get(1)
+            .is_some_and(|second| second.time <= start)
             || self.holders.len() > max_holders
         {
             self.holders.pop_front();

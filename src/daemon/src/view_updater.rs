@@ -10,7 +10,7 @@ use leasehold_driver::catalog::setting::to_text;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::records::{SizeRow, StoredState};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::naive_size;
@@ -79,10 +79,19 @@ pub(crate) struct ViewUpdater {
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
-    /// Cluster time and real time of the latest log line about the status.
-    status_logged_at: (Micros, Option<Instant>),
-    /// Time and number of accepted leases at the latest check of progress; `None` if no lease is missing.
-    grant_progress: Option<(Instant, u64)>,
+    /// Cluster time of the latest log line about the status.
+    status_logged_at: Micros,
+    /// Real time of that line; `None` before the first one.
+    status_logged_at_real: Option<Instant>,
+    /// The latest check of progress; `None` if no lease is missing.
+    grant_progress: Option<GrantProgress>,
+}
+
+/// The number of accepted leases at some time.
+#[derive(Clone, Copy, Debug)]
+struct GrantProgress {
+    at: Instant,
+    accepted: u64,
 }
 
 impl ViewUpdater {
@@ -112,7 +121,8 @@ impl ViewUpdater {
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
             synced_at: now(),
-            status_logged_at: (cluster.now(), None),
+            status_logged_at: cluster.now(),
+            status_logged_at_real: None,
             grant_progress: None,
         };
         updater.show_settings(cluster.process_settings());
@@ -216,7 +226,7 @@ impl ViewUpdater {
             _ => {}
         }
         self.store_error = error.map(str::to_owned);
-        (self.view).update_status(|status| {
+        self.view.update_status(|status| {
             status.error.clone_from(&self.store_error);
             status.store_error.clone_from(&self.store_error);
         });
@@ -327,7 +337,7 @@ impl ViewUpdater {
             }
             DriverEvent::Active { .. } => {
                 let driver = driver + 1;
-                (self.view).publish(LiveEvent::DriverActive { time, driver });
+                self.view.publish(LiveEvent::DriverActive { time, driver });
             }
             _ => {}
         }
@@ -337,7 +347,7 @@ impl ViewUpdater {
     pub(crate) fn on_watched(
         &mut self,
         cluster: &dyn StateMachine,
-        event: &LeaseEvent,
+        event: &WatchedRevision,
         decode_time: Duration,
     ) {
         if let Some(damage) = &event.damage {
@@ -460,7 +470,7 @@ impl ViewUpdater {
         for (write, batch) in batches {
             let metrics = self.view.metrics();
             match write.stored_at {
-                Some((stored_at, _)) => observe(&metrics.watch_latency, stored_at.elapsed()),
+                Some(stored_at) => observe(&metrics.watch_latency, stored_at.real.elapsed()),
                 None => count_write_of_other_driver(metrics, write.is_renewal, &batch.update),
             }
             let renewal = self.measure_renewal(cluster, &write, &batch);
@@ -470,7 +480,10 @@ impl ViewUpdater {
             let row = write.row;
             let (encode_time, store_time) = (write.encode_time, write.store_time);
             let form = if row.is_delta() { "delta" } else { "snapshot" };
-            (metrics.stored_bytes.get_or_create(&[("form", form)])).inc_by(row.stored_bytes);
+            metrics
+                .stored_bytes
+                .get_or_create(&[("form", form)])
+                .inc_by(row.stored_bytes);
             metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
             metrics.last_bytes.set(row.stored_bytes as i64);
@@ -498,9 +511,11 @@ impl ViewUpdater {
                     status.snapshots += 1;
                     status.snapshot_us += status.encode_us + status.store_us;
                 }
-                status.margin_ms = renewal.map_or(status.margin_ms, |it| Some(it.margin_ms));
+                status.margin_ms =
+                    renewal.map_or(status.margin_ms, |renewal| Some(renewal.margin_ms));
             });
-            (self.view).publish(LiveEvent::Stored(BatchStats { row, renewal }));
+            self.view
+                .publish(LiveEvent::Stored(BatchStats { row, renewal }));
         }
     }
 
@@ -516,7 +531,7 @@ impl ViewUpdater {
         }
         let (old, new) = (&batch.previous.as_ref()?.batch, &batch.update.batch);
         let expiration = earliest_prolonged_expiration(old, new)?.physical();
-        let time = write.stored_at.map_or(batch.time, |(_, time)| time);
+        let time = write.stored_at.map_or(batch.time, |at| at.cluster_ms);
         let due = expiration.saturating_sub(cluster.cluster_settings().timings.due_within_ms());
         let left_us = (expiration as i64 - time as i64) * 1_000;
         let renewal = Renewal {
@@ -664,9 +679,10 @@ impl ViewUpdater {
     ) -> Option<String> {
         if status.groups > 0 && status.without_candidate == status.groups {
             let has_wrong_clock = status.nodes.iter().any(|node| node.state == "wrong-clock");
-            return Some(match has_wrong_clock {
-                true => "no replica is up with a correct clock".to_owned(),
-                false => "no replica is available".to_owned(),
+            return Some(if has_wrong_clock {
+                "no replica is up with a correct clock".to_owned()
+            } else {
+                "no replica is available".to_owned()
             });
         }
         let timings = &cluster.cluster_settings().timings;
@@ -690,12 +706,17 @@ impl ViewUpdater {
     }
 
     fn log_status(&mut self, cluster: &dyn StateMachine) {
-        let (logged_at, real_time) = self.status_logged_at;
-        let is_recent = real_time.is_some_and(|time| time.elapsed() < Duration::from_secs(1));
-        if cluster.now() < logged_at + STATUS_LOG_INTERVAL || is_recent || !self.sync_store() {
+        let is_recent = self
+            .status_logged_at_real
+            .is_some_and(|time| time.elapsed() < Duration::from_secs(1));
+        if cluster.now() < self.status_logged_at + STATUS_LOG_INTERVAL
+            || is_recent
+            || !self.sync_store()
+        {
             return;
         }
-        self.status_logged_at = (cluster.now(), Some(now()));
+        self.status_logged_at = cluster.now();
+        self.status_logged_at_real = Some(now());
         let status = self.view.status();
         info!(
             elapsed_s = status.elapsed_ms / 1000,
@@ -716,7 +737,10 @@ impl ViewUpdater {
 
     /// Logs the number of granted leases while leases are missing and the number grows.
     fn log_grant_progress(&mut self) {
-        if (self.grant_progress).is_some_and(|(last, _)| last.elapsed() < GRANT_LOG_INTERVAL) {
+        if self
+            .grant_progress
+            .is_some_and(|last| last.at.elapsed() < GRANT_LOG_INTERVAL)
+        {
             return;
         }
         let Status {
@@ -728,8 +752,10 @@ impl ViewUpdater {
         let expected = groups.saturating_sub(without_candidate);
         if accepted >= expected {
             self.grant_progress = None;
-        } else if let Some((_, before)) = self.grant_progress.replace((now(), accepted))
-            && accepted > before
+        } else if let Some(before) = self.grant_progress.replace(GrantProgress {
+            at: now(),
+            accepted,
+        }) && accepted > before.accepted
             && self.sync_store()
         {
             info!("{accepted} of {expected} leases are granted");
@@ -753,7 +779,7 @@ fn log_event(event: &DaemonEvent) {
             );
         }
         DaemonEvent::DriverClock { driver, .. } => {
-            info!(driver, "this driver's clock is right again")
+            info!(driver, "this driver's clock is right again");
         }
         DaemonEvent::DriverClockMoved { driver, added_ms } => {
             warn!(
@@ -771,7 +797,7 @@ fn log_event(event: &DaemonEvent) {
 fn log_catalog_change(change: &CatalogChange) {
     match change {
         CatalogChange::MemberState(node, state) => {
-            info!(%node, state = state.name(), "node changed")
+            info!(%node, state = state.name(), "node changed");
         }
         CatalogChange::Settings(values) => {
             for (name, value) in values {
@@ -815,10 +841,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             warn!(driver, %node, "a node is up but does not serve: its leases go to other replicas, if these can");
         }
         DriverEvent::ServiceDown(node, true) => {
-            warn!(driver, %node, "the service of a node is down: its leases go to other replicas, if these can")
+            warn!(driver, %node, "the service of a node is down: its leases go to other replicas, if these can");
         }
         DriverEvent::ServiceDown(node, false) => {
-            info!(driver, %node, "the service of a node is healthy")
+            info!(driver, %node, "the service of a node is healthy");
         }
         DriverEvent::Resumed(node) => info!(driver, %node, "a node gets its renewals again"),
         DriverEvent::CommandsLost => warn!(
@@ -884,7 +910,8 @@ fn count_write(metrics: &Metrics, result: &'static str) {
 fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &LeaseUpdate) {
     metrics.renewals.inc_by(is_renewal.into());
     let start = |lease: &Option<Lease>| lease.as_ref().map(|lease| lease.start);
-    let is_grant = |it: &&LeaseChange| it.new.is_some() && start(&it.new) != start(&it.old);
+    let is_grant =
+        |change: &&LeaseChange| change.new.is_some() && start(&change.new) != start(&change.old);
     let granted = update.changes.iter().filter(is_grant).count();
     metrics.granted.inc_by(granted as u64);
 }
@@ -892,7 +919,9 @@ fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &Lea
 /// The accepted leases that have not expired at `time`, milliseconds since the Unix epoch; `None` if none has. Expired leases
 /// stay in the batch while nothing can be stored.
 fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
-    batch.expirations().find(|it| it.physical() <= time)?;
+    batch
+        .expirations()
+        .find(|expiration| expiration.physical() <= time)?;
     let mut held = LeasesByHolder::new();
     if batch.common_expiration().physical() > time {
         for (holder, counts) in batch.holders_on_common() {

@@ -8,7 +8,7 @@
 //! after `leasehold run --speed max`. It is behind them if their clocks were set forwards under an active driver. In both
 //! cases a driver whose machine agrees with those of the nodes adds the difference.
 
-use leasehold_exchange::message::NodeStatus;
+use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 
 /// Maximum difference between cluster time and a machine's clock, milliseconds.
@@ -40,15 +40,16 @@ impl DriverClock {
     /// Judges the clock, which shows `time_ms`. Changes `added_ms` if `may_change` and the machine's clock is right.
     pub(crate) fn update<'a>(
         &mut self,
-        statuses: impl Iterator<Item = &'a NodeStatus> + Clone,
+        statuses: impl Iterator<Item = &'a HeartbeatStatus> + Clone,
         time_ms: u64,
         max_skew_ms: u64,
         may_change: bool,
     ) {
         let added_ms = self.added_ms;
-        let of_machine = |status: &NodeStatus| status.ahead_of_machine_ms.saturating_sub(added_ms);
+        let of_machine =
+            |status: &HeartbeatStatus| status.ahead_of_machine_ms.saturating_sub(added_ms);
         let of_cluster =
-            |status: &NodeStatus| status.ahead_of_cluster_ms.unwrap_or(of_machine(status));
+            |status: &HeartbeatStatus| status.ahead_of_cluster_ms.unwrap_or(of_machine(status));
         let machine = judge(statuses.clone().map(of_machine).collect(), max_skew_ms);
         self.state = match judge(statuses.map(of_cluster).collect(), max_skew_ms) {
             ClockState::Right if self.stored_ms > time_ms + max_skew_ms => {
@@ -85,10 +86,10 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn update(clock: &mut DriverClock, offsets: &[(i64, Option<i64>)]) -> (ClockState, i64) {
-        let status = |&(ahead_of_machine_ms, ahead_of_cluster_ms)| NodeStatus {
+        let status = |&(ahead_of_machine_ms, ahead_of_cluster_ms)| HeartbeatStatus {
             ahead_of_machine_ms,
             ahead_of_cluster_ms,
-            ..NodeStatus::default()
+            ..HeartbeatStatus::default()
         };
         let statuses: Vec<_> = offsets.iter().map(status).collect();
         clock.update(

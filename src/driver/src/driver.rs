@@ -28,7 +28,7 @@ use crate::catalog::members::{MAX_NODES, MemberState};
 use crate::catalog::settings::ClusterSettings;
 use crate::catalog::timings::Timings;
 use crate::clock::{ClockState, DriverClock};
-use crate::ledger::lost::Members;
+use crate::ledger::lost::ClusterProcesses;
 use crate::member_changes::MemberChanges;
 use crate::membership::{Member, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
@@ -39,7 +39,7 @@ use crate::records::request::StoreReply;
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;
 
-/// The same for a single driver, which only has to find a loss.
+/// Interval at which a single driver reads the cluster record, milliseconds. It only has to find a loss of the record.
 const SINGLE_POLL_MS: u64 = 10_000;
 
 /// The options of one driver process. All other settings are in the cluster record.
@@ -78,12 +78,13 @@ impl DriverConfig {
 
     /// The timings of the placement driver. A single voter of the store elects itself at once.
     fn timings(&self, settings: &ClusterSettings) -> Timings {
-        match settings.model.rules().store_elects_driver && !self.has_other_drivers {
-            true => Timings {
+        if settings.model.rules().store_elects_driver && !self.has_other_drivers {
+            Timings {
                 takeover_ms: 0,
                 ..settings.timings
-            },
-            false => settings.timings,
+            }
+        } else {
+            settings.timings
         }
     }
 }
@@ -287,9 +288,9 @@ impl Driver {
                 self.step_placement(clocks, Input::Start, out);
             }
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
-                let members = |it: &Catalog| {
+                let members = |catalog: &Catalog| {
                     self.member_changes
-                        .apply_due(now_ms, it, &self.topology, &self.placement)
+                        .apply_due(now_ms, catalog, &self.topology, &self.placement)
                 };
                 self.record
                     .on_reply(now_ms, id, reply, &self.topology, members);
@@ -329,7 +330,7 @@ impl Driver {
                 self.step_placement(clocks, input, out);
             }
             DriverInput::Command(id, AdminCommand::Change(change)) => {
-                self.record.submit(now_ms, id, change)
+                self.record.submit(now_ms, id, change);
             }
             DriverInput::Command(id, AdminCommand::ReleaseLease(group, candidate)) => {
                 let stop = self.release_lease(clocks, group, candidate);
@@ -485,11 +486,11 @@ impl Driver {
         let lease = self
             .placement
             .stored_leases()
-            .and_then(|(.., it)| Some(it.lease(it.get(group)?)));
-        match lease.filter(|it| {
-            it.accepted
-                && it.expiration.physical() > time_ms
-                && self.topology.is_alive(it.holder_id)
+            .and_then(|(.., batch)| Some(batch.lease(batch.get(group)?)));
+        match lease.filter(|lease| {
+            lease.accepted
+                && lease.expiration.physical() > time_ms
+                && self.topology.is_alive(lease.holder_id)
         }) {
             Some(lease) => Ok(Input::StopProlongation(StopProlongation {
                 group,
@@ -505,7 +506,8 @@ impl Driver {
     fn reconfigure(&mut self) {
         let (settings, retention) = (self.catalog.settings(), self.catalog.retention());
         let (timings, rules) = (self.config.timings(settings), settings.model.rules());
-        (self.placement).reconfigure(timings, rules, settings.balance, retention);
+        self.placement
+            .reconfigure(timings, rules, settings.balance, retention);
         self.placement.set_detection(settings.failures.detection_ms);
         self.announced = None;
     }
@@ -514,7 +516,9 @@ impl Driver {
     fn announce_timings(&mut self, now: u64) {
         let timings = self.placement.timings();
         if self.announced.replace(timings) != Some(timings)
-            && (self.endpoint).reconfigure(now, self.config.connections(&self.catalog, timings))
+            && self
+                .endpoint
+                .reconfigure(now, self.config.connections(&self.catalog, timings))
         {
             self.ready.extend(self.endpoint.connections());
         }
@@ -622,10 +626,10 @@ impl Driver {
                         .filter(|id| self.endpoint.peer(*id).is_none()),
                 ),
                 NodeMessage::Heartbeat(heartbeat) => {
-                    self.on_heartbeat(clocks, &node, &heartbeat, out)
+                    self.on_heartbeat(clocks, &node, &heartbeat, out);
                 }
                 NodeMessage::OfferAnswers(answers) => {
-                    self.step_placement(clocks, Input::Answers(answers), out)
+                    self.step_placement(clocks, Input::Answers(answers), out);
                 }
                 NodeMessage::Ready(ready) => self.step_placement(clocks, Input::Ready(ready), out),
                 NodeMessage::StopProlongations(stops) => {
@@ -684,19 +688,22 @@ impl Driver {
             Some(mut report) if can_judge => {
                 let member = self.members().get(&node.name);
                 report.is_leaving = member.is_some_and(|member| member.has_left(node.id));
-                self.step_placement(clocks, Input::NodeReport(report), out)
+                self.step_placement(clocks, Input::NodeReport(report), out);
             }
             _ if has_time => self.placement.record_heartbeat(node.id),
-            _ => (self.placement).record_leases_without_time(node.id, &status.leases),
+            _ => self
+                .placement
+                .record_leases_without_time(node.id, &status.leases),
         }
     }
 
     /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the process of a removed one.
     fn drop_former_members(&mut self, now: u64) {
         // Another driver may have added a node again before it has connected.
-        let read_at = match self.config.has_other_drivers {
-            true => self.record.read_at * MICROS_PER_MILLI,
-            false => now,
+        let read_at = if self.config.has_other_drivers {
+            self.record.read_at * MICROS_PER_MILLI
+        } else {
+            now
         };
         for (name, state) in self.catalog.members().iter() {
             if !matches!(state, MemberState::Removed | MemberState::Forgotten) {
@@ -707,13 +714,13 @@ impl Driver {
                 if self.placement.role().is_active() {
                     self.ready.extend(self.endpoint.dismiss_removed(
                         name,
-                        member.map(|it| it.id),
+                        member.map(|member| member.id),
                         read_at,
                     ));
                 }
                 self.membership.remove(now, name);
             }
-            if member.is_none_or(|it| !it.is_up) && self.endpoint.forget(name) {
+            if member.is_none_or(|member| !member.is_up) && self.endpoint.forget(name) {
                 self.membership.remove(now, name);
             }
         }
@@ -727,10 +734,11 @@ impl Driver {
             self.config.known_joins.saturating_sub(members.joins()),
         );
         if !self.trusts_store() {
-            self.placement.set_members(Members {
-                node_count: match members.has_unknown_nodes {
-                    true => usize::MAX,
-                    false => members.count().max(nodes.len() + lost) + self.displaced,
+            self.placement.set_members(ClusterProcesses {
+                node_count: if members.has_unknown_nodes {
+                    usize::MAX
+                } else {
+                    members.count().max(nodes.len() + lost) + self.displaced
                 },
                 nodes: nodes.into(),
                 has_other_drivers: self.config.has_other_drivers,
@@ -748,9 +756,12 @@ impl Driver {
         }
         let changes = self.membership.take_changes();
         if !changes.is_empty() {
-            out.extend(changes.into_iter().map(|(node, is_up)| match is_up {
-                true => DriverOutput::NodeUp(node),
-                false => DriverOutput::NodeDown(node),
+            out.extend(changes.into_iter().map(|(node, is_up)| {
+                if is_up {
+                    DriverOutput::NodeUp(node)
+                } else {
+                    DriverOutput::NodeDown(node)
+                }
             }));
             self.update_topology(clocks, out);
             self.poll_record(clocks.monotonic / MICROS_PER_MILLI);
@@ -762,7 +773,7 @@ impl Driver {
         for (name, member) in self.membership.members().iter() {
             let (name, id) = (name.clone(), member.id);
             if member.is_up {
-                (self.topology).add_node(Incarnation { name, id });
+                self.topology.add_node(Incarnation { name, id });
             } else if member.is_leaving {
                 self.topology.set_leaving(Incarnation { name, id });
             }

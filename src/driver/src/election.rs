@@ -16,14 +16,14 @@
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metastorage::store::Revision;
 
-use crate::ledger::lost::LostLeases;
+use crate::leadership::{Leadership, Tenure, Tick};
+use crate::ledger::lost::{EpochConfirmation, LostLeases};
 use crate::ledger::{Ledger, OwnEpoch};
 use crate::messages::{DriverEvent, RequestId};
 use crate::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 use crate::roster::Roster;
 use crate::step::Step;
 use crate::takeover::Takeover;
-use crate::term::{Tenure, Term};
 
 /// Role of a driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,20 +55,27 @@ enum State {
     Standby,
     /// With the monotonic time from which the driver may read.
     Reading(OwnEpoch, Tenure, u64),
-    Active(Box<Term>),
+    Active(Box<Leadership>),
     Halted,
 }
 
-/// Changes the role of a driver. Only a committed takeover leads to a [`Term`].
+/// Changes the role of a driver. Only a committed takeover leads to a [`Leadership`].
 #[derive(Debug, Default)]
 pub(crate) struct Election {
     state: State,
     pub takeover: Takeover,
     /// The last takeover request that the store refused. If it was sent several times, an earlier
     /// copy may have succeeded, and the reply to that copy may arrive later.
-    refused: Option<(RequestId, HybridTimestamp)>,
+    refused: Option<TakeoverRequest>,
     /// See [`LostLeases::last_known_expiration`].
     last_known_expiration: Option<HybridTimestamp>,
+}
+
+/// A request to become the active driver.
+#[derive(Clone, Copy, Debug)]
+struct TakeoverRequest {
+    id: RequestId,
+    time: HybridTimestamp,
 }
 
 impl Election {
@@ -82,16 +89,16 @@ impl Election {
         }
     }
 
-    pub(crate) fn term(&self) -> Option<&Term> {
+    pub(crate) fn leadership(&self) -> Option<&Leadership> {
         match &self.state {
-            State::Active(term) => Some(term),
+            State::Active(leadership) => Some(leadership),
             _ => None,
         }
     }
 
-    pub(crate) fn term_mut(&mut self) -> Option<&mut Term> {
+    pub(crate) fn leadership_mut(&mut self) -> Option<&mut Leadership> {
         match &mut self.state {
-            State::Active(term) => Some(term),
+            State::Active(leadership) => Some(leadership),
             _ => None,
         }
     }
@@ -99,7 +106,7 @@ impl Election {
     fn own_epoch(&self) -> Option<Epoch> {
         match &self.state {
             State::Reading(own, ..) => Some(own.epoch),
-            _ => self.term().map(Term::epoch),
+            _ => self.leadership().map(Leadership::epoch),
         }
     }
 
@@ -124,10 +131,13 @@ impl Election {
             }
             State::Reading(own, tenure, _) => {
                 let time = step.next_time();
-                tenure.last_tick = Some((step.now, time));
+                tenure.last_tick = Some(Tick {
+                    now: step.now,
+                    time,
+                });
                 tenure.send_heartbeat(own.epoch, time, None, step);
             }
-            State::Active(term) => term.on_tick(roster, step),
+            State::Active(leadership) => leadership.on_tick(roster, step),
             State::Unknown | State::Halted => {}
         }
     }
@@ -141,7 +151,8 @@ impl Election {
     ) {
         // After a restore of the store, revisions are lower than the known ones.
         if let Some(heartbeat) = heartbeat {
-            (self.takeover.heartbeat, self.takeover.heartbeat_seen_at) = (heartbeat, step.now);
+            self.takeover.heartbeat = heartbeat;
+            self.takeover.heartbeat_seen_at = step.now;
         }
         match (epoch, self.own_epoch()) {
             (Some(epoch), Some(own)) if epoch > own.revision => {
@@ -150,7 +161,7 @@ impl Election {
             }
             // The new epoch may be the own one, whose reply is still on the way.
             (Some(epoch), None) if epoch != self.takeover.epoch => {
-                self.takeover.follow(epoch, step.now)
+                self.takeover.follow(epoch, step.now);
             }
             _ => {}
         }
@@ -171,18 +182,18 @@ impl Election {
                 step.store
                     .retry(id, step.now, step.timings.tick_ms, step.outputs);
             }
-            if let (Some((refused, time)), StoreReply::Committed(epoch)) = (self.refused, reply)
-                && refused == id
-                && self.acquire(epoch, time, step.now)
+            if let (Some(refused), StoreReply::Committed(epoch)) = (self.refused, reply)
+                && refused.id == id
+                && self.acquire(epoch, refused.time, step.now)
             {
                 step.send(StoreRequest::Read);
             }
             return;
         };
-        if let (Some(term), Some(sent_at)) = (self.term_mut(), finished.success_sent_at)
+        if let (Some(leadership), Some(sent_at)) = (self.leadership_mut(), finished.success_sent_at)
             && !matches!(finished.request, StoreRequest::Probe)
         {
-            term.confirm_epoch(sent_at, step);
+            leadership.confirm_epoch(sent_at, step);
         }
         match (finished.request, reply) {
             (_, StoreReply::Unreadable(reason)) => {
@@ -190,8 +201,10 @@ impl Election {
                 step.emit(DriverEvent::Halted(reason));
             }
             (StoreRequest::Write(write), reply) => {
-                let Some(term) = self.term_mut() else { return };
-                match term.on_write_reply(&write, reply, finished.is_repeated, roster, step) {
+                let Some(leadership) = self.leadership_mut() else {
+                    return;
+                };
+                match leadership.on_write_reply(&write, reply, finished.is_repeated, roster, step) {
                     Some(stored) if stored.epoch == write.epoch => self.read_again(&stored, step),
                     Some(stored) => self.on_epoch_lost(&stored, step),
                     None => {}
@@ -201,16 +214,18 @@ impl Election {
             (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch))
                 if self.acquire(epoch, time, step.now) =>
             {
-                step.send(StoreRequest::Read)
+                step.send(StoreRequest::Read);
             }
             (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
-                step.send(StoreRequest::Read)
+                step.send(StoreRequest::Read);
             }
             (request, StoreReply::Conflict(stored)) => {
                 if let StoreRequest::TakeEpoch { time, .. } = request {
-                    self.refused = Some((id, time));
+                    self.refused = Some(TakeoverRequest { id, time });
                     if self.role() == Role::Standby
-                        && (self.takeover).correct_epoch(stored.epoch.revision, stored.heartbeat)
+                        && self
+                            .takeover
+                            .correct_epoch(stored.epoch.revision, stored.heartbeat)
                     {
                         return self.takeover.request_if_due(roster, step);
                     }
@@ -252,12 +267,16 @@ impl Election {
                 let epoch = own.epoch.revision;
                 step.emit(DriverEvent::Active { epoch });
                 let lost = LostLeases {
-                    confirmation: (step.store.last_success_sent_at.unwrap_or(0), step.now),
+                    confirmation: EpochConfirmation {
+                        sent_at: step.store.last_success_sent_at.unwrap_or(0),
+                        answered_at: step.now,
+                    },
                     last_known_expiration: self.last_known_expiration,
                     ..LostLeases::default()
                 };
-                let term = Term::open(tenure, Ledger::new(own, lost), stored, roster, step);
-                self.state = State::Active(Box::new(term));
+                let leadership =
+                    Leadership::open(tenure, Ledger::new(own, lost), stored, roster, step);
+                self.state = State::Active(Box::new(leadership));
             }
             State::Active(_) => {}
             _ => {
@@ -272,8 +291,10 @@ impl Election {
 
     /// The store has lost batches of this epoch.
     fn read_again(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
-        let Some(term) = self.term() else { return };
-        let (ledger, mut tenure) = (&term.leases.ledger, term.tenure);
+        let Some(leadership) = self.leadership() else {
+            return;
+        };
+        let (ledger, mut tenure) = (&leadership.leases.ledger, leadership.tenure);
         let (written, stored) = (ledger.revision(), stored.revision);
         step.emit(DriverEvent::StateLost(format!(
             "the batch of revision {written} is gone, the newest readable one has revision {stored}"
@@ -298,14 +319,15 @@ impl Election {
     fn become_standby(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(false);
-        (self.state, self.takeover.heartbeat) = (State::Standby, stored.heartbeat);
+        self.state = State::Standby;
+        self.takeover.heartbeat = stored.heartbeat;
         self.takeover.follow(stored.epoch.revision, step.now);
     }
 
-    /// Drops the term and its requests.
+    /// Drops the [`Leadership`] and its requests.
     fn step_down(&mut self, next: State, step: &mut Step<'_>) {
-        if let State::Active(term) = std::mem::replace(&mut self.state, next) {
-            let last = term.leases.batch().expirations().max();
+        if let State::Active(leadership) = std::mem::replace(&mut self.state, next) {
+            let last = leadership.leases.batch().expirations().max();
             self.last_known_expiration = self.last_known_expiration.max(last);
         }
         step.store.clear();

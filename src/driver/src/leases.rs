@@ -22,7 +22,7 @@ pub(crate) struct LeaseTable {
     pub ledger: Ledger,
     /// Groups with a lease that is not steady.
     pub dirty: GroupSet,
-    /// Those of them whose lease is accepted and [ending](Self::is_ending).
+    /// The dirty groups whose lease is accepted and [ending](Self::is_ending).
     pub ending: GroupSet,
     /// Assigned groups without a lease that have a candidate.
     pub ungranted: GroupSet,
@@ -75,23 +75,30 @@ impl LeaseTable {
         let holders = self.holder_states(roster);
         for row in batch.rows() {
             let (is_dirty, is_ending) = self.classify(row, &holders, roster);
-            dirty.extend(is_dirty.then_some(row.group()));
-            ending.extend(is_ending.then_some(row.group()));
+            if is_dirty {
+                dirty.insert(row.group());
+            }
+            if is_ending {
+                ending.insert(row.group());
+            }
         }
         let assigned = roster.assignments.iter();
         let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
         let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
         for (group, assignment) in without_lease {
-            match has_candidate(assignment, roster) {
-                true => ungranted.insert(*group),
-                false => without_candidate.insert(*group),
+            if has_candidate(assignment, roster) {
+                ungranted.insert(*group)
+            } else {
+                without_candidate.insert(*group)
             };
         }
-        (self.ungranted, self.without_candidate) = (ungranted, without_candidate);
-        (self.dirty, self.ending) = (dirty, ending);
+        self.ungranted = ungranted;
+        self.without_candidate = without_candidate;
+        self.dirty = dirty;
+        self.ending = ending;
     }
 
-    /// The same for some groups, after a change of their leases or assignments.
+    /// Assigns some groups to their sets, after a change of their leases or assignments.
     pub(crate) fn recheck(&mut self, groups: &[GroupId], roster: &Roster) {
         if groups.is_empty() {
             return;
@@ -120,7 +127,7 @@ impl LeaseTable {
         self.batch()
             .rows()
             .iter_from_group(table.first_group())
-            .take_while(move |it| ObjectId::from(it.group()) == table)
+            .take_while(move |row| ObjectId::from(row.group()) == table)
     }
 
     /// Makes all leases dirty.
@@ -173,7 +180,9 @@ impl LeaseTable {
     /// The state of each node of the dictionary.
     fn holder_states(&self, roster: &Roster) -> Vec<HolderState> {
         let holders = 0..self.batch().dictionary().nodes().len() as u32;
-        holders.map(|it| self.holder_state(it, roster)).collect()
+        holders
+            .map(|holder| self.holder_state(holder, roster))
+            .collect()
     }
 
     fn holder_state(&self, holder: u32, roster: &Roster) -> HolderState {

@@ -29,6 +29,7 @@ pub mod catalog;
 pub mod clock;
 mod driver;
 pub mod election;
+mod leadership;
 mod leases;
 mod ledger;
 mod member_changes;
@@ -47,7 +48,6 @@ mod step;
 pub mod store_call;
 mod store_link;
 mod takeover;
-mod term;
 mod wait_monitor;
 mod writer;
 

@@ -67,14 +67,14 @@ impl MemberChanges {
             down_since: down.map(|(name, _)| (name.clone(), since(name))).collect(),
             handing_over: topology
                 .leaving()
-                .filter(|it| catalog.nodes().binary_search(it).is_ok())
-                .chain(catalog.nodes().iter().filter(|it| is_service_down(it)))
+                .filter(|name| catalog.nodes().binary_search(name).is_ok())
+                .chain(catalog.nodes().iter().filter(|name| is_service_down(name)))
                 .cloned()
                 .collect(),
             can_replace_since: catalog
                 .nodes()
                 .iter()
-                .any(|it| is_up(it) && !is_service_down(it))
+                .any(|name| is_up(name) && !is_service_down(name))
                 .then(|| self.can_replace_since.unwrap_or(now)),
             replaced_at_once: OnceCell::new(),
             catalog: Some(catalog.clone()),
@@ -98,7 +98,7 @@ impl MemberChanges {
                 Some(Replaced | Forgotten)
                     if is_active && !bug_enabled(Bug::ReplacedNodeNotRestored) =>
                 {
-                    members.to_mut().join(&node.name)
+                    members.to_mut().join(&node.name);
                 }
                 _ => {}
             }
@@ -107,11 +107,11 @@ impl MemberChanges {
             && self
                 .catalog
                 .as_deref()
-                .is_some_and(|it| std::ptr::eq(it, catalog))
+                .is_some_and(|known| std::ptr::eq(known, catalog))
         {
             for name in old
                 .with_state(Removing)
-                .filter(|it| placement.holds_no_lease(it))
+                .filter(|name| placement.holds_no_lease(name))
             {
                 members.to_mut().set(name, Removed);
             }
@@ -162,7 +162,7 @@ impl MemberChanges {
         let down: Vec<_> = catalog
             .nodes()
             .iter()
-            .filter(|it| is_down(it))
+            .filter(|name| is_down(name))
             .cloned()
             .collect();
         let record = catalog.record();
@@ -177,7 +177,7 @@ impl MemberChanges {
                 .assignment(group)
                 .stable
                 .iter()
-                .all(|it| !it.is_voter || is_down(&it.name))
+                .all(|replica| !replica.is_voter || is_down(&replica.name))
         };
         let lost: Vec<_> = catalog
             .groups()
@@ -186,18 +186,21 @@ impl MemberChanges {
                     && self
                         .handing_over
                         .iter()
-                        .any(|it| catalog.has_replica_on(*group, it))
+                        .any(|name| catalog.has_replica_on(*group, name))
             })
             .collect();
         if lost.is_empty() {
             return Vec::new();
         }
         let mut members = catalog.members().clone();
-        self.handing_over.iter().for_each(|it| members.replace(it));
+        self.handing_over
+            .iter()
+            .for_each(|name| members.replace(name));
         let after = catalog.with_record(catalog.with_members(members));
-        match lost.iter().any(|group| is_lost(&after, *group)) {
-            true => down,
-            false => self.handing_over.clone(),
+        if lost.iter().any(|group| is_lost(&after, *group)) {
+            down
+        } else {
+            self.handing_over.clone()
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_exchange::message::NodeStatus;
+use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 
 /// The latest incarnation of a node that has connected.
@@ -20,7 +20,7 @@ pub struct Member {
     /// The previous incarnation, if that has announced its end.
     predecessor: Option<NodeId>,
     /// Its last status; `None` if it has been silent for the detection time.
-    pub status: Option<NodeStatus>,
+    pub status: Option<HeartbeatStatus>,
     /// Monotonic time of its last heartbeat, microseconds.
     heard_at: u64,
 }
@@ -38,8 +38,10 @@ pub(crate) struct Membership {
     members: BTreeMap<NodeName, Member>,
     /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
-    /// The time-out in use, and when it was last given.
-    timeout: (u64, u64),
+    /// The time-out in use.
+    timeout: u64,
+    /// When that time-out was last passed to [`expire`](Self::expire).
+    timeout_given_at: u64,
     /// When each process was last up that has not announced its end and has a successor. It may only be cut off.
     displaced_at: Vec<u64>,
 }
@@ -64,13 +66,14 @@ impl Membership {
         &mut self,
         now: u64,
         node: &Incarnation,
-        status: NodeStatus,
+        status: HeartbeatStatus,
     ) -> bool {
         let has_time = status.sent.is_some();
         self.update(now, node, |member| {
             if has_time {
-                (member.heard_at, member.status, member.is_up) =
-                    (now, Some(status), !member.is_leaving);
+                member.heard_at = now;
+                member.status = Some(status);
+                member.is_up = !member.is_leaving;
             }
         });
         has_time
@@ -78,7 +81,8 @@ impl Membership {
 
     pub(crate) fn record_leaving(&mut self, now: u64, node: &Incarnation) {
         self.update(now, node, |member| {
-            (member.is_leaving, member.is_up) = (true, false)
+            member.is_leaving = true;
+            member.is_up = false;
         });
     }
 
@@ -100,23 +104,21 @@ impl Membership {
                 heard_at,
                 ..
             } = std::mem::replace(member, new);
-            self.displaced_at
-                .extend((!is_leaving).then_some(now.min(heard_at + self.timeout.0)));
-            member.predecessor = is_leaving.then_some(id);
-            self.changes.extend(is_up.then(|| {
-                (
-                    Incarnation {
-                        name: node.name.clone(),
-                        id,
-                    },
-                    false,
-                )
-            }));
+            if is_leaving {
+                member.predecessor = Some(id);
+            } else {
+                self.displaced_at.push(now.min(heard_at + self.timeout));
+            }
+            if is_up {
+                let name = node.name.clone();
+                self.changes.push((Incarnation { name, id }, false));
+            }
         }
         let was_up = member.is_up;
         change(member);
-        self.changes
-            .extend((member.is_up != was_up).then(|| (node.clone(), !was_up)));
+        if member.is_up != was_up {
+            self.changes.push((node.clone(), member.is_up));
+        }
     }
 
     /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.
@@ -135,11 +137,11 @@ impl Membership {
     /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies only after the previous
     /// one has passed, because nodes must first learn to send heartbeats more often.
     pub(crate) fn expire(&mut self, now: u64, timeout: u64) {
-        let (previous, given_at) = self.timeout;
-        if timeout >= previous || now >= given_at + previous {
-            self.timeout = (timeout, now);
+        if timeout >= self.timeout || now >= self.timeout_given_at + self.timeout {
+            self.timeout = timeout;
+            self.timeout_given_at = now;
         }
-        let since = now.saturating_sub(self.timeout.0);
+        let since = now.saturating_sub(self.timeout);
         for (name, member) in self
             .members
             .iter_mut()

@@ -13,8 +13,8 @@ use leasehold_metastorage::store::Revision;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::catalog::timings::Waits;
 use crate::outages::OutageRecord;
-use crate::records::request::{Cause, StoreReply, StoreRequest};
-use crate::records::watch::LeaseEvent;
+use crate::records::request::{StoreReply, StoreRequest, WriteCause};
+use crate::records::watch::WatchedRevision;
 
 /// The clocks of the driver's machine at one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -71,7 +71,7 @@ pub enum Input {
 
 impl Input {
     /// The inputs for a revision that the store's watch has delivered.
-    pub fn from_watch(event: &LeaseEvent) -> impl Iterator<Item = Self> + use<> {
+    pub fn from_watch(event: &WatchedRevision) -> impl Iterator<Item = Self> + use<> {
         let observed = Self::Observed {
             epoch: event.is_new_epoch.then_some(event.revision),
             heartbeat: (event.heartbeat.is_some() && !event.is_new_epoch).then_some(event.revision),
@@ -115,7 +115,7 @@ pub enum DriverEvent {
         /// Its revision.
         revision: Revision,
         /// Reasons for the write.
-        cause: Cause,
+        cause: WriteCause,
     },
     /// An outage has begun or changed, or it has ended and is stored.
     Outage(Arc<OutageRecord>),

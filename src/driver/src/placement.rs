@@ -19,7 +19,7 @@ use crate::catalog::settings::{BalanceConfig, BalancePolicy};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::catalog::timings::Timings;
 use crate::election::{Election, Role};
-use crate::ledger::lost::Members;
+use crate::ledger::lost::ClusterProcesses;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
 use crate::moves::balance::Balancer;
@@ -31,6 +31,7 @@ use crate::roster::Roster;
 use crate::roster::health::has_valid_leases;
 use crate::step::Step;
 use crate::store_link::StoreLink;
+use crate::takeover::ReachReport;
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
@@ -42,7 +43,7 @@ pub struct PlacementDriver {
     rules: Rules,
     balance: BalanceConfig,
     format: StorageFormat,
-    members: Option<Members>,
+    members: Option<ClusterProcesses>,
     /// The clocks at the last step.
     clocks: ClockReadings,
     clock: HybridClock,
@@ -93,10 +94,10 @@ impl PlacementDriver {
         self.recorder.outages.set_rules(rules);
         self.recorder.retention.config = retention;
         if std::mem::replace(&mut self.balance, balance) != balance
-            && let Some(term) = self.election.term_mut()
+            && let Some(leadership) = self.election.leadership_mut()
         {
-            term.moves.by_load = Balancer::new(balance);
-            term.moves.by_share.recheck();
+            leadership.moves.by_load = Balancer::new(balance);
+            leadership.moves.by_share.recheck();
         }
     }
 
@@ -107,7 +108,7 @@ impl PlacementDriver {
 
     /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
     /// lost](crate::ledger::lost), and a standby that reaches more nodes replaces it.
-    pub(crate) fn set_members(&mut self, members: Members) {
+    pub(crate) fn set_members(&mut self, members: ClusterProcesses) {
         self.members = Some(members);
     }
 
@@ -124,22 +125,29 @@ impl PlacementDriver {
 
     /// While the driver is active: its term, and the stored leases with their revision and their time.
     pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
-        let ledger = &self.election.term()?.leases.ledger;
+        let ledger = &self.election.leadership()?.leases.ledger;
         let (term, time) = (ledger.lost().term, ledger.own().batch_time);
         Some((term, ledger.revision(), time, ledger.stored().batch()))
     }
 
     /// Records that a node is up which sends no [`NodeReport`].
     pub(crate) fn record_heartbeat(&mut self, node: NodeId) {
-        (self.roster.health).record_progress(node, Some(true), self.clocks.monotonic);
+        self.roster
+            .health
+            .record_progress(node, Some(true), self.clocks.monotonic);
     }
 
     /// Records the leases of a node whose round trip is too long to know the time. Only expired ones count.
     pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
         let time = self.clock.peek(self.clocks.physical);
-        let renewals = (self.election.term()).and_then(|it| it.renewals(time, &self.timings()));
+        let renewals = self
+            .election
+            .leadership()
+            .and_then(|leadership| leadership.renewals(time, &self.timings()));
         if has_valid_leases(leases, time, renewals, &longest(&self.in_force)) == Some(false) {
-            (self.roster.health).record_progress(node, Some(false), self.clocks.monotonic);
+            self.roster
+                .health
+                .record_progress(node, Some(false), self.clocks.monotonic);
         }
     }
 
@@ -155,34 +163,45 @@ impl PlacementDriver {
 
     /// Number of assigned groups without a candidate at the last tick.
     pub fn groups_without_candidate(&self) -> usize {
-        self.election.term().map_or(0, |it| it.without_candidate)
+        self.election
+            .leadership()
+            .map_or(0, |leadership| leadership.without_candidate)
     }
 
     /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
     pub fn kept_by(&self, node: &str) -> &[GroupId] {
-        (self.election.term()).map_or(&[], |it| it.moves.by_share.kept_by(node))
+        self.election
+            .leadership()
+            .map_or(&[], |leadership| leadership.moves.by_share.kept_by(node))
     }
 
     /// Time until leases move for even shares to a node that has returned, milliseconds. Only the active driver knows it.
     pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
-        let left_ms = (self.roster.health.trusted_at(node, &self.timings()))
+        let left_ms = self
+            .roster
+            .health
+            .trusted_at(node, &self.timings())
             .saturating_sub(self.clocks.monotonic);
         (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
     }
 
     /// Whether the driver is active, and no longer waits for leases that the store may have lost.
     pub(crate) fn knows_all_leases(&self) -> bool {
-        self.election.term().is_some_and(|term| !term.is_waiting())
+        self.election
+            .leadership()
+            .is_some_and(|leadership| !leadership.is_waiting())
     }
 
     /// Whether a node certainly holds no lease. Only the active driver can know that.
     pub fn holds_no_lease(&self, node: &NodeName) -> bool {
-        self.election.term().is_some_and(|term| {
-            let batch = term.leases.batch();
-            !term.writer.is_pending()
-                && !term.is_waiting()
-                && (batch.lease_counts()).all(|(it, _)| batch.dictionary().name(it.name) != node)
+        self.election.leadership().is_some_and(|leadership| {
+            let batch = leadership.leases.batch();
+            !leadership.writer.is_pending()
+                && !leadership.is_waiting()
+                && batch
+                    .lease_counts()
+                    .all(|(holder, _)| batch.dictionary().name(holder.name) != node)
         })
     }
 
@@ -193,14 +212,17 @@ impl PlacementDriver {
 
     /// Number of negotiations about new leases.
     pub fn negotiation_count(&self) -> usize {
-        (self.election.term()).map_or(0, |it| it.offers.negotiations.len())
+        self.election
+            .leadership()
+            .map_or(0, |leadership| leadership.offers.negotiations.len())
     }
 
     /// Handles one input and appends the outputs to `out`.
     pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
         self.clocks = clocks;
         let tick_ms = self.timings().tick_ms;
-        let stores_waits = self.role().is_active() && self.members.is_some();
+        let trusts_store = self.members.is_none();
+        let stores_waits = self.role().is_active() && !trusts_store;
         self.in_force.advance(clocks.monotonic, stores_waits);
         let timings = self.timings();
         self.clock.set_max_skew(timings.max_skew_ms);
@@ -256,11 +278,11 @@ struct Dispatcher<'a> {
 impl Dispatcher<'_> {
     fn handle(&mut self, input: Input) {
         let (roster, step) = (&mut *self.roster, &mut self.step);
-        match (input, self.election.term_mut()) {
+        match (input, self.election.leadership_mut()) {
             (Input::Start, _) => step.send(StoreRequest::Read),
             (Input::Tick, _) => self.on_tick(),
             (Input::Reply(_, StoreReply::Expired(Some(revision))), Some(_)) => {
-                step.send_once(StoreRequest::Compact(revision))
+                step.send_once(StoreRequest::Compact(revision));
             }
             (Input::Reply(id, reply), _) => self.on_reply(id, reply),
             (
@@ -273,61 +295,75 @@ impl Dispatcher<'_> {
                 _,
             ) => {
                 if let Some(nodes) = reached_nodes {
-                    self.election.takeover.reached_by_active = Some((nodes, step.now));
+                    self.election.takeover.reached_by_active = Some(ReachReport {
+                        nodes,
+                        seen_at: step.now,
+                    });
                 }
                 self.election.observe(epoch, heartbeat, step);
-                if let (Some(waits), None) = (waits, self.election.term()) {
+                if let (Some(waits), None) = (waits, self.election.leadership()) {
                     step.in_force.on_watched(waits);
                 }
             }
-            (Input::Topology(up), _) => self.change_roster(|it, step| it.set_topology(*up, step)),
+            (Input::Topology(up), _) => {
+                self.change_roster(|roster, step| roster.set_topology(*up, step));
+            }
             (Input::Assignments(changes), _) => self.on_assignments(changes),
-            (Input::Draining(nodes), term) => {
-                if let Some(term) = term {
+            (Input::Draining(nodes), leadership) => {
+                if let Some(leadership) = leadership {
                     let is_new =
-                        |it: &NodeName| nodes.contains(it) && !roster.draining.contains(it);
-                    term.moves.handovers.remove_successors(is_new);
-                    term.moves.by_share.recheck();
+                        |name: &NodeName| nodes.contains(name) && !roster.draining.contains(name);
+                    leadership.moves.handovers.remove_successors(is_new);
+                    leadership.moves.by_share.recheck();
                 }
                 roster.draining = nodes;
             }
-            (Input::Answers(answers), _) => answers.iter().for_each(|it| self.on_answer(it)),
+            (Input::Answers(answers), _) => {
+                for answer in answers.iter() {
+                    self.on_answer(answer);
+                }
+            }
             (Input::ServiceDown(node, is_down), _) => {
-                self.change_roster(|it, step| it.set_service_down(node, is_down, step))
+                self.change_roster(|roster, step| roster.set_service_down(node, is_down, step));
             }
             (Input::NodeReport(report), _) => self.on_node_report(&report),
-            (Input::SetStorageFormat(format), term) => {
+            (Input::SetStorageFormat(format), leadership) => {
                 *step.format = format;
-                if let Some(term) = term {
-                    term.writer.snapshot_requested = true;
+                if let Some(leadership) = leadership {
+                    leadership.writer.snapshot_requested = true;
                 }
             }
             (_, None) => {}
-            (Input::KeysDeleted, Some(term)) => term.writer.snapshot_requested = true,
-            (Input::Ready(ready), Some(term)) => {
-                if term.moves.handovers.record_ready(&ready) {
-                    term.renew_soon(roster, step);
+            (Input::KeysDeleted, Some(leadership)) => leadership.writer.snapshot_requested = true,
+            (Input::Ready(ready), Some(leadership)) => {
+                if leadership.moves.handovers.record_ready(&ready) {
+                    leadership.renew_soon(roster, step);
                 }
             }
-            (Input::Load(report), Some(term)) => term.moves.by_load.record(step.now, report),
-            (Input::StopProlongation(stop), Some(term)) => term.on_stop(stop, roster, step),
+            (Input::Load(report), Some(leadership)) => {
+                leadership.moves.by_load.record(step.now, report);
+            }
+            (Input::StopProlongation(stop), Some(leadership)) => {
+                leadership.on_stop(stop, roster, step);
+            }
         }
     }
 
     fn change_roster(&mut self, change: impl FnOnce(&mut Roster, &mut Step<'_>) -> bool) {
         if change(self.roster, &mut self.step)
-            && let Some(term) = self.election.term_mut()
+            && let Some(leadership) = self.election.leadership_mut()
         {
-            term.leases.recheck_all(self.roster);
+            leadership.leases.recheck_all(self.roster);
         }
     }
 
     fn on_tick(&mut self) {
         self.detect_outages();
         let (step, is_active) = (&mut self.step, self.election.role().is_active());
-        let max_pause = match step.rules.sends_previous_batch {
-            true => step.timings.tick_ms,
-            false => step.timings.due_within_ms(),
+        let max_pause = if step.rules.sends_previous_batch {
+            step.timings.tick_ms
+        } else {
+            step.timings.due_within_ms()
         };
         step.store.resend_due(step.now, max_pause, step.outputs);
         self.change_roster(Roster::expire_wrong_clocks);
@@ -367,9 +403,9 @@ impl Dispatcher<'_> {
                 None => assignments.remove(&group),
             };
         }
-        if let Some(term) = self.election.term_mut() {
-            term.leases.recheck(&groups, self.roster);
-            term.moves.by_share.recheck();
+        if let Some(leadership) = self.election.leadership_mut() {
+            leadership.leases.recheck(&groups, self.roster);
+            leadership.moves.by_share.recheck();
             self.step.recorder.outages.recheck();
         }
     }
@@ -380,20 +416,21 @@ impl Dispatcher<'_> {
             // The node counts as one that has declined: the next tick grants the lease to another.
             let ahead = answer.sent.physical().saturating_sub(step.physical);
             let ahead_ms = i64::try_from(ahead).unwrap_or(i64::MAX);
-            return self.change_roster(|it, step| it.on_wrong_clock(answer.node, ahead_ms, step));
+            return self
+                .change_roster(|roster, step| roster.on_wrong_clock(answer.node, ahead_ms, step));
         }
-        if let Some(term) = self.election.term_mut()
-            && term.offers.on_answer(answer, step)
+        if let Some(leadership) = self.election.leadership_mut()
+            && leadership.offers.on_answer(answer, step)
         {
-            term.renew_between_ticks(self.roster, step);
+            leadership.renew_between_ticks(self.roster, step);
         }
     }
 
     fn on_node_report(&mut self, report: &NodeReport) {
         let (roster, step) = (&mut *self.roster, &mut self.step);
-        let renewals = self.election.term_mut().and_then(|term| {
-            term.on_done(report, roster, step);
-            term.renewals(step.time(), &step.timings)
+        let renewals = self.election.leadership_mut().and_then(|leadership| {
+            leadership.on_done(report, roster, step);
+            leadership.renewals(step.time(), &step.timings)
         });
         let is_valid = has_valid_leases(
             &report.leases,
@@ -401,34 +438,43 @@ impl Dispatcher<'_> {
             renewals,
             &longest(step.in_force),
         );
-        (roster.health).record_progress(report.node, is_valid, step.now);
-        if let Some(term) = self.election.term_mut() {
-            term.on_leases(report, roster, step);
+        roster
+            .health
+            .record_progress(report.node, is_valid, step.now);
+        if let Some(leadership) = self.election.leadership_mut() {
+            leadership.on_leases(report, roster, step);
         }
         self.change_roster(|roster, step| roster.check_clock(report, step));
         let step = &mut self.step;
-        match self.election.term() {
-            Some(term) => term.with_outages(self.roster, step, |outages, time, groups| {
-                outages.on_report(report, time, Some(groups));
-            }),
-            None => (step.recorder.outages).on_report(report, step.time_ms(), None),
+        match self.election.leadership() {
+            Some(leadership) => {
+                leadership.with_outages(self.roster, step, |outages, time, groups| {
+                    outages.on_report(report, time, Some(groups));
+                });
+            }
+            None => step
+                .recorder
+                .outages
+                .on_report(report, step.time_ms(), None),
         }
     }
 
     /// Records what the driver has done since the last tick, and finds the outages that have begun or ended.
     fn detect_outages(&mut self) {
-        let (step, term) = (&mut self.step, self.election.term());
-        let unstored_since = term.and_then(|term| term.writer.unstored_since());
+        let (step, leadership) = (&mut self.step, self.election.leadership());
+        let unstored_since = leadership.and_then(|leadership| leadership.writer.unstored_since());
         let state = match unstored_since.or(step.store.undecided_since()) {
             Some(since) if step.store.is_refused => (DriverState::RefusedByStore, since),
             Some(since) => (DriverState::WaitsForStore, since),
-            None if term.is_some() => (DriverState::Working, step.now),
+            None if leadership.is_some() => (DriverState::Working, step.now),
             None => (DriverState::Inactive, step.now),
         };
-        if (step.recorder).tick(step.now, step.time_ms(), step.timings.tick_ms, state)
-            && let Some(term) = term
+        if step
+            .recorder
+            .tick(step.now, step.time_ms(), step.timings.tick_ms, state)
+            && let Some(leadership) = leadership
         {
-            term.with_outages(self.roster, step, OutageDetector::update);
+            leadership.with_outages(self.roster, step, OutageDetector::update);
         }
     }
 
@@ -438,9 +484,10 @@ impl Dispatcher<'_> {
         for record in step.recorder.outages.take_open_changes() {
             step.emit(DriverEvent::Outage(record));
         }
-        if let Some(term) = self.election.term()
+        if let Some(leadership) = self.election.leadership()
             && let Some(write) =
-                (step.recorder).next_write(term.epoch(), step.time_ms(), step.store)
+                step.recorder
+                    .next_write(leadership.epoch(), step.time_ms(), step.store)
         {
             step.send(write);
         }
@@ -457,7 +504,9 @@ impl Dispatcher<'_> {
                 let encoded = crate::records::encode(write);
                 StoreReply::Written {
                     revision: 0,
-                    delta_log: encoded.map(|it| it.delta_log(0)).unwrap_or_default(),
+                    delta_log: encoded
+                        .map(|encoded| encoded.delta_log(0))
+                        .unwrap_or_default(),
                 }
             }
             (Some(StoreRequest::Write(write)), StoreReply::Conflict(mut stored))

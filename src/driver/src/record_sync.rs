@@ -18,6 +18,7 @@ use leasehold_metastorage::store::Bytes;
 
 use crate::catalog::Catalog;
 use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
+use crate::catalog::error::InvalidRecord;
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::ClusterRecord;
 use crate::messages::{DriverEvent, RequestId};
@@ -103,7 +104,11 @@ impl RecordSync {
 
     /// Begins a round if the last request is `interval` ago. Also handles time-outs.
     pub(crate) fn poll(&mut self, now: u64, interval: u64) {
-        while let Some(command) = self.commands.front().filter(|it| it.deadline <= now) {
+        while let Some(command) = self
+            .commands
+            .front()
+            .filter(|command| command.deadline <= now)
+        {
             let reason = self
                 .error
                 .as_deref()
@@ -114,7 +119,7 @@ impl RecordSync {
         }
         match &self.pending {
             None if now >= self.sent_at + interval || !self.commands.is_empty() => {
-                self.send(now, StoreRequest::ReadRecord)
+                self.send(now, StoreRequest::ReadRecord);
             }
             Some(request) if now >= self.sent_at + RESEND_MS => {
                 self.sent_at = now;
@@ -126,7 +131,9 @@ impl RecordSync {
     }
 
     fn send(&mut self, now: u64, request: StoreRequest) {
-        (self.id, self.sent_at, self.error) = (self.id + 1, now, None);
+        self.id += 1;
+        self.sent_at = now;
+        self.error = None;
         self.outputs
             .push(SyncOutput::Store(self.id, request.clone()));
         self.pending = Some(request);
@@ -145,8 +152,8 @@ impl RecordSync {
     }
 
     /// Takes a value that the store has or has had. Returns whether the store lacks something of the result.
-    pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, String> {
-        let Some(stored) = stored.filter(|it| *it != self.catalog.encoded()) else {
+    pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, InvalidRecord> {
+        let Some(stored) = stored.filter(|value| *value != self.catalog.encoded()) else {
             return Ok(stored.is_none());
         };
         if !ClusterRecord::is_intact(stored) {
@@ -156,7 +163,7 @@ impl RecordSync {
         let id = stored.record().identity.id;
         if id != self.catalog.record().identity.id {
             self.other_cluster = Some(id);
-            return Err(format!("it is of cluster {id}"));
+            return Err(InvalidRecord(format!("it is of cluster {id}")));
         }
         let merged = self.catalog.record().merge(stored.record());
         let known = self.catalog.record();
@@ -182,10 +189,10 @@ impl RecordSync {
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
             (Some(StoreRequest::SwapRecord(_, new)), StoreReply::Committed(_)) => {
-                self.outputs.extend(
-                    Arc::ptr_eq(new, &self.catalog)
-                        .then_some(SyncOutput::Event(DriverEvent::RecordRestored)),
-                );
+                if Arc::ptr_eq(new, &self.catalog) {
+                    self.outputs
+                        .push(SyncOutput::Event(DriverEvent::RecordRestored));
+                }
                 Some(new.encoded().clone())
             }
             (Some(_), StoreReply::Record(stored)) => stored,
@@ -215,10 +222,11 @@ impl RecordSync {
         if is_lost {
             return self.send(now, StoreRequest::SwapRecord(stored, self.catalog.clone()));
         }
-        (self.pending, self.read_at) = (None, self.sent_at);
+        self.pending = None;
+        self.read_at = self.sent_at;
         self.find_outcome();
         let next = members(&self.catalog)
-            .map(|it| self.catalog.with_record(self.catalog.with_members(it)));
+            .map(|members| self.catalog.with_record(self.catalog.with_members(members)));
         match next.or_else(|| self.apply_next(topology)) {
             Some(next) => self.send(now, StoreRequest::SwapRecord(stored, Arc::new(next))),
             None if self.commands.is_empty() => {}
@@ -244,7 +252,7 @@ impl RecordSync {
                 usize::MAX
             });
         match (
-            versions.find(|it| it.command == command.id),
+            versions.find(|version| version.command == command.id),
             &command.change,
         ) {
             (Some(version), RecordChange::CreateTables { tables, .. }) => {
@@ -267,7 +275,7 @@ impl RecordSync {
             let command = self
                 .commands
                 .front_mut()
-                .filter(|it| it.arrived_after < self.id)?;
+                .filter(|command| command.arrived_after < self.id)?;
             match self.catalog.apply(command.id, &command.change, &|node| {
                 topology.id_of(node).is_some()
             }) {

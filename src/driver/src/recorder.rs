@@ -37,7 +37,8 @@ impl Recorder {
         let to_time = |at: u64| time.saturating_sub(now.saturating_sub(at));
         let last_tick = self.ticked_at.replace(now).unwrap_or(now);
         if now > last_tick + 2 * tick_ms {
-            (self.outages).record_state(DriverState::Paused, to_time(last_tick));
+            self.outages
+                .record_state(DriverState::Paused, to_time(last_tick));
             self.outages.record_state(DriverState::Working, time);
             return false;
         }
@@ -70,7 +71,9 @@ impl Recorder {
         };
         let epoch = epoch.revision;
         let find = expired.batches.map(StoreRequest::FindExpired);
-        let merge = (expired.sizes).map(|before| StoreRequest::MergeSizes { epoch, before });
+        let merge = expired
+            .sizes
+            .map(|before| StoreRequest::MergeSizes { epoch, before });
         find.into_iter().chain(merge).collect()
     }
 }

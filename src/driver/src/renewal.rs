@@ -18,7 +18,7 @@ use crate::ledger::succession::{Changes, Draft};
 use crate::moves::Moves;
 use crate::offers::Offers;
 use crate::offers::negotiation::{Negotiation, Preference, Proposal, Shares, choose_holder};
-use crate::records::request::Cause;
+use crate::records::request::WriteCause;
 use crate::roster::{Roster, eligible_holders};
 
 /// State of the driver that a plan is made from.
@@ -56,7 +56,7 @@ pub(crate) struct RenewalPlan {
     /// The shares of the nodes with these changes. They are counted for the first grant.
     shares: Option<Shares>,
     /// Reasons for writing the batch.
-    pub cause: Cause,
+    pub cause: WriteCause,
     /// Number of assigned groups without a candidate.
     pub without_candidate: usize,
     /// Whether a group has to wait for a grant, because too many offers are in flight.
@@ -151,7 +151,9 @@ impl RenewalPlanner<'_> {
         if self.draft.handover_start(row).is_some()
             && let Some(successor) = self.moves.handovers.ready_successor(row, self.roster)
         {
-            plan.cause.handed_over += u32::from(self.draft.hand_over(row, successor));
+            if self.draft.hand_over(row, successor) {
+                plan.cause.handed_over += 1;
+            }
             return;
         }
         if self.draft.next_start(row).is_none() || self.must_wait_for_grant(plan, row) {
@@ -177,7 +179,7 @@ impl RenewalPlanner<'_> {
         let health = &self.roster.health;
         let is_valid = self.draft.is_publishable(row)
             && !health.has_wrong_clock(holder)
-            && (self.leases).is_holder_candidate(row, self.roster);
+            && self.leases.is_holder_candidate(row, self.roster);
         let leader = match answer {
             Some(GrantDecision::Accepted) if is_valid => {
                 let is_published = self.draft.publish(row);
@@ -192,12 +194,13 @@ impl RenewalPlanner<'_> {
         };
         let lease = self.leases.batch().lease(row);
         // The group's previous accepted lease had expired when this one was granted.
-        let expiration = match negotiation.map(|it| it.offer.predecessor_expiration) {
-            // Most first offers are redirected then. That must not add a wait for a lease that never existed.
-            Some(None) if !self.rules.spreads_offers => None,
-            Some(None) if self.leases.ledger.lost().is_too_early(lease.start) => None,
-            known => known.flatten().or(Some(lease.start)),
-        };
+        let expiration =
+            match negotiation.map(|negotiation| negotiation.offer.predecessor_expiration) {
+                // Most first offers are redirected then. That must not add a wait for a lease that never existed.
+                Some(None) if !self.rules.spreads_offers => None,
+                Some(None) if self.leases.ledger.lost().is_too_early(lease.start) => None,
+                known => known.flatten().or(Some(lease.start)),
+            };
         let proposed = leader.or(lease.proposed_candidate);
         let predecessor = Predecessor {
             expiration,
@@ -205,7 +208,8 @@ impl RenewalPlanner<'_> {
                 name,
                 is_named_successor: !lease.prolongable,
             }),
-            declined_by: negotiation.map_or(Vec::new(), |it| it.declined_by.clone()),
+            declined_by: negotiation
+                .map_or(Vec::new(), |negotiation| negotiation.declined_by.clone()),
             is_first_lease,
         };
         self.plan_grant(plan, group, predecessor);
@@ -230,20 +234,26 @@ impl RenewalPlanner<'_> {
         let proposal = predecessor.proposal.as_ref();
         if self.has_even_shares && assignment.is_some() && !plan.is_full {
             let count = || self.moves.handovers.count_shares(self.leases, self.roster);
-            let counted = previous.and_then(|it| {
+            let counted = previous.and_then(|row| {
                 self.moves
                     .handovers
-                    .counted_for(it, self.leases, self.roster)
+                    .counted_for(row, self.leases, self.roster)
             });
             let shares = plan.shares.get_or_insert_with(count);
-            (self.moves.handovers).select_table(shares, group, self.leases, self.roster);
+            self.moves
+                .handovers
+                .select_table(shares, group, self.leases, self.roster);
             shares.transfer(counted, None);
         }
         let Some(holder) = self.choose_holder(group, proposal, plan.shares.as_ref()) else {
-            plan.without_candidate += usize::from(assignment.is_some());
+            if assignment.is_some() {
+                plan.without_candidate += 1;
+            }
             if previous.is_some_and(|row| self.draft.remove(row)) {
                 plan.cause.removed += 1;
-                plan.cause.for_tables += u32::from(assignment.is_none());
+                if assignment.is_none() {
+                    plan.cause.for_tables += 1;
+                }
             }
             return;
         };
@@ -297,8 +307,10 @@ impl RenewalPlanner<'_> {
     fn plan_moves(&mut self, plan: &mut RenewalPlan) {
         for (lease, successor) in self.moves.handovers.due_denials() {
             let row = self.leases.batch().get(lease.group);
-            if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable()) {
-                plan.cause.denied += u32::from(self.draft.deny(row, Some(successor.name.clone())));
+            if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable())
+                && self.draft.deny(row, Some(successor.name.clone()))
+            {
+                plan.cause.denied += 1;
             }
         }
     }
@@ -307,7 +319,7 @@ impl RenewalPlanner<'_> {
     fn plan_stops(&mut self, plan: &mut RenewalPlan) {
         for (group, stop) in self.moves.stops.iter() {
             if let Some(row) = self.leases.batch().get(*group)
-                && (stop.start.is_none_or(|it| it == row.start())
+                && (stop.start.is_none_or(|start| start == row.start())
                     || bug_enabled(Bug::StopWithoutStart))
                 && self.leases.holder(row) == stop.holder
                 && self.draft.deny(row, stop.candidate.clone())

@@ -6,7 +6,7 @@ use crate::catalog::rules::Rules;
 use crate::catalog::settings::BalanceConfig;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::catalog::timings::Timings;
-use crate::ledger::lost::{Environment, Members};
+use crate::ledger::lost::{ClusterProcesses, Environment};
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{DriverEvent, Output};
 use crate::recorder::Recorder;
@@ -27,7 +27,7 @@ pub(crate) struct Step<'a> {
     /// Whether leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
     pub format: &'a mut StorageFormat,
-    pub members: Option<&'a Members>,
+    pub members: Option<&'a ClusterProcesses>,
     pub store: &'a mut StoreLink,
     pub recorder: &'a mut Recorder,
     pub outputs: &'a mut Vec<Output>,
@@ -64,8 +64,15 @@ impl Step<'_> {
         self.timings = self.in_force.timings(is_active);
     }
 
+    /// Whether the store is assumed never to lose a write. The driver then needs no list of members: it does not wait for lost
+    /// leases, stores no waits, and reports no slow store to its standbys.
+    pub(crate) fn trusts_store(&self) -> bool {
+        self.members.is_none()
+    }
+
     pub(crate) fn heartbeat_interval_ms(&self) -> u64 {
-        (self.timings).heartbeat_interval_ms(self.members.is_none_or(|it| it.has_other_drivers))
+        self.timings
+            .heartbeat_interval_ms(self.members.is_none_or(|members| members.has_other_drivers))
     }
 
     pub(crate) fn emit(&mut self, event: DriverEvent) {
@@ -89,6 +96,7 @@ impl Step<'_> {
 
     /// Sends a request that is not repeated if its reply is lost.
     pub(crate) fn send_once(&mut self, request: StoreRequest) {
-        (self.outputs).push(Output::Store(self.store.next_id(), request));
+        self.outputs
+            .push(Output::Store(self.store.next_id(), request));
     }
 }

@@ -88,13 +88,18 @@ impl StoreLink {
     /// Since when a request is pending whose reply decides about the driver's role.
     pub(crate) fn undecided_since(&self) -> Option<u64> {
         use StoreRequest::{DeleteRemains, Read, TakeEpoch};
-        self.oldest_sent_at(|it| matches!(it, Read | TakeEpoch { .. } | DeleteRemains(_)))
+        self.oldest_sent_at(|request| matches!(request, Read | TakeEpoch { .. } | DeleteRemains(_)))
     }
 
     /// When the oldest pending request was first sent for which `filter` is true.
     pub(crate) fn oldest_sent_at(&self, filter: impl Fn(&StoreRequest) -> bool) -> Option<u64> {
         let mut pending = self.pending.values();
-        Some(pending.find(|it| filter(&it.request))?.timer.started_at)
+        Some(
+            pending
+                .find(|pending| filter(&pending.request))?
+                .timer
+                .started_at,
+        )
     }
 
     /// Handles a reply. Returns `None` if its request stays pending, and is repeated.
@@ -107,7 +112,9 @@ impl StoreLink {
         let pending = self.pending.get(&id)?;
         let is_write = matches!(pending.request, StoreRequest::Write(_));
         if let StoreReply::Unknown(reason) = reply {
-            out.extend(is_write.then(|| Output::Event(DriverEvent::WriteUnknown(reason.clone()))));
+            if is_write {
+                out.push(Output::Event(DriverEvent::WriteUnknown(reason.clone())));
+            }
             return None;
         }
         self.is_refused = matches!(reply, StoreReply::Unavailable(_));
@@ -143,11 +150,16 @@ impl StoreLink {
 
     /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
     pub(crate) fn retry(&mut self, id: RequestId, now: u64, tick_ms: u64, out: &mut Vec<Output>) {
-        let Some(pending) = self.pending.get_mut(&id).filter(|it| !it.is_periodic()) else {
+        let Some(pending) = self
+            .pending
+            .get_mut(&id)
+            .filter(|pending| !pending.is_periodic())
+        else {
             return;
         };
         if now >= pending.retry_at {
-            (pending.retry_at, pending.is_repeated) = (now + tick_ms, true);
+            pending.retry_at = now + tick_ms;
+            pending.is_repeated = true;
             out.push(Output::Store(id, pending.request.clone()));
         } else {
             pending.timer.due_at = now;
@@ -156,7 +168,8 @@ impl StoreLink {
 
     /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
     pub(crate) fn has_recent_success(&self, now: u64, max_age: u64) -> bool {
-        (self.last_success_sent_at).is_some_and(|sent_at| now < sent_at + max_age)
+        self.last_success_sent_at
+            .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
     /// Removes a request that has its reply.

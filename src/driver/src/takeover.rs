@@ -33,8 +33,7 @@ pub(crate) struct Takeover {
     pub heartbeat: Revision,
     /// When another driver's heartbeat was last seen.
     pub heartbeat_seen_at: u64,
-    /// Number of nodes that the active driver reaches, and when a heartbeat last had that number.
-    pub reached_by_active: Option<(u32, u64)>,
+    pub reached_by_active: Option<ReachReport>,
     /// Time from the reply to a takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
     /// moment, and must find its epoch doubtful if a restore undoes that.
     pub activation_delay_ms: u64,
@@ -42,15 +41,25 @@ pub(crate) struct Takeover {
     reaches_more_since: Option<u64>,
 }
 
+/// The number of nodes that the active driver reaches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReachReport {
+    pub nodes: u32,
+    /// When a heartbeat last had this number.
+    pub seen_at: u64,
+}
+
 impl Takeover {
     /// Begins to observe the driver of this epoch.
     pub(crate) fn follow(&mut self, epoch: Revision, now: u64) {
-        (self.epoch, self.heartbeat_seen_at, self.reaches_more_since) = (epoch, now, None);
+        self.epoch = epoch;
+        self.heartbeat_seen_at = now;
+        self.reaches_more_since = None;
     }
 
     /// The number of nodes that the active driver reaches, if these are too few.
     pub(crate) fn impaired_reach(&self, now: u64, timings: &Timings) -> Option<u32> {
-        let (nodes, seen_at) = self.reached_by_active?;
+        let ReachReport { nodes, seen_at } = self.reached_by_active?;
         (now < seen_at + timings.takeover_ms).then_some(nodes)
     }
 
@@ -63,17 +72,22 @@ impl Takeover {
         let (now, timings) = (step.now, step.timings);
         // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
         let max_age = timings.due_within_ms().saturating_sub(timings.tick_ms);
-        let own = match (step.store).has_recent_success(now, max_age.max(2 * timings.tick_ms)) {
-            true => roster.health.reached_nodes(&timings),
-            false => 0,
+        let own = if step
+            .store
+            .has_recent_success(now, max_age.max(2 * timings.tick_ms))
+        {
+            roster.health.reached_nodes(&timings)
+        } else {
+            0
         };
-        let fewer = (self.impaired_reach(now, &timings))
+        let fewer = self
+            .impaired_reach(now, &timings)
             .filter(|nodes| *nodes < own && !bug_enabled(Bug::IsolatedDriverKept));
         self.reaches_more_since = fewer.and(self.reaches_more_since.or(Some(now)));
         // The reports must cover the whole time: the active driver may have recovered since the last one.
         let reported_until = self
             .reached_by_active
-            .map_or(0, |(_, at)| now.min(at + timings.tick_ms));
+            .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
         let heartbeat = match fewer.zip(self.reaches_more_since) {
             _ if self.is_forbidden || step.store.undecided_since().is_some() => return,
             _ if self.is_silent(now, &timings) => Some(self.heartbeat),

@@ -20,12 +20,19 @@ const MAX_RESTARTS: u32 = 2;
 pub(crate) struct WaitMonitor {
     /// How often the wait has begun again after a gap in the store's replies.
     restarts: u32,
-    /// When the first and the last of these gaps ended.
-    restarted_at: Option<(u64, u64)>,
+    /// When these gaps ended.
+    restarted_at: Option<GapEnds>,
     /// The term of the last warning.
     reported_term: u64,
     /// The nodes that have reported until when they may have held lost leases.
     reporting_nodes: BTreeSet<NodeId>,
+}
+
+/// When the first and the last of several gaps ended.
+#[derive(Clone, Copy, Debug)]
+struct GapEnds {
+    first: u64,
+    last: u64,
 }
 
 impl WaitMonitor {
@@ -49,14 +56,19 @@ impl WaitMonitor {
     }
 
     pub(crate) fn record_restart(&mut self, now: u64) {
-        self.restarted_at.get_or_insert((now, now)).1 = now;
+        self.restarted_at
+            .get_or_insert(GapEnds {
+                first: now,
+                last: now,
+            })
+            .last = now;
         self.restarts = self.restarts.saturating_add(1);
     }
 
     /// Whether lost replies restart the wait so often that this driver may never publish a lease.
     /// The end of a single outage can restart it several times too, but within a short time.
     pub(crate) fn is_repeated(&self, timings: &Timings) -> bool {
-        let is_long = |(first, last)| last >= first + timings.lease_interval_ms;
+        let is_long = |ends: GapEnds| ends.last >= ends.first + timings.lease_interval_ms;
         self.restarts > MAX_RESTARTS && self.restarted_at.is_some_and(is_long)
     }
 
@@ -68,7 +80,10 @@ impl WaitMonitor {
             && !wait.is_confirmed_by_all(members)
         {
             self.reported_term = lost.term;
-            let missing = (members.nodes.iter()).filter(|it| !wait.confirmed.contains(*it));
+            let missing = members
+                .nodes
+                .iter()
+                .filter(|name| !wait.confirmed.contains(*name));
             step.recorder.outages.record_wait_for_nodes(time.physical());
             step.emit(DriverEvent::WaitingForNodes {
                 nodes: missing.cloned().collect(),

@@ -32,14 +32,23 @@ pub(crate) struct BatchWriter {
     failures: u32,
     /// No batch is written before this time.
     retry_at: u64,
-    /// The first write since the last stored batch: when it was sent, and the time of its batch.
-    first_unstored: Option<(u64, HybridTimestamp)>,
+    /// The first write since the last stored batch.
+    first_unstored: Option<SentWrite>,
+}
+
+/// A write that was sent to the store.
+#[derive(Clone, Copy, Debug)]
+struct SentWrite {
+    /// The monotonic clock, milliseconds.
+    sent_at: u64,
+    batch_time: HybridTimestamp,
 }
 
 impl BatchWriter {
     /// Continues from leases that were read from the store.
     pub(crate) fn load(&mut self, stored: &StoreContents) {
-        (self.snapshot_format, self.changed_since_snapshot) = (stored.snapshot_format, 0);
+        self.snapshot_format = stored.snapshot_format;
+        self.changed_since_snapshot = 0;
         self.has_stored_waits = false;
         self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
@@ -60,12 +69,12 @@ impl BatchWriter {
 
     /// Time of the first write since the last stored batch.
     pub(crate) fn unstored_since(&self) -> Option<u64> {
-        self.first_unstored.map(|(sent_at, _)| sent_at)
+        self.first_unstored.map(|write| write.sent_at)
     }
 
     /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive later and succeed.
     pub(crate) fn unstored_batch_time(&self) -> Option<HybridTimestamp> {
-        self.first_unstored.map(|(_, time)| time)
+        self.first_unstored.map(|write| write.batch_time)
     }
 
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
@@ -98,12 +107,16 @@ impl BatchWriter {
             _ if needs_snapshot => RecordKind::Snapshot,
             _ => RecordKind::Delta,
         };
-        (write.format, write.substitute) = (storage.format, storage.substitute());
-        (write.cause, write.naive_bytes) = (plan.cause, self.naive_bytes);
+        write.format = storage.format;
+        write.substitute = storage.substitute();
+        write.cause = plan.cause;
+        write.naive_bytes = self.naive_bytes;
         let old = write.delta_log.batch();
         for (group, change) in plan.changes.leases().iter() {
             if let Some(row) = old.get(*group) {
-                let candidate = row.candidate().map(|it| old.dictionary().name(it));
+                let candidate = row
+                    .candidate()
+                    .map(|candidate| old.dictionary().name(candidate));
                 write.naive_bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
             }
             if let Some(new) = change {
@@ -111,7 +124,10 @@ impl BatchWriter {
             }
         }
         self.pending = Some(plan);
-        self.first_unstored.get_or_insert((now, write.time));
+        self.first_unstored.get_or_insert(SentWrite {
+            sent_at: now,
+            batch_time: write.time,
+        });
     }
 
     /// Returns the plan of the pending write, because its reply has arrived.
@@ -120,7 +136,9 @@ impl BatchWriter {
     }
 
     pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog) {
-        (self.failures, self.first_unstored, self.naive_bytes) = (0, None, write.naive_bytes);
+        self.failures = 0;
+        self.first_unstored = None;
+        self.naive_bytes = write.naive_bytes;
         self.has_stored_waits |= write.waits.is_some();
         self.changed_since_snapshot = match stored.delta_index() {
             0 => 0,

@@ -61,7 +61,7 @@ enum Doubt {
     Never,
     /// From the last acknowledgement until now.
     AckGap,
-    /// The same, or between the sending of two requests that are acknowledged in succession.
+    /// From the last acknowledgement until now, or between the sending of two requests that are acknowledged in succession.
     AckOrSendGap,
 }
 
@@ -191,21 +191,30 @@ fn count_up(ticks: &mut u8) {
 
 impl Driver {
     fn begin_wait(&mut self, clock: Timestamp) {
-        (self.term, self.wait_since, self.wait_ticks) = (None, clock, [LEASE_TICKS; 2]);
+        self.term = None;
+        self.wait_since = clock;
+        self.wait_ticks = [LEASE_TICKS; 2];
     }
 }
 
 impl State {
     fn for_each_lease(&mut self, mut visit: impl FnMut(&mut Lease)) {
         visit(&mut self.store.lease);
-        (self.backup.iter_mut().chain(&mut self.stale_write)).for_each(|it| visit(&mut it.lease));
-        self.batches.iter_mut().for_each(|it| visit(&mut it.lease));
-        (self.nodes.iter_mut()).for_each(|it| visit(&mut it.batch.lease));
+        self.backup
+            .iter_mut()
+            .chain(&mut self.stale_write)
+            .for_each(|record| visit(&mut record.lease));
+        self.batches
+            .iter_mut()
+            .for_each(|batch| visit(&mut batch.lease));
+        self.nodes
+            .iter_mut()
+            .for_each(|node| visit(&mut node.batch.lease));
         for driver in self.drivers.iter_mut().flatten() {
             visit(&mut driver.known.lease);
             for request in driver.pending.iter_mut().flatten() {
                 let records = request.write.iter_mut().chain(&mut request.reply);
-                records.for_each(|it| visit(&mut it.lease));
+                records.for_each(|record| visit(&mut record.lease));
             }
         }
     }
@@ -227,9 +236,11 @@ impl State {
     fn send(&mut self, index: usize, plan: Plan) -> Option<usize> {
         self.clock += u8::from(plan != Plan::Heartbeat);
         if plan == Plan::TakeOver {
-            (self.store.epoch, self.ticks_until_takeover) = (self.clock, TAKEOVER_TICKS);
+            self.store.epoch = self.clock;
+            self.ticks_until_takeover = TAKEOVER_TICKS;
             let driver = self.drivers[index].insert(Driver::default());
-            (driver.known.epoch, driver.batch_time) = (self.clock, self.clock);
+            driver.known.epoch = self.clock;
+            driver.batch_time = self.clock;
         }
         let driver = self.drivers[index].as_mut()?;
         let (mut record, mut request) = (driver.known, Request::default());
@@ -238,7 +249,8 @@ impl State {
             record.lease.ticks_left = LEASE_TICKS;
         }
         if let Plan::GrantTo(holder) = plan {
-            (record.lease.holder, record.lease.token) = (holder, self.clock);
+            record.lease.holder = holder;
+            record.lease.token = self.clock;
         }
         request.write = (!matches!(plan, Plan::TakeOver | Plan::Heartbeat)).then_some(record);
         request.has_send_gap = driver.ticks_since_acked_send >= TAKEOVER_TICKS;
@@ -255,14 +267,16 @@ impl State {
         let request = driver.pending[slot].as_mut()?;
         let write = request.write.filter(|_| self.store == driver.known);
         if write.is_some() || slot == HEARTBEAT {
-            (self.store, self.ticks_until_takeover) = (write.unwrap_or(self.store), TAKEOVER_TICKS);
+            self.store = write.unwrap_or(self.store);
+            self.ticks_until_takeover = TAKEOVER_TICKS;
         }
         let contents = if slot == HEARTBEAT {
             Record::default()
         } else {
             self.store
         };
-        (request.reply, request.is_reply_late) = (Some(contents), false);
+        request.reply = Some(contents);
+        request.is_reply_late = false;
         Some(())
     }
 
@@ -312,14 +326,16 @@ impl Protocol {
         if self.doubt == Doubt::AckOrSendGap && request.has_send_gap {
             driver.begin_wait(state.clock);
         }
-        (driver.ticks_since_ack, driver.ticks_since_acked_send) = (0, request.age);
+        driver.ticks_since_ack = 0;
+        driver.ticks_since_acked_send = request.age;
         if slot == HEARTBEAT {
             return Some(());
         }
-        match request.write == Some(stored) {
-            true => driver.batch_time = stored.written_at,
+        if request.write == Some(stored) {
+            driver.batch_time = stored.written_at;
+        } else {
             // A conflict, or the read after a takeover.
-            false => driver.begin_wait(state.clock),
+            driver.begin_wait(state.clock);
         }
         driver.known = stored;
         state.last_term += u8::from(driver.term.is_none());
@@ -334,19 +350,23 @@ impl Protocol {
     /// Clears what no later step reads, so that equivalent states are equal.
     fn forget_unused(&self, state: &mut State) {
         let is_last = state.clock == self.max_timestamp;
-        let epochs = [Some(state.store.epoch), state.backup.map(|it| it.epoch)];
+        let epochs = [
+            Some(state.store.epoch),
+            state.backup.map(|backup| backup.epoch),
+        ];
         for slot in &mut state.drivers {
             let Some(driver) = slot else { continue };
             let request = driver.pending[READ_OR_WRITE];
             if is_last || driver.wait_ticks == [0; 2] {
-                (driver.wait_ticks, driver.wait_since) = ([0; 2], 0);
+                driver.wait_ticks = [0; 2];
+                driver.wait_since = 0;
             } else if request.is_none() {
                 driver.wait_since = driver.wait_since.min(driver.batch_time);
             }
             for request in driver.pending.iter_mut().flatten() {
                 request.has_send_gap &= self.doubt == Doubt::AckOrSendGap;
             }
-            let has_reply = request.is_some_and(|it| it.reply.is_some());
+            let has_reply = request.is_some_and(|request| request.reply.is_some());
             let is_replaced = !has_reply && !epochs.contains(&Some(driver.known.epoch));
             slot.take_if(|_| is_replaced || (is_last && request.is_none()));
         }
@@ -356,8 +376,11 @@ impl Protocol {
             }
         }
         if is_last && state.drivers == [None; 2] {
-            (state.store, state.backup, state.stale_write) = Default::default();
-            (state.is_restored, state.is_store_down) = (true, false);
+            state.store = Default::default();
+            state.backup = None;
+            state.stale_write = None;
+            state.is_restored = true;
+            state.is_store_down = false;
         }
         let applied_by_all = state.nodes[0].batch.time.min(state.nodes[1].batch.time);
         state.batches.retain(|batch| batch.time > applied_by_all);
@@ -397,7 +420,8 @@ impl Model for Protocol {
         let (mut state, mut driver) = (State::default(), Driver::default());
         state.store.lease.ticks_left = LEASE_TICKS;
         state.ticks_until_takeover = TAKEOVER_TICKS;
-        (driver.known, driver.term) = (state.store, Some(0));
+        driver.known = state.store;
+        driver.term = Some(0);
         state.drivers[0] = Some(driver);
         state.nodes[0].batch.lease = state.store.lease;
         state.nodes[0].guard_ticks = LEASE_TICKS;
@@ -415,14 +439,14 @@ impl Model for Protocol {
         allow(Action::BackUp, !state.is_restored && state.backup.is_none());
         allow(
             Action::Restore,
-            state.backup.is_some_and(|it| it != state.store),
+            state.backup.is_some_and(|backup| backup != state.store),
         );
         let has_stale_write = state.is_restored && state.stale_write.is_some();
         allow(Action::ExecuteStaleWrite, is_up && has_stale_write);
         for (index, driver) in state.drivers.iter().enumerate() {
             // A replaced driver gets no replies. It could only step down, which equals doing nothing.
-            let has_epoch = driver.is_some_and(|it| it.known.epoch == state.store.epoch);
-            for (slot, request) in driver.iter().flat_map(|it| it.pending).enumerate() {
+            let has_epoch = driver.is_some_and(|driver| driver.known.epoch == state.store.epoch);
+            for (slot, request) in driver.iter().flat_map(|driver| driver.pending).enumerate() {
                 let Some(request) = request else { continue };
                 allow(Action::Execute(index, slot), is_up && has_epoch);
                 allow(Action::Reply(index, slot), request.reply.is_some());
@@ -462,10 +486,11 @@ impl Model for Protocol {
             Action::Tick => self.tick(&mut state),
             Action::BackUp => state.backup = Some(state.store),
             Action::Restore => {
-                (state.store, state.is_restored) = (state.backup.take()?, true);
+                state.store = state.backup.take()?;
+                state.is_restored = true;
                 state.is_store_down = self.restore == Restore::OutlastsReplies;
                 let drivers = state.drivers.iter_mut().flatten();
-                for request in drivers.flat_map(|it| &mut it.pending).flatten() {
+                for request in drivers.flat_map(|driver| &mut driver.pending).flatten() {
                     request
                         .reply
                         .take_if(|_| self.restore == Restore::DropsReplies);
@@ -518,7 +543,8 @@ impl Model for Protocol {
             Property::sometimes("takeover without a lapse", |_, state: &State| {
                 state.ticks == LEASE_TICKS
                     && state.served(0).is_some_and(|lease| lease.token == 0)
-                    && state.drivers[1].is_some_and(|it| it.term == Some(state.nodes[0].batch.term))
+                    && state.drivers[1]
+                        .is_some_and(|driver| driver.term == Some(state.nodes[0].batch.term))
             }),
             Property::sometimes("new lease after the restore", |_, state: &State| {
                 let lease = state.store.lease;
@@ -565,30 +591,45 @@ fn assert_two_servers(change: impl FnOnce(&mut Protocol)) {
 #[test]
 fn the_rules_are_safe() {
     check(|_| {}).assert_properties();
-    check(|it| (it.max_timestamp, it.max_slow_requests) = (3, 2)).assert_properties();
+    check(|config| {
+        config.max_timestamp = 3;
+        config.max_slow_requests = 2;
+    })
+    .assert_properties();
 }
 
 /// Two slow heartbeats hide a takeover: the store executes the first one early and the second one late.
 #[test]
 fn the_restore_must_outlast_each_reply() {
-    assert_two_servers(|it| {
-        (it.restore, it.max_ticks) = (Restore::DropsReplies, 3);
-        (it.max_timestamp, it.max_slow_requests) = (3, 2);
+    assert_two_servers(|config| {
+        config.restore = Restore::DropsReplies;
+        config.max_ticks = 3;
+        config.max_timestamp = 3;
+        config.max_slow_requests = 2;
     });
 }
 
 /// The restored store accepts a late renewal of a lease that has a successor.
 #[test]
 fn terms_are_needed() {
-    assert_two_servers(|it| (it.has_terms, it.doubt) = (false, Doubt::AckGap));
+    assert_two_servers(|config| {
+        config.has_terms = false;
+        config.doubt = Doubt::AckGap;
+    });
 }
 
 #[test]
 fn the_wait_on_a_doubtful_epoch_is_needed() {
-    assert_two_servers(|it| (it.doubt, it.max_slow_requests) = (Doubt::Never, 0));
+    assert_two_servers(|config| {
+        config.doubt = Doubt::Never;
+        config.max_slow_requests = 0;
+    });
 }
 
 #[test]
 fn held_until_is_needed() {
-    assert_two_servers(|it| (it.uses_held_until, it.max_slow_requests) = (false, 0));
+    assert_two_servers(|config| {
+        config.uses_held_until = false;
+        config.max_slow_requests = 0;
+    });
 }

@@ -56,8 +56,9 @@ mod tests {
                 Some("[fd00::2]:9"),
             ),
         ] {
-            let [local, driver, listen] = [local, driver, listen].map(|it| it.parse().unwrap());
-            let expected = expected.map(|it| it.parse().unwrap());
+            let [local, driver, listen] =
+                [local, driver, listen].map(|address| address.parse().unwrap());
+            let expected = expected.map(|address| address.parse().unwrap());
             let address = reachable_address(local, driver, listen);
             assert_eq!(address, expected, "{local} {driver} {listen}");
         }

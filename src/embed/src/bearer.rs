@@ -76,9 +76,10 @@ fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
             name,
         });
     }
-    match tokens.is_empty() {
-        true => Err("it does not contain a token: `openssl rand -hex 32` creates one".to_owned()),
-        false => Ok(tokens.into()),
+    if tokens.is_empty() {
+        Err("it does not contain a token: `openssl rand -hex 32` creates one".to_owned())
+    } else {
+        Ok(tokens.into())
     }
 }
 

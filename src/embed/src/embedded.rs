@@ -202,7 +202,9 @@ impl EmbeddedNode {
                 .enable_all()
                 .build();
             let runtime = runtime.map_err(|error| NodeError::Thread(error.to_string()));
-            ended.send_replace(Some(runtime.and_then(|it| it.block_on(node.run()))));
+            ended.send_replace(Some(
+                runtime.and_then(|runtime| runtime.block_on(node.run())),
+            ));
         };
         let thread = thread::Builder::new().name("node".to_owned()).spawn(run);
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
@@ -226,8 +228,10 @@ impl EmbeddedNode {
     /// Begins a request to a group. `None` if the node may not serve the group now.
     pub fn begin_request(&self, group: GroupId) -> Option<RequestGuard> {
         let (begun_at, wall_clock) = (uptime(), wall_clock());
-        let (lease, expires_at) =
-            (self.0.handle).call(|node, now| node.begin_request(now, group))?;
+        let (lease, expires_at) = self
+            .0
+            .handle
+            .call(|node, now| node.begin_request(now, group))?;
         Some(RequestGuard {
             handle: self.0.handle.clone(),
             node: lease.holder_id,

@@ -108,9 +108,10 @@ impl LeaseEventSender {
         for &(lease, is_ending) in &served {
             let mut was_ending = None;
             while let Some(&(old, is_old_ending)) = before.next_if(|(old, _)| *old <= lease) {
-                match old == lease {
-                    true => was_ending = Some(is_old_ending),
-                    false => ended.push(old),
+                if old == lease {
+                    was_ending = Some(is_old_ending);
+                } else {
+                    ended.push(old);
                 }
             }
             if was_ending.is_none_or(|was_ending| was_ending && !is_ending) {

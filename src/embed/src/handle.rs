@@ -158,7 +158,7 @@ impl NodeHandle {
 
     /// Waits until a [`call`](Self::call) has left work for the node's thread.
     pub(crate) async fn changed(&self) {
-        self.0.changed.notified().await
+        self.0.changed.notified().await;
     }
 }
 

@@ -73,7 +73,7 @@ impl HealthCheck {
                 _ if was_down.replace(is_down) == Some(is_down) => {}
                 Ok(()) => info!(url, "the service is healthy"),
                 Err(HttpError::Status(status)) => {
-                    warn!(url, "the service is down: it answers {status}")
+                    warn!(url, "the service is down: it answers {status}");
                 }
                 Err(error) => warn!(url, "the service is down: {error}"),
             }

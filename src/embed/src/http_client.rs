@@ -56,7 +56,7 @@ impl FromStr for ServerUrl {
     fn from_str(url: &str) -> Result<Self, ServerUrlError> {
         let is_server = |uri: &Uri| {
             let has_valid_port = || {
-                let authority = uri.authority().map(|it| it.as_str());
+                let authority = uri.authority().map(|authority| authority.as_str());
                 authority == uri.host() || uri.port_u16().is_some()
             };
             (url.starts_with("http://") || url.starts_with("https://"))
@@ -223,7 +223,9 @@ impl HttpClient {
     /// Uses basic authentication if there is no token. `encoded` is `NAME:PASSWORD` in Base64.
     pub fn set_basic_credentials(&mut self, encoded: &str) {
         self.basic = HeaderValue::try_from(format!("Basic {encoded}")).ok();
-        self.basic.iter_mut().for_each(|it| it.set_sensitive(true));
+        self.basic
+            .iter_mut()
+            .for_each(|header| header.set_sensitive(true));
     }
 
     fn new_pool(tls: &Tls) -> Pool {
@@ -384,7 +386,7 @@ impl BlockingHttpClient {
         })
     }
 
-    /// The same client with another time until the head of a response.
+    /// This client with another time-out for the head of a response.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let mut client = self.clone();
         client.client.timeout = timeout;
@@ -399,10 +401,10 @@ impl BlockingHttpClient {
         self.request(Method::GET, server, path)
     }
 
-    /// The same with any method.
+    /// Sends a request with any method. Returns a reader for the body of the response.
     ///
     /// # Errors
-    /// Those of [`HttpClient::get`].
+    /// As [`HttpClient::get`].
     pub fn request(
         &self,
         method: Method,

@@ -70,8 +70,10 @@ pub(crate) struct NodeRuntime {
     sender: UnboundedSender<(usize, u64, LinkEvent)>,
     events: UnboundedReceiver<(usize, u64, LinkEvent)>,
     totals: Totals,
-    /// When the number of served groups was logged, and its value.
-    last_logged: (u64, u64),
+    /// The number of served groups that was logged last.
+    logged_serving: u64,
+    /// When that number was logged.
+    logged_at: u64,
     alternation: Alternation,
 }
 
@@ -161,7 +163,8 @@ impl NodeRuntime {
             sender,
             events,
             totals: Totals::default(),
-            last_logged: (0, 0),
+            logged_serving: 0,
+            logged_at: 0,
         };
         (runtime, handle)
     }
@@ -228,22 +231,27 @@ impl NodeRuntime {
         }
         let mut next_at = now + POLL_INTERVAL;
         for driver in 0..self.links.len() {
-            next_at = next_at.min(self.transmit(node, driver)?);
+            if let Some(transmit_at) = self.transmit(node, driver)? {
+                next_at = next_at.min(transmit_at);
+            }
             self.log_link(node, now, driver);
         }
         while let Some(driver) = node.poll_connect(now) {
             self.connect(driver);
         }
         self.subscribers.append(&mut self.handle.new_subscribers());
-        self.subscribers.retain(|it| !it.is_closed());
+        self.subscribers
+            .retain(|subscriber| !subscriber.is_closed());
         let mut has_changes = false;
         for output in node.take_outputs() {
             match output {
                 NodeOutput::Answered(answer) => {
-                    self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted)
+                    self.totals.accepted += u64::from(answer.decision == GrantDecision::Accepted);
                 }
-                NodeOutput::Preparing(groups) => (self.subscribers.iter())
-                    .for_each(|it| it.send(LeaseEvent::Preparing(groups.clone()))),
+                NodeOutput::Preparing(groups) => self
+                    .subscribers
+                    .iter()
+                    .for_each(|subscriber| subscriber.send(LeaseEvent::Preparing(groups.clone()))),
                 NodeOutput::Window(snapshot) => self.handle.add_window(*snapshot),
                 NodeOutput::Applied(_, changes) => {
                     has_changes |= !changes.is_empty();
@@ -262,11 +270,15 @@ impl NodeRuntime {
                 | NodeOutput::Stop(_) => {}
             }
         }
-        (self.subscribers.iter_mut()).for_each(|it| it.update(node, now, has_changes));
+        self.subscribers
+            .iter_mut()
+            .for_each(|subscriber| subscriber.update(node, now, has_changes));
         let summary = summary(node, &self.links, self.totals);
-        let (logged_at, logged) = self.last_logged;
-        if summary.serving != logged && (now >= logged_at + LOG_INTERVAL || summary.serving == 0) {
-            self.last_logged = (now, summary.serving);
+        if summary.serving != self.logged_serving
+            && (now >= self.logged_at + LOG_INTERVAL || summary.serving == 0)
+        {
+            self.logged_serving = summary.serving;
+            self.logged_at = now;
             info!(groups = summary.serving, "serving");
         }
         self.handle.summaries().send_replace(summary);
@@ -275,9 +287,9 @@ impl NodeRuntime {
     }
 
     /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
-    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<u64, NodeError> {
+    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<Option<u64>, NodeError> {
         let Some(socket) = &mut self.links[driver].socket else {
-            return Ok(u64::MAX);
+            return Ok(None);
         };
         let (now, wall_clock) = (uptime(), wall_clock());
         let has_room = socket.fill(self.config.batching.queue_bytes, || {
@@ -286,10 +298,7 @@ impl NodeRuntime {
         if let Some(reason) = node.close_reason(driver).cloned() {
             self.on_closed(node, driver, reason)?;
         }
-        Ok(node
-            .next_transmit_at(driver)
-            .filter(|_| has_room)
-            .unwrap_or(u64::MAX))
+        Ok(node.next_transmit_at(driver).filter(|_| has_room))
     }
 
     fn connect(&mut self, driver: usize) {
@@ -332,8 +341,9 @@ impl NodeRuntime {
         match event {
             _ if attempt != link.attempt => {}
             LinkEvent::Connected(socket, local, peer) => {
-                let address =
-                    (self.listen_address).and_then(|listen| reachable_address(local, peer, listen));
+                let address = self
+                    .listen_address
+                    .and_then(|listen| reachable_address(local, peer, listen));
                 if let Some(listen) = self.listen_address.filter(|_| address.is_none())
                     && link.logged_errors.insert(listen.to_string())
                 {
@@ -356,10 +366,10 @@ impl NodeRuntime {
                 node.on_connected(uptime(), driver, address.map(|address| address.to_string()));
             }
             LinkEvent::Failed(error) if error.is_temporary() => {
-                self.on_closed(node, driver, CloseReason::ProtocolError(error.to_string()))?
+                self.on_closed(node, driver, CloseReason::ProtocolError(error.to_string()))?;
             }
             LinkEvent::Failed(error) => {
-                self.on_closed(node, driver, CloseReason::ByPeer(error.to_string()))?
+                self.on_closed(node, driver, CloseReason::ByPeer(error.to_string()))?;
             }
             LinkEvent::Socket(SocketEvent::Received(bytes, _permit)) => {
                 self.totals.received += bytes.len() as u64;
@@ -372,7 +382,7 @@ impl NodeRuntime {
                     .for_each(|socket| socket.on_sent(bytes));
             }
             LinkEvent::Socket(SocketEvent::Closed) => {
-                self.on_closed(node, driver, CloseReason::Lost)?
+                self.on_closed(node, driver, CloseReason::Lost)?;
             }
         }
         Ok(())
@@ -381,7 +391,8 @@ impl NodeRuntime {
     fn close(&mut self, node: &mut Node, driver: usize) {
         let link = &mut self.links[driver];
         link.attempt += 1;
-        (link.socket, link.had_time_at) = (None, None);
+        link.socket = None;
+        link.had_time_at = None;
         node.on_closed(uptime(), driver);
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use leasehold_format::model::ids::{Incarnation, ObjectId};
 use leasehold_format::model::lease::Lease;
 use leasehold_sketch::statistics::KeySnapshot;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Path of the list of windows with key statistics. The statistics of a window are at `{KEY_STATISTICS}/{window}`.
@@ -25,7 +24,8 @@ const COST_BYTES: u64 = 16;
 const TABLE_BYTES: u64 = 64;
 
 /// The windows for which a node has key statistics.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Windows {
     /// The node. Null before the first window has ended.
     pub node: Option<Incarnation>,
@@ -34,7 +34,8 @@ pub struct Windows {
 }
 
 /// Summary of a window.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct WindowSummary {
     /// Its number. It ends at `(window + 1) * 10,000` milliseconds since the Unix epoch.
     pub window: u64,
@@ -49,7 +50,8 @@ pub struct WindowSummary {
 }
 
 /// Summary of a table in a window.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct TableSummary {
     /// The table.
     pub table: ObjectId,
@@ -67,7 +69,7 @@ impl Windows {
             node: latest.map(|snapshot| snapshot.load.node.clone()),
             windows: snapshots
                 .iter()
-                .map(|it| WindowSummary::from(&**it))
+                .map(|snapshot| WindowSummary::from(&**snapshot))
                 .collect(),
         }
     }
@@ -89,7 +91,8 @@ impl From<&KeySnapshot> for WindowSummary {
             sequence: snapshot.load.sequence,
             cost: snapshot.load.total(),
             bytes: tables.values().map(|(_, bytes)| bytes).sum(),
-            tables: (tables.into_iter())
+            tables: tables
+                .into_iter()
                 .map(|(table, (cost, bytes))| TableSummary { table, cost, bytes })
                 .collect(),
         }
@@ -97,7 +100,8 @@ impl From<&KeySnapshot> for WindowSummary {
 }
 
 /// The leases under which a node serves.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct ServedLeases {
     /// The node.
     pub node: Incarnation,

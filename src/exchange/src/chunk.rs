@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::compression::Compression;
-use crate::message::{Body, Encoded, Encoding, MAX_ROWS_PER_PACKET};
+use crate::message::{Body, Encoded, MAX_ROWS_PER_PACKET, PacketEncoding};
 use crate::packet::{HEADER_SIZE, MAGIC, PacketError, PacketKind, PacketReader, VersionRange};
 use crate::stats::PacketStats;
 
@@ -177,14 +177,14 @@ impl Chunk {
         })
     }
 
-    /// The same rows, ordered by group. They then take fewer bytes, and the node finds their leases faster.
+    /// The rows of this chunk, ordered by group. They then take fewer bytes, and the node finds their leases faster.
     pub(crate) fn sorted(&self) -> Self {
         let mut order: Vec<_> = self.groups.iter().copied().zip(0..).collect();
         order.sort_by_key(|(group, _)| group.packed());
         let mut sorted = Self::with_capacity(self.len(), self.keys.len());
-        order
-            .into_iter()
-            .for_each(|(_, row)| sorted.push(self.row(row)));
+        for (_, row) in order.into_iter() {
+            sorted.push(self.row(row));
+        }
         sorted
     }
 
@@ -196,7 +196,7 @@ impl Chunk {
     }
 
     /// Encodes the chunk. `None` if it exceeds [`MAX_CHUNK_BYTES`] or [`MAX_ROWS_PER_PACKET`].
-    pub fn encode(&self, encoding: Encoding) -> Option<Encoded> {
+    pub fn encode(&self, encoding: PacketEncoding) -> Option<Encoded> {
         let encoded = match encoding.version {
             0 => self.to_json()?,
             _ => encoding.packet(PacketKind::Chunk, self.to_columns()).ok()?,
@@ -245,13 +245,15 @@ impl Chunk {
             let mut bits = BitWriter::append_to(out);
             integers::write_from(
                 &mut bits,
-                groups().map(|it| u8::from(it.kind() == GroupKind::Zone)),
+                groups().map(|group| u8::from(group.kind() == GroupKind::Zone)),
             );
-            integers::write_from(&mut bits, groups().map(|it| it.object()));
-            integers::write_from(&mut bits, groups().map(|it| it.partition()));
+            integers::write_from(&mut bits, groups().map(|group| group.object()));
+            integers::write_from(&mut bits, groups().map(|group| group.partition()));
             integers::write_from(
                 &mut bits,
-                self.costs[rows.clone()].iter().map(|it| it.cast_signed()),
+                self.costs[rows.clone()]
+                    .iter()
+                    .map(|cost| cost.cast_signed()),
             );
             integers::write_from(
                 &mut bits,
@@ -277,7 +279,8 @@ impl Chunk {
         }
         let mut reader = PacketReader::new(versions);
         reader.feed(bytes);
-        let packet = (reader.next_packet()?)
+        let packet = reader
+            .next_packet()?
             .filter(|packet| HEADER_SIZE + packet.body.len() == bytes.len())
             .ok_or(ChunkError::Length(bytes.len()))?;
         if packet.kind != PacketKind::Chunk || packet.version == 0 {
@@ -292,7 +295,10 @@ impl Chunk {
         let rows: Vec<JsonRow<'_>> = serde_json::from_slice(bytes)?;
         let rows = rows.iter().enumerate().map(|(number, row)| {
             Ok(Request {
-                group: (row.group.parse()).map_err(|error| ChunkError::Group(number, error))?,
+                group: row
+                    .group
+                    .parse()
+                    .map_err(|error| ChunkError::Group(number, error))?,
                 key: &*row.key,
                 cost: row.cost,
             })

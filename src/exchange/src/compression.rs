@@ -179,9 +179,12 @@ pub(crate) fn decompress_body(
     body: &[u8],
     limit: usize,
 ) -> Result<DecompressedBody<'_>, PacketError> {
-    let (code, rest) = (body.split_first()).ok_or(PacketError::Decompression("it is empty"))?;
+    let (code, rest) = body
+        .split_first()
+        .ok_or(PacketError::Decompression("it is empty"))?;
     let mut known = Compression::ALL.into_iter();
-    let compression = (known.find(|method| *method as u8 == *code))
+    let compression = known
+        .find(|method| *method as u8 == *code)
         .ok_or(PacketError::UnknownCompression(*code))?;
     if compression == Compression::None {
         let raw = Cow::Borrowed(rest);
@@ -190,7 +193,8 @@ pub(crate) fn decompress_body(
     if compression == Compression::Zstd && !zstandard::IS_SUPPORTED {
         return Err(PacketError::Decompression(NO_ZSTD));
     }
-    let (size, compressed) = (rest.split_first_chunk::<4>())
+    let (size, compressed) = rest
+        .split_first_chunk::<4>()
         .ok_or(PacketError::Decompression("its size is incomplete"))?;
     let size = u32::from_le_bytes(*size) as usize;
     check_size(size, limit)?;
@@ -248,9 +252,10 @@ mod tests {
     fn body_is_compressed_only_if_it_gets_smaller() {
         let mut random = SplitMix64::new(1);
         let dense: Vec<u8> = (0..5000).map(|_| random.next() as u8).collect();
-        let high = match zstandard::IS_SUPPORTED {
-            true => Compression::Zstd,
-            false => Compression::Lz4,
+        let high = if zstandard::IS_SUPPORTED {
+            Compression::Zstd
+        } else {
+            Compression::Lz4
         };
         for (level, compression) in [
             (CompressionLevel::Fast, Compression::Lz4),

@@ -1,6 +1,7 @@
 //! Settings of connections: protocol versions, time limits and batching.
 
 use leasehold_format::model::identity::ClusterIdentity;
+use thiserror::Error;
 
 use crate::compression::CompressionLevel;
 use crate::packet::VersionRange;
@@ -84,26 +85,37 @@ impl BatchingConfig {
     ///
     /// # Errors
     /// If a value is out of range; the text names it.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), BatchingError> {
         for (name, value) in [("min-rows", self.min_rows), ("min-bytes", self.min_bytes)] {
             if value < -1 {
-                return Err(format!(
-                    "{name} = {value}: expected at least 0, or -1 for the default"
-                ));
+                return Err(BatchingError::NegativeMinimum { name, value });
             }
         }
         if self.flush_ms > MAX_FLUSH_MS {
-            let value = self.flush_ms;
-            return Err(format!(
-                "flush = {value}ms: expected at most {MAX_FLUSH_MS}ms, because it delays leases"
-            ));
+            return Err(BatchingError::FlushTooLate(self.flush_ms));
         }
         if self.queue_bytes < MIN_QUEUE_BYTES {
-            let value = self.queue_bytes;
-            return Err(format!(
-                "queue = {value}: expected at least {MIN_QUEUE_BYTES} bytes"
-            ));
+            return Err(BatchingError::QueueTooSmall(self.queue_bytes));
         }
         Ok(())
     }
+}
+
+/// Why a [`BatchingConfig`] is invalid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum BatchingError {
+    /// A minimum size is below -1.
+    #[error("{name} = {value}: expected at least 0, or -1 for the default")]
+    NegativeMinimum {
+        /// The name of the setting.
+        name: &'static str,
+        /// Its value.
+        value: i64,
+    },
+    /// The time until a packet is sent is too long, milliseconds.
+    #[error("flush = {0}ms: expected at most {MAX_FLUSH_MS}ms, because it delays leases")]
+    FlushTooLate(u64),
+    /// The send queue has too few bytes.
+    #[error("queue = {0}: expected at least {MIN_QUEUE_BYTES} bytes")]
+    QueueTooSmall(u64),
 }

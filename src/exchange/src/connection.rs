@@ -7,7 +7,9 @@ use thiserror::Error;
 
 use crate::compression::{Compression, CompressionLevel, Locality};
 use crate::config::BatchingConfig;
-use crate::message::{Body, Dismissal, Encoding, Heartbeat, MAX_ROWS_PER_PACKET, write_close};
+use crate::message::{
+    Body, Dismissal, Heartbeat, MAX_ROWS_PER_PACKET, PacketEncoding, write_close,
+};
 use crate::packet::{
     HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
 };
@@ -45,8 +47,10 @@ pub(crate) struct Connection {
     heartbeat_interval: u64,
     next_heartbeat_at: u64,
     pub last_received_at: u64,
-    /// The latest timestamp that the peer has confirmed to have read, and when this was received.
-    peer_read: (u64, u64),
+    /// The latest timestamp that the peer has confirmed to have read.
+    peer_read: u64,
+    /// When that confirmation was received.
+    peer_read_at: u64,
     pub traffic: BTreeMap<(Direction, PacketKind, Compression), PacketStats>,
 }
 
@@ -71,7 +75,8 @@ impl Connection {
             heartbeat_interval: heartbeat_ms * 1_000,
             next_heartbeat_at: now,
             last_received_at: now,
-            peer_read: (0, now),
+            peer_read: 0,
+            peer_read_at: now,
             traffic: BTreeMap::new(),
         }
     }
@@ -85,7 +90,8 @@ impl Connection {
     /// The time-outs count from `now`, because they may become shorter.
     pub(crate) fn set_heartbeat_interval(&mut self, now: u64, milliseconds: u64) {
         self.heartbeat_interval = milliseconds.clamp(1, MAX_HEARTBEAT_INTERVAL) * 1_000;
-        (self.last_received_at, self.peer_read.1) = (now, now);
+        self.last_received_at = now;
+        self.peer_read_at = now;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now);
     }
 
@@ -98,7 +104,7 @@ impl Connection {
         let mut body = Vec::with_capacity(INITIAL_BODY_CAPACITY);
         write(&mut body);
         let version = self.version.filter(|_| !kind.has_fixed_layout());
-        let encoding = Encoding {
+        let encoding = PacketEncoding {
             version: version.unwrap_or(0),
             level: self.compression_level,
             locality: self.locality,
@@ -149,7 +155,8 @@ impl Connection {
         self.close_with(message, None, reason);
     }
 
-    /// The same, with the reason why the peer must not connect again.
+    /// Closes the connection once all queued packets are sent. The peer gets `message`, and the reason why it must not
+    /// connect again.
     pub(crate) fn close_with(
         &mut self,
         message: &str,
@@ -157,7 +164,7 @@ impl Connection {
         reason: CloseReason,
     ) {
         self.send(PacketKind::Close, |out| {
-            write_close(message, dismissal, out)
+            write_close(message, dismissal, out);
         });
         self.close_reason.get_or_insert(reason);
     }
@@ -203,14 +210,15 @@ impl Connection {
 
     /// Records that the peer has read everything that was sent until `time`.
     pub(crate) fn record_peer_read(&mut self, now: u64, time: u64) {
-        if time > self.peer_read.0 {
-            self.peer_read = (time, now);
+        if time > self.peer_read {
+            self.peer_read = time;
+            self.peer_read_at = now;
         }
     }
 
     /// Closes the connection if the peer sends data but has not read any for too long.
     pub(crate) fn check_read_timeout(&mut self, now: u64) {
-        let elapsed = now.saturating_sub(self.peer_read.1);
+        let elapsed = now.saturating_sub(self.peer_read_at);
         if self.version.is_some() && elapsed >= IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval {
             self.cancel(CloseReason::ReadTimeout(elapsed / 1_000));
         }
@@ -245,8 +253,11 @@ impl Connection {
 
     /// When the next heartbeat or the idle time-out is due. Heartbeats begin after the handshake.
     pub(crate) fn next_at(&self) -> u64 {
-        let heartbeat_at = self.version.map_or(u64::MAX, |_| self.next_heartbeat_at);
-        heartbeat_at.min(self.idle_timeout_at())
+        if self.version.is_some() {
+            self.next_heartbeat_at.min(self.idle_timeout_at())
+        } else {
+            self.idle_timeout_at()
+        }
     }
 }
 
@@ -307,18 +318,18 @@ impl<T> Batcher<T> {
         self.rows.push(row);
     }
 
-    /// When the rows must be sent; `u64::MAX` if there are none.
-    pub(crate) fn due_at(&self) -> u64 {
+    /// When the rows must be sent; `None` if there are none.
+    pub(crate) fn due_at(&self) -> Option<u64> {
         match self.rows.len() as u64 {
-            0 => u64::MAX,
-            rows if rows >= self.rows_per_packet => self.since,
-            _ => self.since + self.max_delay,
+            0 => None,
+            rows if rows >= self.rows_per_packet => Some(self.since),
+            _ => Some(self.since + self.max_delay),
         }
     }
 
     /// Removes the rows of the next packet if they are due.
     pub(crate) fn take_due(&mut self, now: u64) -> Vec<T> {
-        if self.due_at() > now {
+        if self.due_at().is_none_or(|due_at| due_at > now) {
             return Vec::new();
         }
         let rest = self

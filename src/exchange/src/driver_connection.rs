@@ -40,13 +40,21 @@ pub(crate) struct DriverConnection {
     pub certified_names: Option<Vec<String>>,
     /// The leases that were sent last.
     pub last_sent: Option<StoredLeases>,
-    /// The update that is being sent: its latest message, and the changes that are still to be sent.
-    unsent: Option<(LeasesMessage, vec::IntoIter<HeldLeaseChange>)>,
+    unsent: Option<UnsentUpdate>,
     offers: Batcher<Offer>,
     /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
     prepare: Option<Prepare>,
     /// `requested_at` of a heartbeat that needs a reply, or 0.
     pending_time_request: u64,
+}
+
+/// An update of the leases that is being sent in several messages.
+#[derive(Debug)]
+struct UnsentUpdate {
+    /// The latest message.
+    message: LeasesMessage,
+    /// The changes that are still to be sent.
+    changes: vec::IntoIter<HeldLeaseChange>,
 }
 
 impl DriverConnection {
@@ -82,7 +90,7 @@ impl DriverConnection {
                 NodeMessage::Hello(hello) if node.is_none() => {
                     match accept(connection, hello, config, self.certified_names.as_deref()) {
                         Ok(()) => {
-                            self.generation = hello.cluster.map_or(0, |it| it.generation);
+                            self.generation = hello.cluster.map_or(0, |cluster| cluster.generation);
                             *peer = Some(hello.clone());
                         }
                         Err(reason) => {
@@ -130,7 +138,9 @@ impl DriverConnection {
 
     /// Whether the peer is this incarnation of a node.
     pub(crate) fn is_node(&self, node: NodeId) -> bool {
-        (self.peer.as_ref()).is_some_and(|hello| hello.node.id == node)
+        self.peer
+            .as_ref()
+            .is_some_and(|hello| hello.node.id == node)
     }
 
     /// Describes the node for reports, once it is known. `now` is cluster time, microseconds.
@@ -192,13 +202,14 @@ impl DriverConnection {
         }
         let offers = self.offers.take_due(now);
         if !offers.is_empty() {
-            (self.inner).send(PacketKind::Offers, |out| {
-                write_offers(version, &offers, out)
+            self.inner.send(PacketKind::Offers, |out| {
+                write_offers(version, &offers, out);
             });
         }
         if let Some(Prepare { leases, sent }) = self.prepare.take() {
             for leases in leases.chunks(MAX_ROWS_PER_PACKET) {
-                (self.inner).send(PacketKind::Prepare, |out| write_prepare(sent, leases, out));
+                self.inner
+                    .send(PacketKind::Prepare, |out| write_prepare(sent, leases, out));
             }
         }
         let last_sent = self.last_sent.as_ref();
@@ -209,10 +220,13 @@ impl DriverConnection {
             let previous = last_sent.filter(|_| version > 0);
             let message = latest.stored.to_message(previous);
             let changes = latest.changes_for(hello.node.id, previous);
-            self.unsent = Some((message, changes.into_iter()));
+            self.unsent = Some(UnsentUpdate {
+                message,
+                changes: changes.into_iter(),
+            });
             self.last_sent = Some(latest.stored.clone());
         }
-        if let Some((message, changes)) = &mut self.unsent {
+        if let Some(UnsentUpdate { message, changes }) = &mut self.unsent {
             message.changes = changes.take(MAX_ROWS_PER_PACKET).collect();
             message.more = changes.len() > 0;
             let write = |out: &mut Vec<u8>| message.write(version, out);
@@ -225,7 +239,10 @@ impl DriverConnection {
 
     /// When [`fill_queue`](Self::fill_queue) must be called again if nothing else happens.
     pub(crate) fn next_at(&self) -> u64 {
-        self.inner.next_at().min(self.offers.due_at())
+        let next_at = self.inner.next_at();
+        self.offers
+            .due_at()
+            .map_or(next_at, |due_at| due_at.min(next_at))
     }
 }
 
@@ -237,7 +254,9 @@ fn accept(
     certified_names: Option<&[String]>,
 ) -> Result<(), String> {
     let name = &hello.node.name;
-    if let Some(names) = certified_names.filter(|names| !names.iter().any(|it| **it == **name)) {
+    if let Some(names) =
+        certified_names.filter(|names| !names.iter().any(|certified| **certified == **name))
+    {
         return Err(format!(
             "the client certificate is for {}, not for `{name}`",
             names.join(", ")
@@ -253,8 +272,9 @@ fn accept(
     // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a later generation.
     hello
         .cluster
-        .filter(|it| it.id != config.cluster.id)
-        .map_or(Ok(()), |it| it.check_driver(config.cluster))
+        .filter(|cluster| cluster.id != config.cluster.id)
+        .map_or(Ok(()), |cluster| cluster.check_driver(config.cluster))
+        .map_err(|error| error.to_string())
 }
 
 fn reject(connection: &mut Connection, reason: &str) {
@@ -324,7 +344,11 @@ impl PublishedLeases {
         if sent.shares_rows_with(new) {
             return Vec::new();
         }
-        if (self.previous.as_ref()).is_some_and(|previous| previous.shares_rows_with(sent)) {
+        if self
+            .previous
+            .as_ref()
+            .is_some_and(|previous| previous.shares_rows_with(sent))
+        {
             let by_node = self.changes.get_or_init(|| {
                 let mut by_node = BTreeMap::<_, Vec<_>>::new();
                 for (node, group, row) in changed_rows(sent, new) {

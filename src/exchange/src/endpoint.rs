@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use leasehold_format::model::identity::ClusterIdentity;
+use leasehold_format::model::identity::{ClusterIdentity, IdentityMismatch};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use thiserror::Error;
 
 use crate::config::ConnectionConfig;
 use crate::connection::CloseReason;
@@ -45,14 +46,23 @@ pub struct Endpoint {
     /// The nodes that have connected and are not forgotten.
     peers: BTreeMap<NodeName, Peer>,
     /// The latest processes of each node, ordered by their start.
-    processes: BTreeMap<NodeName, Vec<NodeProcess>>,
-    /// A later generation of the cluster, a node that follows it, and when that node has last connected.
-    later_generation: Option<(u64, NodeName, u64)>,
+    processes: BTreeMap<NodeName, Vec<ConnectedProcess>>,
+    later_generation: Option<LaterGeneration>,
+}
+
+/// A later generation of the cluster than that of this driver.
+#[derive(Debug)]
+struct LaterGeneration {
+    generation: u64,
+    /// A node that follows it.
+    node: NodeName,
+    /// When that node has last connected.
+    connected_at: u64,
 }
 
 /// A process that has connected. Times are on the driver's monotonic clock, microseconds.
 #[derive(Clone, Copy, Debug)]
-struct NodeProcess {
+struct ConnectedProcess {
     id: NodeId,
     /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives late does not make it younger.
     started_at: i64,
@@ -82,18 +92,20 @@ impl Endpoint {
 
     /// Changes the settings, and sends changed times to the connected nodes. Returns whether there are any such times.
     pub fn reconfigure(&mut self, now: u64, config: ConnectionConfig) -> bool {
-        let times = |it: &ConnectionConfig| {
+        let times = |settings: &ConnectionConfig| {
             [
-                it.max_skew_ms,
-                it.lease_interval_ms,
-                it.catch_up_ms,
-                it.heartbeat_ms,
+                settings.max_skew_ms,
+                settings.lease_interval_ms,
+                settings.catch_up_ms,
+                settings.heartbeat_ms,
             ]
         };
         let is_changed =
             times(&config) != times(&self.config) || config.cluster != self.config.cluster;
         if is_changed {
-            (self.connections.values_mut()).for_each(|it| it.reconfigure(now, &config));
+            self.connections
+                .values_mut()
+                .for_each(|connection| connection.reconfigure(now, &config));
         }
         self.config = config;
         is_changed
@@ -130,6 +142,7 @@ impl Endpoint {
     }
 
     /// The node at the other end of a connection that is open, after the handshake.
+    #[inline]
     pub fn peer(&self, id: ConnectionId) -> Option<&Hello> {
         self.connections
             .get(&id)
@@ -158,7 +171,7 @@ impl Endpoint {
         let node = self.peers.get(name)?.id;
         let (id, connection) = self
             .connection_to(node)
-            .filter(|(_, it)| it.opened_at <= connected_by)?;
+            .filter(|(_, connection)| connection.opened_at <= connected_by)?;
         let dismissal = if member == Some(node) {
             Dismissal::Removed
         } else {
@@ -178,7 +191,10 @@ impl Endpoint {
     /// Forgets a node, unless it is connected. Returns whether it is not.
     pub fn forget(&mut self, name: &NodeName) -> bool {
         if self.peers.contains_key(name)
-            && self.connections.values().all(|it| it.name() != Some(name))
+            && self
+                .connections
+                .values()
+                .all(|connection| connection.name() != Some(name))
         {
             self.peers.remove(name);
             self.processes.remove(name);
@@ -192,8 +208,11 @@ impl Endpoint {
     ///
     /// # Errors
     /// With the message for the operator.
-    pub fn check_generation(&self) -> Result<(), String> {
-        let Some((generation, node, _)) = &self.later_generation else {
+    pub fn check_generation(&self) -> Result<(), OutdatedDriver> {
+        let Some(LaterGeneration {
+            generation, node, ..
+        }) = &self.later_generation
+        else {
             return Ok(());
         };
         let later = ClusterIdentity {
@@ -202,7 +221,10 @@ impl Endpoint {
         };
         later
             .check_driver(self.config.cluster)
-            .map_err(|why| format!("all nodes are refused because of `{node}`: {why}"))
+            .map_err(|mismatch| OutdatedDriver {
+                node: node.clone(),
+                mismatch,
+            })
     }
 
     /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
@@ -226,15 +248,20 @@ impl Endpoint {
                 .cast_signed()
                 .saturating_sub_unsigned(age);
             self.later_generation
-                .take_if(|(.., at)| now >= *at + LATER_GENERATION_TIME);
+                .take_if(|later| now >= later.connected_at + LATER_GENERATION_TIME);
             if connection.generation > self.config.cluster.generation {
-                self.later_generation = Some((connection.generation, peer.name.clone(), now));
+                self.later_generation = Some(LaterGeneration {
+                    generation: connection.generation,
+                    node: peer.name.clone(),
+                    connected_at: now,
+                });
             }
-            match self.check_generation() {
+            match self.check_generation().map_err(|error| error.to_string()) {
                 Ok(()) => self.register(now, id, peer, started_at),
-                Err(reason) => self.connections.values_mut().for_each(|it| {
-                    it.inner
-                        .close(&reason, CloseReason::Refused(reason.clone()))
+                Err(reason) => self.connections.values_mut().for_each(|connection| {
+                    connection
+                        .inner
+                        .close(&reason, CloseReason::Refused(reason.clone()));
                 }),
             }
         }
@@ -246,27 +273,26 @@ impl Endpoint {
         let message = format!("another process is `{}` now", peer.name);
         let dismissal = self.active.then_some(Dismissal::Superseded);
         let processes = self.processes.entry(peer.name.clone()).or_default();
-        if processes.iter().all(|it| it.id != peer.id) {
+        if processes.iter().all(|process| process.id != peer.id) {
             processes.drain(..processes.len().saturating_sub(MAX_PROCESSES - 1));
-            processes.push(NodeProcess {
+            processes.push(ConnectedProcess {
                 id: peer.id,
                 started_at,
                 reconnects_by: 0,
             });
-            processes.sort_by_key(|it| it.started_at);
+            processes.sort_by_key(|process| process.started_at);
         }
         let successors = || {
-            processes
-                .iter()
-                .rev()
-                .take_while(|it| it.id != peer.id && !bug_enabled(Bug::ZombieEndsSuccessor))
+            processes.iter().rev().take_while(|process| {
+                process.id != peer.id && !bug_enabled(Bug::ZombieEndsSuccessor)
+            })
         };
         let has_connected_successor = successors().any(|process| {
             self.connections
                 .values()
-                .any(|it| it.is_node(process.id) && it.inner.is_open())
+                .any(|connection| connection.is_node(process.id) && connection.inner.is_open())
         });
-        if has_connected_successor || successors().any(|it| now < it.reconnects_by) {
+        if has_connected_successor || successors().any(|process| now < process.reconnects_by) {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.inner.close_with(
                     &message,
@@ -303,7 +329,9 @@ impl Endpoint {
         offers: impl IntoIterator<Item = Offer>,
     ) -> Option<ConnectionId> {
         let (id, connection) = self.connection_to(node)?;
-        (offers.into_iter()).for_each(|offer| connection.offer(now, offer));
+        offers
+            .into_iter()
+            .for_each(|offer| connection.offer(now, offer));
         Some(id)
     }
 
@@ -315,8 +343,11 @@ impl Endpoint {
     }
 
     fn connection_to(&mut self, node: NodeId) -> Option<(ConnectionId, &mut DriverConnection)> {
-        let mut connections = self.connections.iter_mut().map(|(id, it)| (*id, it));
-        connections.find(|(_, it)| it.is_node(node) && it.inner.is_open())
+        let mut connections = self
+            .connections
+            .iter_mut()
+            .map(|(id, connection)| (*id, connection));
+        connections.find(|(_, connection)| connection.is_node(node) && connection.inner.is_open())
     }
 
     /// Returns the next bytes to send on a connection, if any. `time` is cluster time, microseconds since the
@@ -337,11 +368,13 @@ impl Endpoint {
     }
 
     /// When [`poll_transmit`](Self::poll_transmit) must be called again if nothing else happens.
+    #[inline]
     pub fn next_at(&self, id: ConnectionId) -> Option<u64> {
         self.connections.get(&id).map(DriverConnection::next_at)
     }
 
     /// Why a connection was closed, if it was.
+    #[inline]
     pub fn close_reason(&self, id: ConnectionId) -> Option<&CloseReason> {
         self.connections.get(&id)?.inner.close_reason()
     }
@@ -358,7 +391,7 @@ impl Endpoint {
         if let Some(peer) = peer.filter(|_| reason != CloseReason::Replaced) {
             peer.state = PeerState::Disconnected(reason.to_string());
             let mut processes = self.processes.get_mut(&peer.name).into_iter().flatten();
-            if let Some(process) = processes.find(|it| connection.is_node(it.id)) {
+            if let Some(process) = processes.find(|process| connection.is_node(process.id)) {
                 process.reconnects_by = connection.inner.last_received_at + RECONNECT_TIME;
             }
         }
@@ -409,4 +442,12 @@ fn add_traffic(connection: &DriverConnection, counts: &mut TrafficCounts) {
         };
         counts.add(label, stats);
     }
+}
+
+/// A node follows a later generation of the cluster than this driver has. The driver then refuses all nodes.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("all nodes are refused because of `{node}`: {mismatch}")]
+pub struct OutdatedDriver {
+    node: NodeName,
+    mismatch: IdentityMismatch,
 }

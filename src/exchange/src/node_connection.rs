@@ -13,7 +13,7 @@ use crate::compression::Locality;
 use crate::config::BatchingConfig;
 use crate::connection::{Batcher, CloseReason, Connection};
 use crate::message::{
-    Dismissal, DriverMessage, Heartbeat, Hello, LeasesMessage, NodeStatus, Offer, Welcome,
+    Dismissal, DriverMessage, Heartbeat, HeartbeatStatus, Hello, LeasesMessage, Offer, Welcome,
     write_lease_ids, write_offer_answers, write_stop_prolongations,
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version};
@@ -51,8 +51,10 @@ pub struct NodeConnection {
     stops: Batcher<StopProlongation>,
     /// The latest cluster time that the driver has sent.
     cluster_time: u64,
-    /// What the next heartbeats say about the node: the number of nodes that it knows of, and its status.
-    status: Option<(u64, NodeStatus)>,
+    /// The number of nodes that the node knows of, for the next heartbeats.
+    node_count: u64,
+    /// The status of the node, for the next heartbeats.
+    status: Option<HeartbeatStatus>,
 }
 
 impl NodeConnection {
@@ -68,6 +70,7 @@ impl NodeConnection {
             offer_answers: Batcher::new(batching),
             stops: Batcher::new(batching),
             cluster_time: 0,
+            node_count: 0,
             status: None,
         }
     }
@@ -103,13 +106,15 @@ impl NodeConnection {
                 DriverMessage::Prepare(prepare) => events.push(NodeEvent::Prepare(prepare)),
                 DriverMessage::Leases(message) => match (message.term, replica.apply(message)) {
                     (term, Ok(update)) => {
-                        events.extend(update.map(|it| NodeEvent::Leases(it, term)))
+                        events.extend(update.map(|update| NodeEvent::Leases(update, term)));
                     }
                     (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
                 },
                 DriverMessage::Close(reason, dismissal) => {
-                    events.extend(dismissal.map(|it| NodeEvent::Dismissed(it, reason.clone())));
-                    cancel(CloseReason::ByPeer(reason))
+                    events.extend(
+                        dismissal.map(|dismissal| NodeEvent::Dismissed(dismissal, reason.clone())),
+                    );
+                    cancel(CloseReason::ByPeer(reason));
                 }
             }
             Ok(())
@@ -127,9 +132,12 @@ impl NodeConnection {
     }
 
     /// Sets what heartbeats say about the node.
-    pub fn set_status(&mut self, node_count: u64, mut status: NodeStatus) {
-        (status.done_until).take_if(|_| self.version() < Some(HANDOVER_VERSION));
-        self.status = Some((node_count, status));
+    pub fn set_status(&mut self, node_count: u64, mut status: HeartbeatStatus) {
+        status
+            .done_until
+            .take_if(|_| self.version() < Some(HANDOVER_VERSION));
+        self.node_count = node_count;
+        self.status = Some(status);
     }
 
     /// Replies to an offer.
@@ -140,7 +148,8 @@ impl NodeConnection {
     /// Answers a Prepare of this connection.
     pub fn ready(&mut self, leases: &[LeaseId]) {
         if self.version() >= Some(HANDOVER_VERSION) {
-            (self.inner).send(PacketKind::Ready, |out| write_lease_ids(leases, out));
+            self.inner
+                .send(PacketKind::Ready, |out| write_lease_ids(leases, out));
         }
     }
 
@@ -178,8 +187,8 @@ impl NodeConnection {
                 let heartbeat = Heartbeat {
                     requested_at: now,
                     time: self.cluster_time,
-                    node_count: self.status.map_or(0, |(count, _)| count),
-                    status: self.status.map(|(_, status)| status),
+                    node_count: self.node_count,
+                    status: self.status,
                 };
                 self.inner.send_heartbeat(now, heartbeat, 1);
             }
@@ -198,9 +207,13 @@ impl NodeConnection {
     }
 
     /// When [`poll_transmit`](Self::poll_transmit) must be called again if nothing else happens.
+    #[inline]
     pub fn next_at(&self) -> u64 {
-        let batches_at = self.offer_answers.due_at().min(self.stops.due_at());
-        self.inner.next_at().min(batches_at)
+        let batches = [self.offer_answers.due_at(), self.stops.due_at()];
+        batches
+            .into_iter()
+            .flatten()
+            .fold(self.inner.next_at(), u64::min)
     }
 
     /// The negotiated protocol version, once it is known.
@@ -209,6 +222,7 @@ impl NodeConnection {
     }
 
     /// Why the connection was closed, if it was.
+    #[inline]
     pub fn close_reason(&self) -> Option<&CloseReason> {
         self.inner.close_reason()
     }
@@ -260,7 +274,9 @@ impl LeaseReplica {
             changes: diff(&self.batch, &batch).into(),
             batch: batch.clone(),
         };
-        (self.time, self.revision, self.batch) = (Some(message.time), message.revision, batch);
+        self.time = Some(message.time);
+        self.revision = message.revision;
+        self.batch = batch;
         Ok(Some(update))
     }
 }

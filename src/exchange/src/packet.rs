@@ -221,12 +221,13 @@ pub fn encode_packet(
 
 /// Fails if a body of `size` bytes exceeds the limit.
 pub(crate) fn check_size(size: usize, limit: usize) -> Result<(), PacketError> {
-    match size <= limit {
-        true => Ok(()),
-        false => Err(PacketError::TooLarge {
+    if size <= limit {
+        Ok(())
+    } else {
+        Err(PacketError::TooLarge {
             size: size as u64,
             limit,
-        }),
+        })
     }
 }
 

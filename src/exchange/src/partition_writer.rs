@@ -13,7 +13,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use crate::chunk::{Chunk, ChunkReply, MAX_CHUNK_BYTES};
-use crate::message::{Encoded, Encoding};
+use crate::message::{Encoded, PacketEncoding};
 
 /// Maximum length of a key, bytes. A row then fits into a chunk even if JSON escapes each byte.
 pub const MAX_KEY_BYTES: usize = 64 * 1024;
@@ -104,7 +104,7 @@ pub struct PartitionWriter {
 
 #[derive(Debug)]
 struct NodeQueue {
-    encoding: Encoding,
+    encoding: PacketEncoding,
     queued: ChunkQueue,
     in_flight: Option<Chunk>,
 }
@@ -171,7 +171,7 @@ impl PartitionWriter {
     pub fn set_routes(
         &mut self,
         now: u64,
-        encodings: impl IntoIterator<Item = Encoding>,
+        encodings: impl IntoIterator<Item = PacketEncoding>,
         tables: impl IntoIterator<Item = (ObjectId, Holders)>,
     ) {
         for (node, encoding) in encodings.into_iter().enumerate() {
@@ -225,7 +225,8 @@ impl PartitionWriter {
         for chunk in self.deferred.take_all() {
             for row in chunk.rows() {
                 let holders = self.holders(row.group.into());
-                let holder = holders.and_then(|it| *it.get(row.group.partition() as usize)?);
+                let holder =
+                    holders.and_then(|holders| *holders.get(row.group.partition() as usize)?);
                 self.enqueue(now, holder, row);
             }
         }
@@ -280,7 +281,8 @@ impl PartitionWriter {
 
     /// Refuses from now on each row that would have to wait for a holder.
     pub fn stop_waiting(&mut self) {
-        (self.max_wait_ms, self.retry_at) = (0, Some(0));
+        self.max_wait_ms = 0;
+        self.retry_at = Some(0);
     }
 
     /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each chunk

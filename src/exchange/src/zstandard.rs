@@ -20,10 +20,12 @@ thread_local! {
 
 /// Returns one frame, or `None` if the compressor failed.
 pub(crate) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
-    COMPRESSOR.with_borrow_mut(|it| it.as_mut()?.compress(raw).ok())
+    COMPRESSOR.with_borrow_mut(|compressor| compressor.as_mut()?.compress(raw).ok())
 }
 
 /// Returns the decompressed bytes, or `None` if there would be more than `max_size` or on an error.
 pub(crate) fn decompress(compressed: &[u8], max_size: usize) -> Option<Vec<u8>> {
-    DECOMPRESSOR.with_borrow_mut(|it| it.as_mut()?.decompress(compressed, max_size).ok())
+    DECOMPRESSOR.with_borrow_mut(|decompressor| {
+        decompressor.as_mut()?.decompress(compressed, max_size).ok()
+    })
 }

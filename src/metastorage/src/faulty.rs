@@ -43,7 +43,8 @@ impl FromStr for StoreFaults {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut faults = Self::default();
         for part in text.split(',') {
-            let (name, value) = (part.split_once('='))
+            let (name, value) = part
+                .split_once('=')
                 .ok_or_else(|| format!("`{part}` has no value: write for example fail=2"))?;
             let percent = || match value.parse() {
                 Ok(percent @ 0..=100) => Ok(percent),
@@ -53,7 +54,7 @@ impl FromStr for StoreFaults {
             };
             let duration = || {
                 let duration = humantime::parse_duration(value).ok();
-                duration.filter(|it| *it <= MAX_DELAY).ok_or_else(|| {
+                duration.filter(|delay| *delay <= MAX_DELAY).ok_or_else(|| {
                     format!("{name} takes a duration up to 1m, such as 20ms, not `{value}`")
                 })
             };

@@ -135,7 +135,12 @@ impl State {
 
     fn undo_last_revision(&mut self) {
         let last = self.position.revision;
-        for key in self.changed_keys.remove(&last).iter().flat_map(|it| &**it) {
+        for key in self
+            .changed_keys
+            .remove(&last)
+            .iter()
+            .flat_map(|keys| &**keys)
+        {
             self.remove_version(key, last);
         }
         self.position.revision = last.saturating_sub(1);
@@ -158,7 +163,8 @@ impl State {
         let Some(versions) = self.versions.get_mut(key) else {
             return;
         };
-        if let Ok(index) = versions.binary_search_by_key(&revision, |it| it.mod_revision) {
+        if let Ok(index) = versions.binary_search_by_key(&revision, |version| version.mod_revision)
+        {
             versions.remove(index);
         }
         if versions.is_empty() {
@@ -191,9 +197,12 @@ impl History for State {
         let start = Bound::Included(range.start.as_slice());
         let mut keys = self.versions.range::<[u8], _>((start, end));
         let reverse = range.reverse;
-        let keys = iter::from_fn(move || match reverse {
-            true => keys.next_back(),
-            false => keys.next(),
+        let keys = iter::from_fn(move || {
+            if reverse {
+                keys.next_back()
+            } else {
+                keys.next()
+            }
         });
         keys.filter_map(move |(key, versions)| {
             let version = newest_version(versions, at)?;

@@ -97,9 +97,10 @@ impl Position {
 
     /// Checks that the changes of a revision, which may be in the future, are not compacted.
     fn check_has_changes(&self, revision: Revision) -> Result<(), StoreError> {
-        match revision <= self.compacted {
-            true => Err(self.compacted_error(revision)),
-            false => Ok(()),
+        if revision <= self.compacted {
+            Err(self.compacted_error(revision))
+        } else {
+            Ok(())
         }
     }
 
@@ -206,7 +207,7 @@ pub fn decide<H: History>(
             Op::Put(key, value) => {
                 let previous = live_version(history, key, revision)?;
                 let (create_revision, version) =
-                    previous.map_or((next, 0), |it| (it.create_revision, it.version));
+                    previous.map_or((next, 0), |entry| (entry.create_revision, entry.version));
                 let entry = Entry {
                     key: key.clone(),
                     value: value.clone(),

@@ -67,7 +67,8 @@ impl Deadline {
 
     /// The time since the deadline was created.
     pub fn elapsed(&self) -> Duration {
-        (self.started_at).map_or(Duration::ZERO, |started_at| started_at.elapsed())
+        self.started_at
+            .map_or(Duration::ZERO, |started_at| started_at.elapsed())
     }
 
     /// The time until the deadline; zero after it.

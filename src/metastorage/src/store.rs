@@ -16,7 +16,7 @@
 //! * **Three outcomes of a write**: applied, rejected, or [`StoreError::UnknownOutcome`]. A
 //!   time-out is an unknown outcome.
 //!
-//! All stores pass the tests in `tests/store/contract.rs`.
+//! All stores pass the tests in `tests/store/contract.rs` of `leasehold-stores`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -42,7 +42,7 @@ struct OffsetBounds {
 
 /// The result of adding a sample.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Sample {
+pub(crate) enum SampleResult {
     /// The sample is used.
     Accepted,
     /// The sample is invalid, or its round trip was too long.
@@ -69,14 +69,14 @@ impl ClusterClock {
         time: u64,
         received_at: u64,
         unmeasured: u64,
-    ) -> Sample {
+    ) -> SampleResult {
         let round_trip = received_at.checked_sub(requested_at);
-        if requested_at == 0 || round_trip.is_none_or(|it| it > self.max_round_trip) {
-            return Sample::Ignored;
+        if requested_at == 0 || round_trip.is_none_or(|time| time > self.max_round_trip) {
+            return SampleResult::Ignored;
         }
         let bounds = (offset(time, received_at), offset(time, requested_at));
         let (Some(min), Some(max)) = bounds else {
-            return Sample::Ignored;
+            return SampleResult::Ignored;
         };
         let measured_at = requested_at;
         let new = OffsetBounds {
@@ -86,9 +86,10 @@ impl ClusterClock {
         };
         self.unmeasured = self.unmeasured.saturating_sub(unmeasured);
         let old = self.bounds_at(measured_at);
-        (self.offset, self.unmeasured) = (Some(new), unmeasured);
+        self.offset = Some(new);
+        self.unmeasured = unmeasured;
         let Some(old) = old else {
-            return Sample::Accepted;
+            return SampleResult::Accepted;
         };
         let intersection = OffsetBounds {
             min: min.max(old.min),
@@ -97,14 +98,15 @@ impl ClusterClock {
         };
         if intersection.min <= intersection.max {
             self.offset = Some(intersection);
-            return Sample::Accepted;
+            return SampleResult::Accepted;
         }
         // The driver may have answered after the time that the local clock has missed.
         let step = new.ahead_of(old);
-        Sample::Stepped(
-            step.unsigned_abs()
-                .saturating_sub(if step > 0 { unmeasured } else { 0 }),
-        )
+        SampleResult::Stepped(step.unsigned_abs().saturating_sub(if step > 0 {
+            unmeasured
+        } else {
+            0
+        }))
     }
 
     /// Records that the local clock may have stood still for this time.
@@ -137,13 +139,13 @@ impl ClusterClock {
     /// stop serving too early, not too late.
     pub(crate) fn cluster_time(&self, local: u64) -> Option<u64> {
         let offset = self.offset?;
+        let mut bound = offset.max;
+        if bug_enabled(Bug::ClockLowerBound) {
+            bound = offset.min;
+        }
         local
             .checked_add(offset.drift_at(local))?
-            .checked_add_signed(if bug_enabled(Bug::ClockLowerBound) {
-                offset.min
-            } else {
-                offset.max
-            })
+            .checked_add_signed(bound)
     }
 
     /// The local time from which [`cluster_time`](Self::cluster_time) is at least `time`, but none before the last sample.
@@ -168,7 +170,7 @@ impl ClusterClock {
         Some(self.bounds_at(local)?.ahead_of(other.bounds_at(local)?))
     }
 
-    /// The same for a clock that shows `time` at a local time.
+    /// How far this clock is certainly ahead of a clock that shows `time` at a local time; negative if it is certainly behind.
     pub(crate) fn ahead_of_time(&self, time: u64, local: u64) -> Option<i64> {
         let exact = offset(time, local)?;
         Some(self.bounds_at(local)?.ahead_of(OffsetBounds {
@@ -184,7 +186,7 @@ impl OffsetBounds {
         local.saturating_sub(self.measured_at) / DRIFT_PERIOD
     }
 
-    /// Of all possible differences from other bounds, the nearest to 0.
+    /// The difference from other bounds that is certain: of all possible differences, the one nearest to 0.
     fn ahead_of(self, other: Self) -> i64 {
         0.clamp(
             self.min.saturating_sub(other.max),
@@ -210,7 +212,10 @@ impl WallClockSteps {
     pub(crate) fn observe(&mut self, local: u64, wall_clock: u64) -> Option<u64> {
         let new = offset(wall_clock, local)?;
         let change = new.saturating_sub(*self.offset.get_or_insert(new));
-        if (0..MIN_STEP).contains(&change) || bug_enabled(Bug::WallClockIgnored) {
+        if bug_enabled(Bug::WallClockIgnored) {
+            return None;
+        }
+        if (0..MIN_STEP).contains(&change) {
             return None;
         }
         self.offset = Some(new);
@@ -262,7 +267,7 @@ mod tests {
                 requested_at + 100_000,
                 0
             ),
-            Sample::Accepted
+            SampleResult::Accepted
         );
         assert_eq!(
             clock.cluster_time(requested_at),
@@ -303,11 +308,11 @@ mod tests {
         let mut clock = clock();
         assert_eq!(
             clock.add_sample(SECOND, BEGIN + SECOND, 61 * SECOND, 0),
-            Sample::Ignored
+            SampleResult::Ignored
         );
-        assert_eq!(clock.add_sample(0, BEGIN, 0, 0), Sample::Ignored);
-        assert_eq!(clock.add_sample(5, BEGIN, 4, 0), Sample::Ignored);
-        assert_eq!(clock.add_sample(5, u64::MAX, 6, 0), Sample::Ignored);
+        assert_eq!(clock.add_sample(0, BEGIN, 0, 0), SampleResult::Ignored);
+        assert_eq!(clock.add_sample(5, BEGIN, 4, 0), SampleResult::Ignored);
+        assert_eq!(clock.add_sample(5, u64::MAX, 6, 0), SampleResult::Ignored);
         assert_eq!(clock.cluster_time(SECOND), None);
     }
 
@@ -321,7 +326,7 @@ mod tests {
             Some(BEGIN + 62 * SECOND + 30_515)
         );
         let late = clock.add_sample(2 * SECOND, BEGIN + 2 * SECOND, 62 * SECOND, 0);
-        assert_eq!(late, Sample::Ignored);
+        assert_eq!(late, SampleResult::Ignored);
         assert_eq!(
             clock.cluster_time(62 * SECOND),
             Some(BEGIN + 62 * SECOND + 30_515)
@@ -333,10 +338,10 @@ mod tests {
         let mut clock = clock();
         clock.add_sample(SECOND, BEGIN + SECOND, SECOND, 0);
         let ahead = clock.add_sample(2 * SECOND, BEGIN + 30 * SECOND, 2 * SECOND, 0);
-        assert_eq!(ahead, Sample::Stepped(28 * SECOND - 501));
+        assert_eq!(ahead, SampleResult::Stepped(28 * SECOND - 501));
         assert_eq!(clock.cluster_time(2 * SECOND), Some(BEGIN + 30 * SECOND));
         let back = clock.add_sample(3 * SECOND, BEGIN + 3 * SECOND, 3 * SECOND, 0);
-        assert_eq!(back, Sample::Stepped(28 * SECOND - 501));
+        assert_eq!(back, SampleResult::Stepped(28 * SECOND - 501));
         assert_eq!(clock.cluster_time(3 * SECOND), Some(BEGIN + 3 * SECOND));
     }
 
@@ -354,7 +359,10 @@ mod tests {
             [(SECOND + 5, 0, 20 * SECOND), (SECOND + 15, 20 * SECOND, 0)]
         {
             let sample = clock.add_sample(at, BEGIN + at + missed, at + 10, steps.since(at));
-            assert_eq!((sample, clock.unmeasured()), (Sample::Accepted, unmeasured));
+            assert_eq!(
+                (sample, clock.unmeasured()),
+                (SampleResult::Accepted, unmeasured)
+            );
             assert_eq!(clock.cluster_time(at), Some(BEGIN + at + missed));
         }
         assert_eq!(steps.observe(2 * SECOND, BEGIN), None, "a step back");

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
-use leasehold_exchange::message::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
+use leasehold_exchange::message::{Dismissal, Heartbeat, HeartbeatStatus, Hello, Welcome};
 use leasehold_exchange::node_connection::{NodeConnection, NodeEvent};
 use leasehold_exchange::packet::{Version, VersionRange};
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
@@ -25,7 +25,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{
-    Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
+    Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, Ready, Request, StopProlongation, window_at,
 };
 use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -33,7 +33,7 @@ use leasehold_sketch::statistics::KeySnapshot;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use crate::clock::{ClusterClock, Sample, WallClockSteps};
+use crate::clock::{ClusterClock, SampleResult, WallClockSteps};
 use crate::load_meter::LoadMeter;
 use crate::pause::PauseDetector;
 use crate::replica::{DelayedInputs, Input, Output, Replica};
@@ -139,10 +139,36 @@ enum Link {
 #[derive(Debug)]
 struct OpenLink {
     connection: NodeConnection,
-    /// The driver's settings and clock, once it has accepted the node.
-    driver: Option<(Welcome, ClusterClock)>,
-    /// Leases that wait for the driver's time, and their term.
-    pending: Option<(LeaseUpdate, u64)>,
+    /// `None` until the driver has accepted the node.
+    driver: Option<DriverView>,
+    pending: Option<PendingLeases>,
+}
+
+/// Leases that the node has received, and can't apply until it has the time of their driver.
+#[derive(Debug)]
+struct PendingLeases {
+    update: LeaseUpdate,
+    term: u64,
+}
+
+/// What a node knows of a driver that has accepted it.
+#[derive(Clone, Copy, Debug)]
+struct DriverView {
+    /// The settings of the driver.
+    welcome: Welcome,
+    clock: ClusterClock,
+}
+
+/// Whether a node may judge its leases by the clock of a driver.
+#[derive(Clone, Copy, Debug)]
+enum ClockVerdict {
+    Usable,
+    /// The node needs another heartbeat of the driver to decide.
+    Unknown,
+    /// The clock is behind the node's by more than the maximum skew. On it, the node's leases would last too long.
+    Behind {
+        by_ms: u64,
+    },
 }
 
 /// The leases of a node, and the clock on which they expire.
@@ -155,14 +181,22 @@ struct HeldLeases {
     driver: Option<usize>,
     /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
     offered_by: Option<usize>,
-    /// The driver and the term of the last batch.
-    term: (usize, u64),
+    /// The term of the last batch.
+    term: DriverTerm,
     stale: StaleLeases,
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
     timers: BTreeMap<(u64, u64), Vec<Input>>,
     timer_count: u64,
+}
+
+/// A term of one driver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct DriverTerm {
+    /// Index of the driver.
+    driver: usize,
+    term: u64,
 }
 
 impl Node {
@@ -191,6 +225,7 @@ impl Node {
     }
 
     /// Name and id.
+    #[inline]
     pub fn incarnation(&self) -> &Incarnation {
         &self.incarnation
     }
@@ -201,6 +236,7 @@ impl Node {
     }
 
     /// Whether [`take_outputs`](Self::take_outputs) has any.
+    #[inline]
     pub fn has_outputs(&self) -> bool {
         !self.outputs.is_empty()
     }
@@ -242,19 +278,19 @@ impl Node {
                 self.set_end(NodeEnd::TwoClusters(own.id, offered.id));
             }
             if let Some(link) = open_link(&mut self.links, driver) {
-                link.connection.refuse(reason);
+                link.connection.refuse(reason.to_string());
             }
             return false;
         }
         self.cluster = Some(offered);
         if offered.generation > own.generation {
             self.node_count = 0;
-            for other in (0..self.links.len()).filter(|it| *it != driver) {
+            for other in (0..self.links.len()).filter(|other| *other != driver) {
                 if let Some(link) = open_link(&mut self.links, other)
-                    && let Some((welcome, _)) = link.driver
+                    && let Some(DriverView { welcome, .. }) = link.driver
                     && let Err(reason) = offered.check_driver(welcome.cluster)
                 {
-                    link.connection.refuse(reason);
+                    link.connection.refuse(reason.to_string());
                 }
             }
         }
@@ -267,14 +303,15 @@ impl Node {
             // A removed node has no leases. So another driver is active, and has added it again.
             _ if self.served_count(now) > 0 => {}
             Dismissal::NotAMember if !self.has_had_leases => {
-                self.set_end(NodeEnd::Refused(driver, reason))
+                self.set_end(NodeEnd::Refused(driver, reason));
             }
             _ => self.set_end(NodeEnd::Removed),
         }
     }
 
     fn set_end(&mut self, end: NodeEnd) {
-        (self.end, self.failure) = (Some(end), Some("the process must end".to_owned()));
+        self.end = Some(end);
+        self.failure = Some("the process must end".to_owned());
     }
 
     /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
@@ -312,8 +349,10 @@ impl Node {
 
     /// A connection is closed, or could not be opened. The leases stay valid until they expire.
     pub fn on_closed(&mut self, now: u64, driver: usize) {
-        let interval_ms =
-            (self.held.as_ref()).map_or(SHORT_LEASE_MS, |it| it.welcome.lease_interval_ms);
+        let interval_ms = self
+            .held
+            .as_ref()
+            .map_or(SHORT_LEASE_MS, |held| held.welcome.lease_interval_ms);
         if let Some(link) = self.links.get_mut(driver) {
             *link = Link::Closed(now + scaled(RECONNECT_DELAY, interval_ms));
         }
@@ -343,16 +382,20 @@ impl Node {
                 NodeEvent::Welcome(welcome) => {
                     // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
                     let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
-                    let mut clock = link.driver.map_or(ClusterClock::new(0), |(_, it)| it);
+                    let mut clock = link.driver.map_or(ClusterClock::new(0), |view| view.clock);
                     clock.max_round_trip = max_round_trip_ms.saturating_mul(MICROS_PER_MILLI);
-                    link.driver = Some((welcome, clock));
-                    if let Some(held) = self.held.as_mut().filter(|it| it.driver == Some(driver)) {
+                    link.driver = Some(DriverView { welcome, clock });
+                    if let Some(held) = self
+                        .held
+                        .as_mut()
+                        .filter(|held| held.driver == Some(driver))
+                    {
                         held.set_welcome(welcome);
                         self.detect_pause(now);
                     }
                 }
                 NodeEvent::Dismissed(dismissal, reason) => {
-                    self.on_dismissed(now, driver, dismissal, reason)
+                    self.on_dismissed(now, driver, dismissal, reason);
                 }
                 NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
                 NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
@@ -364,7 +407,7 @@ impl Node {
                     self.on_offers(now, driver, offers.collect());
                 }
                 NodeEvent::Prepare(prepare) => {
-                    self.on_offers(now, driver, vec![Input::Prepare(prepare)])
+                    self.on_offers(now, driver, vec![Input::Prepare(prepare)]);
                 }
             }
         }
@@ -376,7 +419,7 @@ impl Node {
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
             // A clock that is far behind makes the replica ignore all offers, and no batch may follow before it answers.
-            if let Some((welcome, clock)) = clock.filter(|_| held.driver.is_none())
+            if let Some(DriverView { welcome, clock }) = clock.filter(|_| held.driver.is_none())
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
                 && offered / MICROS_PER_MILLI >= own.saturating_add(welcome.max_skew_ms)
             {
@@ -392,13 +435,13 @@ impl Node {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
             let status = self
                 .status(now, wall_clock, driver)
-                .unwrap_or_else(|| NodeStatus {
+                .unwrap_or_else(|| HeartbeatStatus {
                     leases: self
                         .replica(now)
-                        .map(|(it, time)| it.report(time).leases)
+                        .map(|(replica, time)| replica.report(time).leases)
                         .unwrap_or_default(),
                     is_service_down: self.service.is_down(),
-                    ..NodeStatus::default()
+                    ..HeartbeatStatus::default()
                 });
             open_link(&mut self.links, driver)?
                 .connection
@@ -415,6 +458,7 @@ impl Node {
     }
 
     /// Why a connection must be closed.
+    #[inline]
     pub fn close_reason(&self, driver: usize) -> Option<&CloseReason> {
         self.link(driver)?.connection.close_reason()
     }
@@ -427,7 +471,7 @@ impl Node {
     /// Whether a driver's replies arrive early enough for the node to serve under its leases.
     pub fn has_time_of(&self, now: u64, driver: usize) -> bool {
         let driver = self.link(driver).and_then(|link| link.driver.as_ref());
-        driver.is_some_and(|(welcome, clock)| {
+        driver.is_some_and(|DriverView { welcome, clock }| {
             clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MICROS_PER_MILLI))
         })
     }
@@ -452,18 +496,18 @@ impl Node {
     }
 
     /// What the next heartbeat says about the node; `None` without the driver's time.
-    fn status(&self, now: u64, wall_clock: u64, driver: usize) -> Option<NodeStatus> {
-        let (_, clock) = self
+    fn status(&self, now: u64, wall_clock: u64, driver: usize) -> Option<HeartbeatStatus> {
+        let DriverView { clock, .. } = self
             .link(driver)?
             .driver
             .filter(|_| self.has_time_of(now, driver))?;
-        let mut status = NodeStatus {
+        let mut status = HeartbeatStatus {
             sent: HybridTimestamp::new(clock.cluster_time(now)? / MICROS_PER_MILLI, 0).ok(),
             served: self.served_count(now),
             ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
             pause: self.pauses.recent(now / MICROS_PER_MILLI),
             is_service_down: self.service.is_down(),
-            ..NodeStatus::default()
+            ..HeartbeatStatus::default()
         };
         if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
             let report = held.replica.report(held.time(now)?);
@@ -494,7 +538,7 @@ impl Node {
         };
         for link in &mut self.links {
             if let Link::Open(link) = link
-                && let Some((welcome, clock)) = &mut link.driver
+                && let Some(DriverView { welcome, clock }) = &mut link.driver
             {
                 clock.add_unmeasured(step);
                 if step / MICROS_PER_MILLI > welcome.max_skew_ms {
@@ -514,12 +558,12 @@ impl Node {
         let Some(link) = open_link(&mut self.links, driver) else {
             return;
         };
-        let Some((welcome, clock)) = &mut link.driver else {
+        let Some(DriverView { welcome, clock }) = &mut link.driver else {
             return;
         };
         let unmeasured = self.wall_clock_steps.since(heartbeat.requested_at);
         let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now, unmeasured);
-        if sample == Sample::Ignored {
+        if sample == SampleResult::Ignored {
             return;
         }
         if let Some(held) = self
@@ -528,13 +572,16 @@ impl Node {
             .filter(|held| held.driver == Some(driver))
         {
             match sample {
-                Sample::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
-                    held.driver = None
+                SampleResult::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
+                    held.driver = None;
                 }
                 _ if held.clock.unmeasured() > 0 => {
-                    let before = held.time(now).unwrap_or(u64::MAX);
+                    let before = held.time(now);
                     held.clock = *clock;
-                    let frozen_ms = held.time(now).unwrap_or(0).saturating_sub(before);
+                    let frozen_ms = match (before, held.time(now)) {
+                        (Some(before), Some(after)) => after.saturating_sub(before),
+                        _ => 0,
+                    };
                     self.pauses.on_frozen(now / MICROS_PER_MILLI, frozen_ms);
                 }
                 _ => held.clock = *clock,
@@ -543,104 +590,91 @@ impl Node {
         if !had_time {
             link.connection.request_heartbeat(now);
         }
-        if let Some((update, term)) = link.pending.take() {
+        if let Some(PendingLeases { update, term }) = link.pending.take() {
             self.on_leases(now, driver, update, term);
         }
     }
 
-    /// Applies leases if they are the newest ones, and follows their driver.
+    /// Handles leases from a driver. If they are the newest ones, the node applies them and follows that driver.
     fn on_leases(&mut self, now: u64, driver: usize, update: LeaseUpdate, term: u64) {
-        let Some(link) = open_link(&mut self.links, driver) else {
+        let Some(view) = self.link(driver).and_then(|link| link.driver) else {
             return;
         };
-        let Some((welcome, clock)) = link.driver else {
-            return;
-        };
-        let Some(start_time) = clock.cluster_time(self.started_at) else {
-            link.pending = Some((update, term));
-            return;
+        let source = DriverTerm { driver, term };
+        match self.check_driver_clock(source, view) {
+            ClockVerdict::Usable => self.follow(now, source, view, update),
+            ClockVerdict::Unknown => {
+                if let Some(link) = open_link(&mut self.links, driver) {
+                    link.pending = Some(PendingLeases { update, term });
+                }
+            }
+            // The node ignores this driver. When its own leases have expired, it ends this incarnation.
+            ClockVerdict::Behind { by_ms } => {
+                if self.served_count(now) == 0 {
+                    self.failure = Some(format!("cluster time went back by {by_ms} ms"));
+                }
+            }
+        }
+    }
+
+    /// Decides whether the node may judge its leases by the clock of a driver. The first driver whose time is known gives the
+    /// node its clock.
+    fn check_driver_clock(&mut self, source: DriverTerm, view: DriverView) -> ClockVerdict {
+        let Some(start_time) = view.clock.cluster_time(self.started_at) else {
+            return ClockVerdict::Unknown;
         };
         let held = self.held.get_or_insert_with(|| {
-            let mut replica = Replica::new(self.incarnation.clone(), welcome.max_skew_ms);
-            replica
-                .right
-                .set_start_time(HybridTimestamp::MIN.plus_millis(start_time / MICROS_PER_MILLI));
-            if self.is_leaving {
-                replica.leave(start_time / MICROS_PER_MILLI, 0);
-            }
-            HeldLeases {
-                replica,
+            HeldLeases::new(
+                self.incarnation.clone(),
                 start_time,
-                driver: None,
-                offered_by: None,
-                term: (driver, term),
-                stale: StaleLeases::default(),
-                welcome,
-                clock,
-                timers: BTreeMap::new(),
-                timer_count: 0,
-            }
+                source,
+                view,
+                self.is_leaving,
+            )
         });
         // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
-        if held.driver != Some(driver)
-            && clock.unmeasured() / MICROS_PER_MILLI > welcome.max_skew_ms
-        {
-            link.pending = Some((update, term));
-            return;
+        let unmeasured_ms = view.clock.unmeasured() / MICROS_PER_MILLI;
+        if held.driver != Some(source.driver) && unmeasured_ms > view.welcome.max_skew_ms {
+            return ClockVerdict::Unknown;
         }
-        let behind_ms = held
-            .clock
-            .ahead_of(&clock)
-            .unwrap_or(0)
-            .max(0)
-            .unsigned_abs()
-            / MICROS_PER_MILLI;
-        if behind_ms > held.welcome.max_skew_ms.max(welcome.max_skew_ms) {
-            // On that clock, the node's leases would last too long.
-            if self.served_count(now) == 0 {
-                self.failure = Some(format!("cluster time went back by {behind_ms} ms"));
-            }
-            return;
+        let behind = held.clock.ahead_of(&view.clock).unwrap_or(0).max(0);
+        let by_ms = behind.unsigned_abs() / MICROS_PER_MILLI;
+        if by_ms > held.welcome.max_skew_ms.max(view.welcome.max_skew_ms) {
+            return ClockVerdict::Behind { by_ms };
         }
-        // The driver may have no reason for another batch. Without its heartbeats, the node's clock would drift until it counts as wrong.
-        if held.replica.is_latest(&update) && held.term.0 == driver {
-            (held.driver, held.clock) = (Some(driver), clock);
-            held.set_welcome(welcome);
+        ClockVerdict::Usable
+    }
+
+    /// Follows a driver whose clock is usable, if its leases are the newest ones. Applies those that are not stale.
+    fn follow(&mut self, now: u64, source: DriverTerm, view: DriverView, update: LeaseUpdate) {
+        let (Some(held), Some(link)) = (&mut self.held, open_link(&mut self.links, source.driver))
+        else {
+            return;
+        };
+        // The driver repeats the applied leases on a new connection, and may have no reason for another batch. Without its
+        // heartbeats, the node's clock would drift until it counts as wrong.
+        if held.replica.is_latest(&update) && held.term.driver == source.driver {
+            held.follow(source.driver, view);
             return;
         }
         if !held.replica.is_newer(&update) {
-            held.driver.take_if(|followed| *followed == driver);
+            held.driver.take_if(|followed| *followed == source.driver);
             return;
         }
-        let is_new_driver = held.driver.replace(driver) != Some(driver);
-        let is_new_term = std::mem::replace(&mut held.term, (driver, term)) != (driver, term);
-        let had_stale = !held.stale.is_empty();
-        if is_new_term {
-            let time = held.serving_time(now).unwrap_or(u64::MAX);
-            held.stale = StaleLeases::find(&update.batch, &held.replica, time);
+        let is_new_source = held.driver != Some(source.driver) || held.term != source;
+
+        // This uses the clock of the previous driver, under which the node has served so far.
+        let (usable, stale) = held.remove_stale(now, source, &update);
+        for lease in stale {
+            let stop = StopProlongation::of_stale(lease, &self.incarnation);
+            self.outputs.push(NodeOutput::Stop(stop.clone()));
+            link.connection.stop_prolongation(now, stop);
         }
-        let has_stale = !held.stale.is_empty();
-        let mut usable = update.clone();
-        if is_new_driver
-            || had_stale
-            || has_stale
-            || (is_new_term && !bug_enabled(Bug::ShortenedLeaseNotReported))
-        {
-            // The replica must compare all leases: the changes are not those since its last batch, or omit lost renewals.
-            usable.previous_revision = u64::MAX;
-        }
-        if has_stale {
-            for lease in held.stale.remove_from(&mut usable.batch, update.time) {
-                let stop = StopProlongation::of_stale(lease, &self.incarnation);
-                self.outputs.push(NodeOutput::Stop(stop.clone()));
-                link.connection.stop_prolongation(now, stop);
-            }
-        }
-        held.clock = clock;
-        held.set_welcome(welcome);
-        self.has_had_leases |= !update.batch.is_empty();
+
+        held.follow(source.driver, view);
         let changes = held.replica.apply(&usable);
-        if is_new_driver || is_new_term || !changes.is_empty() {
+        self.has_had_leases |= !update.batch.is_empty();
+        if is_new_source || !changes.is_empty() {
             link.connection.request_heartbeat(now);
         }
         self.outputs
@@ -663,8 +697,9 @@ impl Node {
         let readiness = self.config.service.readiness;
         if readiness == Readiness::Confirmed {
             let groups = self.service.hold_back(&mut outputs);
-            self.outputs
-                .extend((!groups.is_empty()).then_some(NodeOutput::Preparing(groups)));
+            if !groups.is_empty() {
+                self.outputs.push(NodeOutput::Preparing(groups));
+            }
         }
         let mut delayed = DelayedInputs::default();
         for output in outputs {
@@ -703,7 +738,8 @@ impl Node {
         };
         for (delay, inputs) in delayed.into_lists(|| self.random.random_range(0..=max_catch_up)) {
             held.timer_count += 1;
-            (held.timers).insert((now.saturating_add(delay), held.timer_count), inputs);
+            held.timers
+                .insert((now.saturating_add(delay), held.timer_count), inputs);
         }
     }
 
@@ -714,7 +750,8 @@ impl Node {
             held.replica.right.finish_expired(time)
         });
         if let Some(until) = done_until {
-            self.connections().for_each(|it| it.request_heartbeat(now));
+            self.connections()
+                .for_each(|connection| connection.request_heartbeat(now));
             self.outputs.push(NodeOutput::Done(until));
         }
     }
@@ -760,16 +797,17 @@ impl Node {
             let time = held.replica.next_expiration()?.ceiling_ms();
             held.clock.local_time(time * MICROS_PER_MILLI)
         });
-        (reconnects
+        reconnects
             .chain(timer.map(|((at, _), _)| *at))
             .chain(expiration)
-            .chain(self.service.next_request_end()))
-        .min()
+            .chain(self.service.next_request_end())
+            .min()
     }
 
     // Serving
 
     /// The replica, which decides what the node serves, and cluster time in milliseconds. `None` without leases.
+    #[inline]
     pub fn replica(&self, now: u64) -> Option<(&Replica, u64)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
         Some((&held.replica, held.serving_time(now)?))
@@ -825,7 +863,8 @@ impl Node {
     /// replica can take.
     pub fn on_service_check(&mut self, now: u64, is_healthy: bool) {
         if self.service.record_check(is_healthy) {
-            self.connections().for_each(|it| it.request_heartbeat(now));
+            self.connections()
+                .for_each(|connection| connection.request_heartbeat(now));
         }
     }
 
@@ -915,7 +954,10 @@ impl Node {
 
     /// Whether the node may end: it is leaving, and done with all its leases.
     pub fn has_left(&self, now: u64) -> bool {
-        self.is_leaving && (self.replica(now)).is_none_or(|(replica, time)| replica.has_left(time))
+        self.is_leaving
+            && self
+                .replica(now)
+                .is_none_or(|(replica, time)| replica.has_left(time))
     }
 
     /// Whether the node is going to end.
@@ -925,7 +967,8 @@ impl Node {
 
     /// Stops serving, and closes all connections after their queued packets are sent. The drivers get the reason.
     pub fn close(&mut self, reason: &str) {
-        (self.is_leaving, self.failure) = (true, Some(reason.to_owned()));
+        self.is_leaving = true;
+        self.failure = Some(reason.to_owned());
         self.connections()
             .for_each(|connection| connection.finish(reason));
     }
@@ -939,6 +982,73 @@ fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
 }
 
 impl HeldLeases {
+    /// The state of a node without leases that has started at `start_time`, microseconds of cluster time.
+    fn new(
+        incarnation: Incarnation,
+        start_time: u64,
+        term: DriverTerm,
+        view: DriverView,
+        is_leaving: bool,
+    ) -> Self {
+        let start_ms = start_time / MICROS_PER_MILLI;
+        let mut replica = Replica::new(incarnation, view.welcome.max_skew_ms);
+        replica
+            .right
+            .set_start_time(HybridTimestamp::MIN.plus_millis(start_ms));
+        if is_leaving {
+            replica.leave(start_ms, 0);
+        }
+        Self {
+            replica,
+            start_time,
+            driver: None,
+            offered_by: None,
+            term,
+            stale: StaleLeases::default(),
+            welcome: view.welcome,
+            clock: view.clock,
+            timers: BTreeMap::new(),
+            timer_count: 0,
+        }
+    }
+
+    /// Uses the clock and the settings of a driver from now on.
+    fn follow(&mut self, driver: usize, view: DriverView) {
+        self.driver = Some(driver);
+        self.clock = view.clock;
+        self.set_welcome(view.welcome);
+    }
+
+    /// Enters the term of a newer batch. Returns the batch without its [stale](crate::stale) leases, and those of them that the
+    /// driver must stop prolonging.
+    fn remove_stale(
+        &mut self,
+        now: u64,
+        source: DriverTerm,
+        update: &LeaseUpdate,
+    ) -> (LeaseUpdate, Vec<LeaseId>) {
+        // The changes in the update are those since the driver's previous batch. If the node has applied another batch than
+        // that, it must compare all leases.
+        if self.driver != Some(source.driver) || !self.stale.is_empty() {
+            self.replica.right.compare_next_update();
+        }
+        if self.term != source {
+            self.term = source;
+            self.stale = StaleLeases::find(&update.batch, &self.replica, self.serving_time(now));
+            // The changes of a new term omit the renewals that the store has lost.
+            if !bug_enabled(Bug::ShortenedLeaseNotReported) {
+                self.replica.right.compare_next_update();
+            }
+        }
+        let mut usable = update.clone();
+        if self.stale.is_empty() {
+            return (usable, Vec::new());
+        }
+        self.replica.right.compare_next_update();
+        let prolongable = self.stale.remove_from(&mut usable.batch, update.time);
+        (usable, prolongable)
+    }
+
     fn set_welcome(&mut self, welcome: Welcome) {
         self.welcome = welcome;
         self.replica.set_max_skew(welcome.max_skew_ms);
@@ -949,7 +1059,7 @@ impl HeldLeases {
         Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)
     }
 
-    /// The same if the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
+    /// Cluster time in milliseconds, assuming that the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
     /// nothing that lasts, because the next heartbeat may take it back.
     fn serving_time(&self, now: u64) -> Option<u64> {
         Some(

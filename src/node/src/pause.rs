@@ -8,34 +8,53 @@ const REPORTED_FOR_MS: u64 = 10_000;
 /// Finds pauses in the times at which a process runs. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
 pub struct PauseDetector {
-    /// When the process last ran, and the longest time until it runs again if it is not paused.
-    last_run: Option<(u64, u64)>,
-    /// Duration and end of the last pause.
-    last_pause: Option<(u64, u64)>,
+    last_run: Option<LastRun>,
+    last_pause: Option<EndedPause>,
+}
+
+/// A pause of the process.
+#[derive(Clone, Copy, Debug)]
+struct EndedPause {
+    duration: u64,
+    end: u64,
+}
+
+/// When the process last ran.
+#[derive(Clone, Copy, Debug)]
+struct LastRun {
+    at: u64,
+    /// The longest time until it runs again if it is not paused.
+    max_gap: u64,
 }
 
 impl PauseDetector {
     /// Records that the process runs. If its next run is more than `max_gap` later, that is a pause. `None` if no timer
     /// makes it run within such a time.
     pub fn on_run(&mut self, now: u64, max_gap: Option<u64>) {
-        if let Some((last, max_gap)) = self.last_run
-            && now.saturating_sub(last) > max_gap
+        if let Some(last) = self.last_run
+            && now.saturating_sub(last.at) > last.max_gap
         {
-            self.last_pause = Some((now - last, now));
+            self.last_pause = Some(EndedPause {
+                duration: now - last.at,
+                end: now,
+            });
         }
-        self.last_run = max_gap.map(|max_gap| (now, max_gap));
+        self.last_run = max_gap.map(|max_gap| LastRun { at: now, max_gap });
     }
 
     /// Records that the monotonic clock has stood still for a time that has just ended.
     pub(crate) fn on_frozen(&mut self, now: u64, duration: u64) {
-        if self.last_run.is_some_and(|(_, max_gap)| duration > max_gap) {
-            self.last_pause = Some((duration, now));
+        if self.last_run.is_some_and(|last| duration > last.max_gap) {
+            self.last_pause = Some(EndedPause { duration, end: now });
         }
     }
 
     /// The last pause, if it is recent.
     pub fn recent(&self, now: u64) -> Option<Pause> {
-        let (duration_ms, to) = self.last_pause?;
+        let EndedPause {
+            duration: duration_ms,
+            end: to,
+        } = self.last_pause?;
         let ended_ms_ago = now.saturating_sub(to);
         (ended_ms_ago < REPORTED_FOR_MS).then_some(Pause {
             duration_ms,

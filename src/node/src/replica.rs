@@ -84,9 +84,11 @@ impl DelayedInputs {
         match output {
             Output::CatchUp(group, start) => self.caught_up.push(Input::CaughtUp(group, start)),
             Output::Prepare(leases) => self.caught_up.push(Input::Prepared(leases)),
-            Output::Wait(group, start, delay_ms) => {
-                (self.waits.entry(delay_ms).or_default()).push(Input::CaughtUp(group, start))
-            }
+            Output::Wait(group, start, delay_ms) => self
+                .waits
+                .entry(delay_ms)
+                .or_default()
+                .push(Input::CaughtUp(group, start)),
             _ => {}
         }
     }
@@ -98,7 +100,8 @@ impl DelayedInputs {
     ) -> impl Iterator<Item = (u64, Vec<Input>)> {
         let caught_up = (!self.caught_up.is_empty()).then(|| (catch_up(), self.caught_up));
         let waits = self.waits.into_iter();
-        (caught_up.into_iter())
+        caught_up
+            .into_iter()
             .chain(waits.map(|(ms, inputs)| (ms.saturating_mul(MICROS_PER_MILLI), inputs)))
     }
 }
@@ -110,8 +113,10 @@ pub struct Replica {
     pub right: Right,
     incarnation: Incarnation,
     max_skew: u64,
-    /// Number of updates that were applied, and the changes of the last one.
-    applied: (u64, LeaseChanges),
+    /// Number of updates that were applied.
+    applied_count: u64,
+    /// The changes of the last applied update.
+    last_changes: LeaseChanges,
     /// The latest time on a driver's clock that the node has seen.
     last_driver_time: Option<HybridTimestamp>,
     /// When the last offer that has arrived was sent.
@@ -147,7 +152,8 @@ impl Replica {
             right: Right::new(incarnation.id, max_skew),
             incarnation,
             max_skew,
-            applied: Default::default(),
+            applied_count: 0,
+            last_changes: LeaseChanges::default(),
             last_driver_time: None,
             last_offer_time: None,
             offers: GroupMap::new(),
@@ -167,9 +173,14 @@ impl Replica {
         &self.incarnation
     }
 
-    /// Number of updates that the node has applied, and what the last one has changed.
-    pub fn applied(&self) -> (u64, &LeaseChanges) {
-        (self.applied.0, &self.applied.1)
+    /// Number of updates that were applied.
+    pub fn applied_count(&self) -> u64 {
+        self.applied_count
+    }
+
+    /// The changes of the last applied update.
+    pub fn last_changes(&self) -> &LeaseChanges {
+        &self.last_changes
     }
 
     /// Returns the report for the driver. `physical` is the node's physical clock, milliseconds.
@@ -216,7 +227,8 @@ impl Replica {
     /// interval at least.
     pub(crate) fn leave(&mut self, physical: u64, lease_interval_ms: u64) {
         let linger_ms = u64::from(self.has_agreed) * lease_interval_ms / 10;
-        (self.leaves_at).get_or_insert(self.time(physical).plus_millis(linger_ms));
+        self.leaves_at
+            .get_or_insert(self.time(physical).plus_millis(linger_ms));
     }
 
     /// Whether the node has announced its end, and is done with all leases.
@@ -252,7 +264,7 @@ impl Replica {
                     group,
                     start: self.batch().get(group).map(Row::start),
                     holder: self.incarnation.id,
-                    candidate: candidate.filter(|it| *it != self.incarnation.name),
+                    candidate: candidate.filter(|name| *name != self.incarnation.name),
                 }));
             }
             Input::Prepared(_) | Input::Resign(..) => {}
@@ -337,7 +349,8 @@ impl Replica {
             out.push(Output::Wait(group, start, wait));
             return;
         }
-        (pending.state, self.has_agreed) = (OfferState::Accepted, true);
+        pending.state = OfferState::Accepted;
+        self.has_agreed = true;
         if pending.offer.force {
             out.push(Output::TakeLeadership(group));
         }
@@ -368,7 +381,8 @@ impl Replica {
         };
         self.forget_ended_offers(&changes);
         self.last_driver_time = self.last_driver_time.max(Some(update.time));
-        self.applied = (self.applied.0 + 1, changes.clone());
+        self.applied_count += 1;
+        self.last_changes = changes.clone();
         changes
     }
 
@@ -382,7 +396,9 @@ impl Replica {
             // The next change is often near, because both ascend.
             let before = near_partition_point(changes, |change| change.group() < Some(*group));
             changes = changes.split_at(before).1;
-            let change = changes.first().filter(|it| it.group() == Some(*group));
+            let change = changes
+                .first()
+                .filter(|change| change.group() == Some(*group));
             change.is_none_or(|change| {
                 let new = change.new.as_ref();
                 new.is_some_and(|new| (new.start, new.accepted) <= (offer.start, false))

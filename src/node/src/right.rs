@@ -15,22 +15,22 @@ use leasehold_format::model::lease::{AppliedLeases, Lease};
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
 
-/// A node's right to serve. `physical` is the node's estimate of cluster time, milliseconds.
+/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time, milliseconds.
 #[derive(Debug)]
 pub struct Right {
     id: NodeId,
     pub(crate) clock: HybridClock,
     revision: u64,
     batch: LeaseBatch,
-    /// Time of that batch.
+    /// The time at which `batch` was written.
     batch_time: Option<HybridTimestamp>,
-    /// Whether an update was ignored since that batch.
-    has_ignored_update: bool,
+    /// Whether the changes in the next update may differ from those since `batch`.
+    must_compare: bool,
     /// See [`AppliedLeases::held_until`].
     held_until: Option<HybridTimestamp>,
     /// The expirations of the accepted leases of this node.
     expirations: HolderExpirations,
-    /// The latest of them that [`finish_expired`](Self::finish_expired) has found passed.
+    /// The latest of these expirations that [`finish_expired`](Self::finish_expired) has found passed.
     expired_until: Option<HybridTimestamp>,
     done_until: Option<HybridTimestamp>,
     /// Number of running requests of each group.
@@ -45,7 +45,7 @@ impl Right {
             revision: 0,
             batch: LeaseBatch::default(),
             batch_time: None,
-            has_ignored_update: false,
+            must_compare: false,
             held_until: None,
             expirations: HolderExpirations::default(),
             expired_until: None,
@@ -78,17 +78,26 @@ impl Right {
             .filter(move |row| self.may_serve(row, time))
     }
 
-    /// That of one group.
+    /// The lease under which the node may serve a group now.
     pub(crate) fn served_row(&self, group: GroupId, physical: u64) -> Option<&Row> {
-        (self.batch.get(group)).filter(|row| self.may_serve(row, self.time(physical)))
+        self.batch
+            .get(group)
+            .filter(|row| self.may_serve(row, self.time(physical)))
     }
 
     fn may_serve(&self, row: &Row, time: HybridTimestamp) -> bool {
         let (holder, _) = self.batch.dictionary().node(row.holder());
         let expiration = row.expiration(self.batch.common_expiration());
-        let is_unexpired = time < expiration || bug_enabled(Bug::ServeExpired);
-        let is_released = bug_enabled(Bug::EarlyRelease) && !row.is_prolongable();
-        row.is_accepted() && holder == self.id && is_unexpired && !is_released
+        if !row.is_accepted() || holder != self.id {
+            return false;
+        }
+        if bug_enabled(Bug::ServeExpired) {
+            return true;
+        }
+        if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
+            return false;
+        }
+        time < expiration
     }
 
     /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
@@ -100,7 +109,7 @@ impl Right {
         Some(lease)
     }
 
-    /// Ends a request. Returns whether Done has waited for requests.
+    /// Ends a request. Returns true if the node has expired leases with which it is not done yet, because of requests.
     pub fn end_request(&mut self, group: GroupId) -> bool {
         match self.requests.get_mut(&group) {
             Some(count @ 2..) => *count -= 1,
@@ -113,10 +122,9 @@ impl Right {
 
     /// When [`finish_expired`](Self::finish_expired) must be called next.
     pub(crate) fn next_expiration(&self) -> Option<HybridTimestamp> {
-        (self
-            .expirations()
-            .filter(|it| Some(*it) > self.expired_until))
-        .min()
+        self.expirations()
+            .filter(|expiration| Some(*expiration) > self.expired_until)
+            .min()
     }
 
     fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
@@ -128,17 +136,22 @@ impl Right {
     /// new leases, and after the end of a request.
     pub(crate) fn finish_expired(&mut self, physical: u64) -> Option<HybridTimestamp> {
         let time = self.clock.peek(physical);
-        let expired = self.expirations().filter(|it| *it <= time).max();
+        let expired = self
+            .expirations()
+            .filter(|expiration| *expiration <= time)
+            .max();
         self.expired_until = expired;
-        let expired = expired.filter(|it| Some(*it) > self.done_until)?;
+        let expired = expired.filter(|expiration| Some(*expiration) > self.done_until)?;
         let common = self.batch.common_expiration();
         let mut in_use = self
             .requests
             .keys()
             .filter_map(|group| self.batch.get(*group));
-        if in_use.any(|row| row.expiration(common) <= expired)
-            && !bug_enabled(Bug::DoneWhileServing)
-        {
+        let mut is_in_use = in_use.any(|row| row.expiration(common) <= expired);
+        if bug_enabled(Bug::DoneWhileServing) {
+            is_in_use = false;
+        }
+        if is_in_use {
             return None;
         }
         // These leases must stay expired if the machine's clock steps back.
@@ -149,7 +162,7 @@ impl Right {
         self.done_until
     }
 
-    /// The node will never again act under an expiration up to this time.
+    /// The node's promise to the drivers: it will never again act under an expiration up to this time.
     pub(crate) fn done_until(&self) -> Option<HybridTimestamp> {
         self.done_until
     }
@@ -158,7 +171,7 @@ impl Right {
         self.requests.is_empty() && self.expirations().max() <= self.done_until
     }
 
-    /// What a driver must know before it ends its wait for lost leases.
+    /// The report about the applied leases that a driver needs before it ends its wait for lost leases.
     pub(crate) fn applied_leases(&self) -> AppliedLeases {
         let common = self.batch_time.map(|_| self.batch.common_expiration());
         AppliedLeases {
@@ -178,18 +191,26 @@ impl Right {
         (Some(update.time), update.revision) == (self.batch_time, self.revision)
     }
 
-    /// Takes over newer leases. Returns the changes since those that the node has applied last: `None` if the update is
+    /// Makes [`apply`](Self::apply) compare all leases of the next update, instead of using the changes in that update.
+    pub(crate) fn compare_next_update(&mut self) {
+        self.must_compare = true;
+    }
+
+    /// Applies newer leases. Returns the changes since those that the node has applied last: `None` if the update is
     /// not newer.
     pub(crate) fn apply(&mut self, update: &LeaseUpdate) -> Option<LeaseChanges> {
         if !self.is_newer(update) {
-            self.has_ignored_update = true;
+            self.must_compare = true;
             return None;
         }
-        let is_next = (update.previous_revision == self.revision && !self.has_ignored_update)
-            || bug_enabled(Bug::MissedRevisionsNotCompared);
-        let changes = match is_next {
-            true => update.changes.clone(),
-            false => diff(&self.batch, &update.batch).into(),
+        let mut is_next = update.previous_revision == self.revision && !self.must_compare;
+        if bug_enabled(Bug::MissedRevisionsNotCompared) {
+            is_next = true;
+        }
+        let changes = if is_next {
+            update.changes.clone()
+        } else {
+            diff(&self.batch, &update.batch).into()
         };
         let id = self.id;
         let is_continued =
@@ -208,7 +229,8 @@ impl Right {
         if has_new_rows {
             self.read_own_leases(&changes);
         }
-        (self.batch_time, self.has_ignored_update) = (Some(update.time), false);
+        self.batch_time = Some(update.time);
+        self.must_compare = false;
         Some(changes)
     }
 
@@ -217,13 +239,21 @@ impl Right {
     fn read_own_leases(&mut self, changes: &LeaseChanges) {
         let id = self.id;
         self.expirations = self.batch.expirations_of(id);
-        let latest_start = changes.of_holder(id).new.iter().map(|it| it.start).max();
-        if let Some(start) = latest_start.filter(|_| !bug_enabled(Bug::ClockNotMovedToStart)) {
+        let latest_start = changes
+            .of_holder(id)
+            .new
+            .iter()
+            .map(|lease| lease.start)
+            .max();
+        if bug_enabled(Bug::ClockNotMovedToStart) {
+            return;
+        }
+        if let Some(start) = latest_start {
             self.clock.restore(start);
         }
     }
 
-    /// The latest expiration of those of the node's leases that an update removes or shortens. Their successors must start later.
+    /// The latest expiration among the `held` leases that an update removes or shortens. Their successors must start later.
     fn latest_lost(
         &self,
         held: impl Iterator<Item = HeldLease>,

@@ -42,11 +42,11 @@ pub(crate) struct Service {
     failed_checks: u32,
     /// The starts of the offered leases that the service is not ready for.
     offered: GroupMap<HybridTimestamp>,
-    /// The same for the leases that it is to succeed.
+    /// The starts of the leases that the node is to succeed, while the service is not ready for them.
     preceding: GroupMap<HybridTimestamp>,
     /// The end of each group's request that ends by itself.
     request_ends: GroupMap<u64>,
-    /// The same, by time.
+    /// The requests that end by themselves, ordered by their end.
     requests: BTreeSet<(u64, GroupId)>,
 }
 
@@ -77,14 +77,16 @@ impl Service {
     pub(crate) fn hold_back(&mut self, outputs: &mut Vec<Output>) -> Vec<GroupId> {
         let mut groups = Vec::new();
         let mut add = |known: &mut GroupMap<_>, group, start| {
-            groups.extend((known.insert(group, start) != Some(start)).then_some(group))
+            if known.insert(group, start) != Some(start) {
+                groups.push(group);
+            }
         };
         outputs.retain(|output| {
             match output {
                 Output::CatchUp(group, start) => add(&mut self.offered, *group, *start),
                 Output::Prepare(leases) => leases
                     .iter()
-                    .for_each(|it| add(&mut self.preceding, it.group, it.start)),
+                    .for_each(|lease| add(&mut self.preceding, lease.group, lease.start)),
                 _ => return true,
             }
             false
@@ -112,7 +114,7 @@ impl Service {
         inputs.extend(
             leases
                 .chunks(MAX_ROWS_PER_PACKET)
-                .map(|it| Input::Prepared(it.into())),
+                .map(|chunk| Input::Prepared(chunk.into())),
         );
         inputs
     }
@@ -150,8 +152,8 @@ mod tests {
             is_checked: true,
             ..ServiceConfig::default()
         });
-        let is_down = [false, true, false, true, false, false, true].map(|it| {
-            service.record_check(it);
+        let is_down = [false, true, false, true, false, false, true].map(|is_healthy| {
+            service.record_check(is_healthy);
             service.is_down()
         });
         assert_eq!(is_down, [true, false, false, false, false, true, false]);

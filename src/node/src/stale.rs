@@ -6,6 +6,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::right::Right;
@@ -13,17 +14,25 @@ use crate::right::Right;
 /// The accepted leases that the node was not serving when the term changed.
 #[derive(Debug, Default)]
 pub(crate) struct StaleLeases {
+    /// The start of the stale lease of each group.
     starts: GroupMap<HybridTimestamp>,
 }
 
 impl StaleLeases {
-    /// Those in the first batch of a term. The node has not applied it yet; `time` is its clock, milliseconds.
-    pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: u64) -> Self {
-        let stale = batch.rows().iter().filter(|row| {
-            let served = right.served_row(row.group(), time);
-            let is_served = served.is_some_and(|it| it.start() == row.start());
-            row.is_accepted() && !is_served && !bug_enabled(Bug::StaleLeaseServed)
-        });
+    /// Finds the stale leases in the first batch of a term, before the node applies that batch. `time` is the node's clock in
+    /// milliseconds. Without a time, the node serves nothing.
+    pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<u64>) -> Self {
+        if bug_enabled(Bug::StaleLeaseServed) {
+            return Self::default();
+        }
+        let is_served = |row: &Row| {
+            let served = time.and_then(|time| right.served_row(row.group(), time));
+            served.is_some_and(|served| served.start() == row.start())
+        };
+        let stale = batch
+            .rows()
+            .iter()
+            .filter(|row| row.is_accepted() && !is_served(row));
         let starts = stale.map(|row| (row.group(), row.start())).collect();
         Self { starts }
     }
@@ -32,7 +41,8 @@ impl StaleLeases {
         self.starts.is_empty()
     }
 
-    /// Removes them from a batch of this time. Returns those that its driver would prolong.
+    /// Removes the stale leases from a batch that was written at `time`, and forgets those that the batch no longer has. Returns
+    /// the removed leases that the driver would prolong.
     pub(crate) fn remove_from(
         &mut self,
         batch: &mut LeaseBatch,

@@ -1,5 +1,7 @@
 //! The replica of a group on a node: which offers it accepts, and when it serves.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;

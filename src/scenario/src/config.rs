@@ -24,7 +24,7 @@ impl Scenario {
         }
     }
 
-    /// Replaces them.
+    /// Replaces the settings that all drivers follow.
     #[doc(hidden)]
     pub fn set_cluster_settings(&mut self, settings: &ClusterSettings) {
         ClusterSettings {
@@ -52,8 +52,9 @@ impl Scenario {
     /// The catalog with which a simulation begins.
     #[doc(hidden)]
     pub fn catalog(&self) -> Catalog {
-        let initial = self.initial_state.as_ref().map(|it| &it.catalog);
-        let mut record = initial.map_or_else(|| self.new_record(), |it| it.record().clone());
+        let initial = self.initial_state.as_ref().map(|state| &state.catalog);
+        let mut record =
+            initial.map_or_else(|| self.new_record(), |catalog| catalog.record().clone());
         let values = serde_json::json!(self.cluster_settings());
         let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
         record.settings = StoredSettings {

@@ -34,7 +34,9 @@ impl Scenario {
         let (action, rules) = (operation.action, self.rules());
         let [target, from, to] = [&operation.target, &operation.from, &operation.to]
             .map(|name| names.select_or_all(name.as_deref()));
-        let covers = |it: ProcessSelector, kind| [ProcessSelector::All, kind].contains(&it.kind());
+        let covers = |selector: ProcessSelector, kind| {
+            [ProcessSelector::All, kind].contains(&selector.kind())
+        };
         let has_packets = |node, driver| {
             covers(node, ProcessSelector::Nodes) && covers(driver, ProcessSelector::Drivers)
         };
@@ -54,7 +56,7 @@ impl Scenario {
             | Action::WrongStore
             | Action::RecreateCluster
             | Action::CorruptPackets
-                if rules.nodes_watch_store =>
+                if self.world_rules().nodes_watch_store =>
             {
                 OWN_MODEL
             }
@@ -67,7 +69,7 @@ impl Scenario {
             {
                 "a percentage with which the timings are valid"
             }
-            Action::LeaveNode if !rules.nodes_watch_store => {
+            Action::LeaveNode if !self.world_rules().nodes_watch_store => {
                 "the membership service of --model ignite-3: use `partition` instead"
             }
             Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
@@ -80,7 +82,8 @@ impl Scenario {
                 "a link between a driver and a node"
             }
             Action::LagWatch | Action::CutWatch
-                if target.kind() == ProcessSelector::Nodes && !rules.nodes_watch_store =>
+                if target.kind() == ProcessSelector::Nodes
+                    && !self.world_rules().nodes_watch_store =>
             {
                 "a target that watches the store, as nodes do only in --model ignite-3: use `cut` or `slow-link` instead"
             }

@@ -4,6 +4,8 @@ use leasehold_driver::catalog::setting::parse_bytes;
 use leasehold_format::model::time::micros;
 use serde::{Deserialize, Serialize};
 
+use crate::sections::ScenarioError;
+
 /// An `[[expect]]` table of a scenario file.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,16 +47,28 @@ impl Expectation {
     ///
     /// # Errors
     /// If the expectation is invalid.
-    pub fn limits(&self) -> Result<Vec<Limit>, String> {
-        if let Some(percentile) = self.percentile.filter(|it| !(0.0..=100.0).contains(it)) {
-            return Err(format!("percentile = {percentile} is outside 0..=100"));
+    pub fn limits(&self) -> Result<Vec<Limit>, ScenarioError> {
+        if let Some(percentile) = self
+            .percentile
+            .filter(|percentile| !(0.0..=100.0).contains(percentile))
+        {
+            return Err(ScenarioError(format!(
+                "percentile = {percentile} is outside 0..=100"
+            )));
         }
-        let value = |limit: &Option<Quantity>| limit.as_ref().map(|it| self.value(it)).transpose();
+        let value = |limit: &Option<Quantity>| {
+            limit
+                .as_ref()
+                .map(|limit| self.value(limit).map_err(ScenarioError))
+                .transpose()
+        };
         match (value(&self.at_least)?, value(&self.at_most)?) {
-            (None, None) => Err("it has no limit: add `at_most` or `at_least`".to_owned()),
-            (Some(min), Some(max)) if min > max => {
-                Err("`at_least` is more than `at_most`".to_owned())
-            }
+            (None, None) => Err(ScenarioError(
+                "it has no limit: add `at_most` or `at_least`".to_owned(),
+            )),
+            (Some(min), Some(max)) if min > max => Err(ScenarioError(
+                "`at_least` is more than `at_most`".to_owned(),
+            )),
             (min, max) => Ok(min
                 // A renewal that is too late counts as a margin of 0.
                 .map(|min| min.max((self.measure == Measure::Margin).into()))
@@ -74,7 +88,9 @@ impl Expectation {
             (Unit::Microseconds, Quantity::Text(text)) => humantime::parse_duration(text)
                 .map(micros)
                 .map_err(|_| no_duration()),
-            (Unit::Bytes, Quantity::Text(text)) => parse_bytes(text),
+            (Unit::Bytes, Quantity::Text(text)) => {
+                parse_bytes(text).map_err(|error| error.to_string())
+            }
             (Unit::Leases, Quantity::Text(_)) => Err(expected("a number without quotes")),
         }
     }
@@ -134,9 +150,11 @@ impl Measure {
 mod tests {
     use super::*;
 
-    fn limits(text: &str) -> Result<Vec<Limit>, String> {
+    fn limits(text: &str) -> Result<Vec<Limit>, ScenarioError> {
         let expectation: Result<Expectation, _> = toml::from_str(&text.replace(", ", "\n"));
-        expectation.map_err(|error| error.to_string())?.limits()
+        expectation
+            .map_err(|error| ScenarioError(error.to_string()))?
+            .limits()
     }
 
     #[test]
@@ -168,7 +186,10 @@ mod tests {
             ("measure = 'margin', at_least = 5", "a duration"),
             ("measure = 'bytes-per-day', at_most = '5s'", "not a size"),
         ] {
-            assert!(limits(text).unwrap_err().contains(reason), "{text}");
+            assert!(
+                limits(text).unwrap_err().to_string().contains(reason),
+                "{text}"
+            );
         }
     }
 }

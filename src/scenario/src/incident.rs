@@ -35,7 +35,7 @@ impl<'a> Incident<'a> {
             .process_names()
             .nodes()
             .iter()
-            .map(|it| it.to_string())
+            .map(|name| name.to_string())
             .collect();
         nodes.rotate_left(generator.rng.random_range(0..scenario.cluster.nodes) as usize);
         let waits_for_batch = !generator.is_one_in(4);
@@ -46,17 +46,20 @@ impl<'a> Incident<'a> {
             operations: Vec::new(),
         };
         kind(&mut incident);
-        let waits_for_batch =
-            waits_for_batch && incident.operations.iter().all(|it| it.on.is_none());
+        let waits_for_batch = waits_for_batch
+            && incident
+                .operations
+                .iter()
+                .all(|operation| operation.on.is_none());
         let delay = incident.time(0..=2)
             + Duration::from_micros(scenario.network.max_request_us().next_multiple_of(10_000));
         for operation in &mut incident.operations {
-            match waits_for_batch {
-                true => {
-                    (operation.at, operation.on, operation.after) =
-                        (at, Some(Trigger::Write), Some(operation.at + delay))
-                }
-                false => operation.at += at,
+            if waits_for_batch {
+                operation.after = Some(operation.at + delay);
+                operation.at = at;
+                operation.on = Some(Trigger::Write);
+            } else {
+                operation.at += at;
             }
         }
         incident.operations
@@ -128,8 +131,8 @@ impl<'a> Incident<'a> {
                 ]);
                 let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
                 let command = self.add(action, at, BEGIN);
-                (command.target, command.node) =
-                    (Some(target.to_owned()), action.node_command().map(|_| node));
+                command.target = Some(target.to_owned());
+                command.node = action.node_command().map(|_| node);
             }
         }
         match self.one_of(&[RestoreStore, RestoreStore, DeleteKeys]) {
@@ -309,7 +312,7 @@ impl<'a> Incident<'a> {
             match action {
                 Clog | SlowLink => {
                     self.link(action, [&node, "drivers"], at, length).delay =
-                        Some(length).filter(|_| action == SlowLink)
+                        Some(length).filter(|_| action == SlowLink);
                 }
                 _ => self.add(action, at, length).node = Some(node),
             }
@@ -335,7 +338,8 @@ impl<'a> Incident<'a> {
         let (node, sign) = (self.nodes[0].clone(), self.one_of(&[1, -1]));
         let target = Some(self.one_of(&[&node, ACTIVE, STANDBY]).to_owned());
         let clock = self.add(WrongClock, BEGIN, length);
-        (clock.target, clock.step_ms) = (target.clone(), Some(sign * step_ms));
+        clock.target = target.clone();
+        clock.step_ms = Some(sign * step_ms);
         self.add(CrashDriver, BEGIN, down / 10).target = target;
         self.add(RestartDriver, down, down / 2);
     }
@@ -360,7 +364,8 @@ impl<'a> Incident<'a> {
         length: Duration,
     ) -> &mut Operation {
         let operation = self.add(action, at, length);
-        (operation.from, operation.to) = (Some(from.to_owned()), Some(to.to_owned()));
+        operation.from = Some(from.to_owned());
+        operation.to = Some(to.to_owned());
         operation
     }
 

@@ -20,6 +20,7 @@ mod scenario;
 mod sections;
 pub mod settings;
 mod swarm;
+mod world_rules;
 
 pub use crate::expectation::{Expectation, Limit, Measure, Unit};
 pub use crate::initial_state::{InitialState, holder_ids};
@@ -28,3 +29,4 @@ pub use crate::process::{ACTIVE, Process, ProcessNames, ProcessSelector, STANDBY
 pub use crate::scenario::{Scenario, key_named, keys};
 pub use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
+pub use crate::world_rules::{StoreMajority, WorldRules};

@@ -276,7 +276,7 @@ impl Operation {
             (Some(name), Action::AddNode) if !is_name(name) => return Err(NAME_RULES.to_owned()),
             (Some(_), Action::AddNode) => {}
             (Some(name), _) => {
-                names.node(name)?;
+                names.node(name).map_err(|error| error.to_string())?;
             }
             (None, action) if action.node_command().is_some() => {
                 return Err(format!(
@@ -285,7 +285,11 @@ impl Operation {
             }
             (None, _) => {}
         }
-        let select = |name: &Option<String>| names.select(name.as_deref().unwrap_or("all"));
+        let select = |name: &Option<String>| {
+            names
+                .select(name.as_deref().unwrap_or("all"))
+                .map_err(|error| error.to_string())
+        };
         let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
         let needed = match select(&self.target)? {
             ProcessSelector::One(Process::Driver(_)) => return Ok(()),
@@ -364,7 +368,7 @@ impl FromStr for Operation {
         let mut words: Vec<_> = text.split_whitespace().collect();
         let action = Action::ALL
             .iter()
-            .find(|it| words.first() == Some(&it.name()));
+            .find(|action| words.first() == Some(&action.name()));
         // The name of the first setting can be left out if that is a process.
         let first = action.map_or(Some(&"node"), |action| action.settings().first());
         if let Some(name @ (&"node" | &"target" | &"from")) = first
@@ -378,7 +382,9 @@ impl FromStr for Operation {
         for pair in words.chunks(2) {
             let (name, value) = match *pair {
                 // No setting has a digit in its name, so such a word is a value.
-                [name, value] if !name.contains(|it: char| it.is_ascii_digit()) => (name, value),
+                [name, value] if !name.contains(|character: char| character.is_ascii_digit()) => {
+                    (name, value)
+                }
                 _ => {
                     let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
                     return Err(ScenarioError(reason.to_owned()));

@@ -6,6 +6,8 @@ use std::fmt;
 use leasehold_driver::catalog::node_names::{UnknownNode, list_nodes};
 use leasehold_format::model::ids::NodeName;
 
+use crate::sections::ScenarioError;
+
 /// A process of the cluster. Indexes start at 0, names at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Process {
@@ -83,7 +85,10 @@ impl ProcessNames {
         let numbered = (given.len()..).map(|index| Process::Node(index).to_string().into());
         let numbered = numbered.filter(|name| !taken.contains(name));
         Self {
-            nodes: (given.iter().cloned().chain(numbered))
+            nodes: given
+                .iter()
+                .cloned()
+                .chain(numbered)
                 .take(nodes as usize)
                 .collect(),
             drivers: drivers as usize,
@@ -121,13 +126,15 @@ impl ProcessNames {
     ///
     /// # Errors
     /// If there is no such node.
-    pub fn node(&self, name: &str) -> Result<usize, String> {
+    pub fn node(&self, name: &str) -> Result<usize, UnknownNode> {
         let named = self.nodes.iter().position(|node| **node == *name);
         let numbered = || {
             let is_ambiguous = self.nodes.iter().any(|node| number(node, "node").is_some());
             index(name, "node", self.nodes.len()).filter(|_| !is_ambiguous)
         };
-        (named.or_else(numbered)).ok_or_else(|| UnknownNode::new(name, &self.nodes).to_string())
+        named
+            .or_else(numbered)
+            .ok_or_else(|| UnknownNode::new(name, &self.nodes))
     }
 
     /// The processes that a setting of a valid operation names; otherwise all.
@@ -140,7 +147,7 @@ impl ProcessNames {
     ///
     /// # Errors
     /// If there is no such process.
-    pub fn select(&self, name: &str) -> Result<ProcessSelector, String> {
+    pub fn select(&self, name: &str) -> Result<ProcessSelector, ScenarioError> {
         let process = match name {
             "all" => return Ok(ProcessSelector::All),
             "nodes" => return Ok(ProcessSelector::Nodes),
@@ -149,17 +156,18 @@ impl ProcessNames {
             // A running cluster replaces these.
             ACTIVE => Some(Process::Driver(0)),
             STANDBY => (self.drivers > 1).then_some(Process::Driver(1)),
-            _ => (index(name, "driver", self.drivers).map(Process::Driver))
+            _ => index(name, "driver", self.drivers)
+                .map(Process::Driver)
                 .or_else(|| self.node(name).ok().map(Process::Node)),
         };
         process.map(ProcessSelector::One).ok_or_else(|| {
-            format!(
+            ScenarioError(format!(
                 "there is no `{name}` among {} nodes and {} drivers: write all, nodes, drivers, store, a \
                  driver such as driver1, or one of {}",
                 self.nodes.len(),
                 self.drivers,
                 list_nodes(&self.nodes)
-            )
+            ))
         })
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::catalog::duration::optional_text;
-use leasehold_driver::catalog::rules::{Model, Rules, StoreMajority};
+use leasehold_driver::catalog::rules::{Model, Rules};
 use leasehold_driver::catalog::setting::{Key, check_ranges};
 use leasehold_driver::catalog::settings::{
     BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings,
@@ -22,6 +22,7 @@ use crate::initial_state::{InitialState, holder_ids};
 use crate::operation::{Action, Operation, Swarm};
 use crate::process::ProcessNames;
 use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
+use crate::world_rules::{StoreMajority, WorldRules};
 
 /// Shortest detection time of a driver process, milliseconds.
 const MIN_PROCESS_DETECTION_MS: u64 = 100;
@@ -134,7 +135,15 @@ impl Scenario {
         scenario
     }
 
-    /// The rules of the model.
+    /// The rules of the model's simulated nodes and store.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn world_rules(&self) -> WorldRules {
+        WorldRules::of(self.model)
+    }
+
+    /// The rules of the model's driver.
+    #[inline]
     pub const fn rules(&self) -> Rules {
         self.model.rules()
     }
@@ -142,31 +151,33 @@ impl Scenario {
     /// Time without a heartbeat after which a driver takes over, milliseconds. A single voter elects itself at once.
     #[doc(hidden)]
     pub const fn takeover_ms(&self) -> u64 {
-        match self.rules().store_elects_driver && self.cluster.drivers == 1 {
-            true => 0,
-            false => self.timings.takeover_ms,
+        if self.rules().store_elects_driver && self.cluster.drivers == 1 {
+            0
+        } else {
+            self.timings.takeover_ms
         }
     }
 
     /// Whether the store can write while this number of nodes is down.
     pub fn store_majority(&self, down: usize) -> StoreMajority {
-        (self.rules()).store_majority(self.cluster.nodes, self.cluster.drivers, down)
+        self.world_rules()
+            .store_majority(self.cluster.nodes, self.cluster.drivers, down)
     }
 
-    /// The same for these nodes, which is certain if the voters are known.
+    /// Whether the store can write while these nodes are down. The answer is certain if the voters are known.
     pub fn store_majority_without(&self, down: &[NodeName]) -> StoreMajority {
         let Some(voters) = self.known_voters() else {
             return self.store_majority(down.len());
         };
-        let down = voters.iter().filter(|it| down.contains(it)).count();
-        self.rules()
+        let down = voters.iter().filter(|voter| down.contains(voter)).count();
+        self.world_rules()
             .store_majority(self.cluster.drivers, self.cluster.drivers, down)
     }
 
     /// Whether another driver can become active while one is down.
     pub fn can_replace_driver(&self) -> bool {
         let drivers = self.cluster.drivers;
-        drivers > 1 && self.rules().store_majority(drivers, drivers, 1) == StoreMajority::Kept
+        drivers > 1 && self.world_rules().store_majority(drivers, drivers, 1) == StoreMajority::Kept
     }
 
     /// The voters of an imported cluster, unless its number of drivers was changed.
@@ -178,7 +189,7 @@ impl Scenario {
     /// The node that each driver runs on: the voters if they are known, otherwise the first nodes. The first of these
     /// drivers is active at the start. Empty if the drivers are processes of their own.
     pub fn driver_hosts(&self) -> Vec<NodeName> {
-        if !self.rules().store_runs_on_nodes {
+        if !self.world_rules().store_runs_on_nodes {
             return Vec::new();
         }
         let names = self.process_names();
@@ -204,7 +215,7 @@ impl Scenario {
 
     /// Whether new tables get no leases, because they share those of their zones.
     pub const fn has_only_zone_leases(&self) -> bool {
-        self.rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
+        self.world_rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
     }
 
     /// The names of the nodes and drivers.
@@ -212,15 +223,15 @@ impl Scenario {
         ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
     }
 
-    /// The same, followed by the nodes that operations add.
+    /// The names of the nodes and drivers, followed by the nodes that operations add.
     #[doc(hidden)]
     pub fn all_process_names(&self) -> ProcessNames {
         let mut names = self.process_names();
         let additions = self
             .operations
             .iter()
-            .filter(|it| it.action == Action::AddNode);
-        for name in additions.filter_map(|it| it.node.as_deref()) {
+            .filter(|operation| operation.action == Action::AddNode);
+        for name in additions.filter_map(|operation| operation.node.as_deref()) {
             names.add_node(name);
         }
         names
@@ -228,10 +239,11 @@ impl Scenario {
 
     /// Whether any operation has one of these actions.
     #[doc(hidden)]
+    #[inline]
     pub fn has_any(&self, actions: &[Action]) -> bool {
         self.operations
             .iter()
-            .any(|it| actions.contains(&it.action))
+            .any(|operation| actions.contains(&operation.action))
     }
 
     /// Maximum offset between a clock and cluster time, milliseconds.
@@ -256,13 +268,13 @@ impl Scenario {
     pub fn validate_cluster_settings(&self) -> Result<(), ScenarioError> {
         self.cluster_settings()
             .validate(self.cluster.zones as usize)
-            .map_err(ScenarioError)
+            .map_err(ScenarioError::from)
     }
 
     /// Checks ranges, and settings that depend on each other.
     pub fn validate(&self) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError(reason));
-        check_ranges(keys(), self).map_err(ScenarioError)?;
+        check_ranges(keys(), self)?;
         self.cluster.validate()?;
         self.validate_cluster_settings()?;
 
@@ -327,12 +339,13 @@ impl Scenario {
                 "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
             )));
         }
-        match self.rules() == Rules::default() {
-            true => Ok(()),
-            false => Err(ScenarioError(format!(
+        if self.rules() == Rules::default() {
+            Ok(())
+        } else {
+            Err(ScenarioError(format!(
                 "the model {} needs all nodes and drivers in one process: for real processes, add --model leasehold",
                 self.model.name()
-            ))),
+            )))
         }
     }
 

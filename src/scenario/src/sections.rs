@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use leasehold_driver::catalog::duration::{micros_text, parse_millis};
+use leasehold_driver::catalog::error::SettingError;
 use leasehold_driver::catalog::tables::{MAX_GROUPS, Objects};
 use leasehold_driver::settings;
 use leasehold_exchange::compression::CompressionLevel;
@@ -25,6 +26,12 @@ const MAX_DELAY_US: u64 = 15_000_000;
 #[error("{0}")]
 pub struct ScenarioError(#[doc(hidden)] pub String);
 
+impl From<SettingError> for ScenarioError {
+    fn from(error: SettingError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 impl ScenarioError {
     /// Whether an operation is invalid, or does not fit the other settings.
     pub fn is_about_operation(&self) -> bool {
@@ -41,13 +48,14 @@ pub(crate) struct TableError {
 
 /// Deserializes a table. Unlike serde, it also finds the key of an error.
 pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Result<T, TableError> {
-    let parse =
-        |table: Map<_, _>| serde_json::from_value::<T>(table.into()).map_err(|it| it.to_string());
+    let parse = |table: Map<_, _>| {
+        serde_json::from_value::<T>(table.into()).map_err(|error| error.to_string())
+    };
     parse(table.clone()).map_err(|reason| {
         let fails_alone = |(key, value): &(&String, &Value)| {
             let mut alone = Map::new();
             alone.insert((*key).clone(), (*value).clone());
-            !reason.starts_with("missing field") && parse(alone).is_err_and(|it| it == reason)
+            !reason.starts_with("missing field") && parse(alone).is_err_and(|other| other == reason)
         };
         TableError {
             key: table.iter().find(fails_alone).map(|(key, _)| key.clone()),
@@ -205,7 +213,9 @@ impl NetworkSettings {
 
     /// Gives all requests to the store the same latency, microseconds.
     pub fn set_store_us(&mut self, latency: u64) {
-        (self.store_us, self.store_p99_us, self.store_max_us) = (latency, None, None);
+        self.store_us = latency;
+        self.store_p99_us = None;
+        self.store_max_us = None;
     }
 
     /// Draws the store's latency, microseconds. Half of all requests take the median. The others are uniformly

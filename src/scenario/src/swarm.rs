@@ -142,14 +142,18 @@ impl Swarm {
     /// Connections time out if messages take much longer than the detection of a failure. If only one of these two
     /// times is drawn, it follows the other.
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
+        let do_nodes_watch = scenario.world_rules().nodes_watch_store;
         let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
         match (self.draws("detection"), self.draws("network-delay")) {
-            (true, true) if !scenario.model.rules().nodes_watch_store => {
-                *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms)
+            (true, true) if !do_nodes_watch => {
+                *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms);
             }
             (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
             (false, true) => {
-                network.max_us = (network.max_us.min(*detection_ms * 1_000)).max(network.min_us);
+                network.max_us = network
+                    .max_us
+                    .min(*detection_ms * 1_000)
+                    .max(network.min_us);
             }
             _ => {}
         }
@@ -197,14 +201,14 @@ impl Scenario {
             .collect();
         let names = scenario.process_names();
         let mut drawn = Vec::new();
-        let is_valid = |it: &Operation| {
-            it.validate(&names).is_ok() && scenario.check_effect(it, &names).is_ok()
+        let is_valid = |operation: &Operation| {
+            operation.validate(&names).is_ok() && scenario.check_effect(operation, &names).is_ok()
         };
         for action in Action::ALL
             .iter()
-            .filter(|it| ![Action::WrongClock, Action::ScaleTimings].contains(it))
-            .filter(|it| {
-                ADDED_KINDS.iter().all(|(added, _)| added != *it) && !MISTAKES.contains(it)
+            .filter(|action| ![Action::WrongClock, Action::ScaleTimings].contains(action))
+            .filter(|action| {
+                ADDED_KINDS.iter().all(|(added, _)| added != *action) && !MISTAKES.contains(action)
             })
         {
             // Drawn for all kinds, so that leaving one out does not change the others.
@@ -215,8 +219,8 @@ impl Scenario {
                 .filter(is_valid)
                 .collect();
             let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
-            if is_included && !swarm.without.contains(action) {
-                drawn.extend(Some(operations).filter(|it| !it.is_empty()));
+            if is_included && !swarm.without.contains(action) && !operations.is_empty() {
+                drawn.push(operations);
             }
         }
         if swarm.single && !drawn.is_empty() {
@@ -276,18 +280,20 @@ impl Scenario {
                         Incident::operator_work,
                     ));
                 }
-                for action in MISTAKES.into_iter().filter(|it| swarm.always.contains(it)) {
+                for action in MISTAKES
+                    .into_iter()
+                    .filter(|action| swarm.always.contains(action))
+                {
                     drawn.push(generator.draw_operation(&scenario, &names, &swarm, action));
                 }
             }
-            if drawn
-                .iter()
-                .any(|it| it.action == Action::WrongClock && it.target.is_none())
-            {
+            if drawn.iter().any(|operation| {
+                operation.action == Action::WrongClock && operation.target.is_none()
+            }) {
                 // Without any right clock, cluster time depends on the store.
-                drawn.retain(|it| {
+                drawn.retain(|operation| {
                     !matches!(
-                        it.action,
+                        operation.action,
                         Action::RestoreStore
                             | Action::DeleteKeys
                             | Action::ConcurrentWrite
@@ -295,15 +301,17 @@ impl Scenario {
                     )
                 });
             }
-            drawn.retain(|it| is_valid(it) && !swarm.without.contains(&it.action));
-            let all = drawn.clone();
-            drawn.retain(|it| {
-                !all.iter()
-                    .any(|other| it.freezes_clock_set_by(other, &names))
+            drawn.retain(|operation| {
+                is_valid(operation) && !swarm.without.contains(&operation.action)
             });
-            drawn
-                .iter_mut()
-                .for_each(|it| it.at = it.at.min(swarm.until));
+            let all = drawn.clone();
+            drawn.retain(|operation| {
+                !all.iter()
+                    .any(|other| operation.freezes_clock_set_by(other, &names))
+            });
+            for operation in drawn.iter_mut() {
+                operation.at = operation.at.min(swarm.until);
+            }
         }
         let changes = Generator::new(seed ^ 0x5363_616C_6500_0000)
             .draw_timing_changes(&scenario, &swarm, &drawn);
@@ -371,7 +379,10 @@ impl Generator {
     ) -> Vec<Operation> {
         use Action::*;
         let has = |actions: &[Action]| {
-            scenario.has_any(actions) || others.iter().any(|it| actions.contains(&it.action))
+            scenario.has_any(actions)
+                || others
+                    .iter()
+                    .any(|operation| actions.contains(&operation.action))
         };
         // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
         // by more than the first lease interval.
@@ -387,10 +398,10 @@ impl Generator {
             return Vec::new();
         }
         let interval_ms = scenario.timings.lease_interval_ms;
-        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         let mut times = [(); 2].map(|()| {
             let at = self.one_of(&times).unwrap_or(swarm.until) + self.millis(1..=interval_ms);
-            (at.saturating_sub(self.millis(interval_ms / 10..=4 * interval_ms)))
+            at.saturating_sub(self.millis(interval_ms / 10..=4 * interval_ms))
                 .clamp(swarm.from, swarm.until)
         });
         times.sort();
@@ -412,17 +423,18 @@ impl Generator {
     ) -> Vec<Operation> {
         use Action::*;
         let all = || scenario.operations.iter().chain(others);
-        let has = |actions: &[Action]| all().any(|it| actions.contains(&it.action));
+        let has = |actions: &[Action]| all().any(|operation| actions.contains(&operation.action));
         // As for other losses: the store may be the only source of the time, or of longer timings.
         let is_beyond_assumptions = action == DamageKey
-            && (all().any(|it| it.action == WrongClock && it.target.is_none())
+            && (all()
+                .any(|operation| operation.action == WrongClock && operation.target.is_none())
                 || (has(&[ScaleTimings]) && has(DRIVER_RESTARTS)));
         let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
         if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
             return Vec::new();
         }
         let (names, interval_ms) = (scenario.process_names(), scenario.timings.lease_interval_ms);
-        let times: Vec<_> = others.iter().map(|it| it.at).collect();
+        let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         (0..self.rng.random_range(1..=swarm.max_per_kind))
             .map(|_| {
                 let operation = self.draw_operation(scenario, &names, swarm, action);
@@ -474,9 +486,10 @@ impl Generator {
             _ => scenario.cluster.exchange_version,
         };
         let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
-        scenario.failures.detection_ms = match self.is_one_in(30) {
-            true => self.log_uniform(100..=usual_detection_ms),
-            false => self.log_uniform(usual_detection_ms..=4 * usual_detection_ms),
+        scenario.failures.detection_ms = if self.is_one_in(30) {
+            self.log_uniform(100..=usual_detection_ms)
+        } else {
+            self.log_uniform(usual_detection_ms..=4 * usual_detection_ms)
         };
         scenario.failures.join_ms = self.log_uniform(10..=1_000);
         scenario.failures.election_ms = self.log_uniform(10..=2_000);
@@ -529,10 +542,13 @@ impl Generator {
             return;
         };
         let interval_ms = timings.lease_interval_ms;
-        (operation.at, operation.on) = match self.is_one_in(3) && operation.every.is_none() {
-            true => (at, trigger),
-            false => (at + self.millis(interval_ms / 50..=2 * interval_ms), None),
-        };
+        if self.is_one_in(3) && operation.every.is_none() {
+            operation.at = at;
+            operation.on = trigger;
+        } else {
+            operation.at = at + self.millis(interval_ms / 50..=2 * interval_ms);
+            operation.on = None;
+        }
     }
 
     fn draw_operation(
@@ -569,19 +585,20 @@ impl Generator {
                 // Draws `to` as well.
                 "from" => {
                     let (from, to) = self.link_ends(scenario);
-                    (operation.from, operation.to) = (from.map(name), to.map(name));
+                    operation.from = from.map(name);
+                    operation.to = to.map(name);
                 }
                 // Some faults outlast the time in which the cluster has to work around them.
                 "for" if self.rng.random_range(0..8) == 0 => {
-                    operation.duration = Some(self.millis(20_000..=90_000))
+                    operation.duration = Some(self.millis(20_000..=90_000));
                 }
                 "for" if action == Action::FailService => {
-                    operation.duration = Some(self.millis(1_000..=60_000))
+                    operation.duration = Some(self.millis(1_000..=60_000));
                 }
                 "for" => operation.duration = Some(self.millis(100..=20_000)),
                 "age" => operation.age = Some(self.millis(500..=120_000)),
                 "prefix" if action == Action::DamageKey => {
-                    operation.prefix = self.one_of(DAMAGED_PREFIXES).map(str::to_owned)
+                    operation.prefix = self.one_of(DAMAGED_PREFIXES).map(str::to_owned);
                 }
                 "prefix" => operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned),
                 "down" => {
@@ -616,7 +633,7 @@ impl Generator {
                 }
                 "ppm" => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
                 "version" => {
-                    operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max))
+                    operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max));
                 }
                 "point" => operation.point = self.one_of(&CrashPoint::ALL),
                 _ => {}
@@ -635,7 +652,9 @@ impl Generator {
 
     fn process(&mut self, scenario: &Scenario, with_store: bool) -> Process {
         let (nodes, drivers) = (scenario.cluster.nodes, scenario.cluster.drivers);
-        let drawn = (self.rng).random_range(0..nodes + drivers + u32::from(with_store));
+        let drawn = self
+            .rng
+            .random_range(0..nodes + drivers + u32::from(with_store));
         if drawn < nodes {
             Process::Node(drawn as usize)
         } else if drawn < nodes + drivers {

@@ -51,9 +51,10 @@ pub fn set_run_duration(scenario: &mut Scenario, duration: Duration) -> Result<(
     if scenario.heal.is_none() || scenario.duration.is_some() {
         scenario.duration = Some(duration);
     }
-    match duration > min {
-        true => Ok(()),
-        false => Err(Duration::from_secs(min.as_secs() + 1)),
+    if duration > min {
+        Ok(())
+    } else {
+        Err(Duration::from_secs(min.as_secs() + 1))
     }
 }
 
@@ -174,11 +175,11 @@ impl Campaign<'_> {
     pub fn run(
         &self,
         seeds: Range<u64>,
-        mut should_continue: impl FnMut(&Summary) -> bool,
-    ) -> Result<Summary, StoreError> {
+        mut should_continue: impl FnMut(&CampaignSummary) -> bool,
+    ) -> Result<CampaignSummary, StoreError> {
         let next_seed = AtomicU64::new(seeds.start);
         let is_ending = AtomicBool::new(false);
-        let mut summary = Summary::default();
+        let mut summary = CampaignSummary::default();
         let (sender, results) = mpsc::channel();
         thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
@@ -227,7 +228,7 @@ impl Campaign<'_> {
 
 /// The combined results of many runs.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Summary {
+pub struct CampaignSummary {
     /// Number of runs.
     pub seeds: u64,
     /// Number of events.
@@ -264,7 +265,7 @@ pub struct RunTotals {
     pub expiries: u64,
 }
 
-impl Summary {
+impl CampaignSummary {
     /// Adds a run.
     pub fn add(&mut self, result: RunResult) {
         self.seeds += 1;

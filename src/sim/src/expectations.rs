@@ -3,7 +3,7 @@
 use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
-use crate::campaign::{RunTotals, Summary};
+use crate::campaign::{CampaignSummary, RunTotals};
 
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -24,7 +24,7 @@ pub struct ExpectationResult {
 }
 
 /// Evaluates each limit of valid expectations.
-pub fn evaluate(expectations: &[Expectation], summary: &Summary) -> Vec<ExpectationResult> {
+pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<ExpectationResult> {
     let mut results = Vec::new();
     for expectation in expectations {
         for limit in expectation.limits().unwrap_or_default() {
@@ -49,7 +49,7 @@ pub fn evaluate(expectations: &[Expectation], summary: &Summary) -> Vec<Expectat
     results
 }
 
-fn measured(summary: &Summary, measure: Measure, percentile: f64) -> Option<u64> {
+fn measured(summary: &CampaignSummary, measure: Measure, percentile: f64) -> Option<u64> {
     let metrics = &summary.measures;
     let of_runs = |value: fn(&RunTotals) -> u64| {
         let mut values: Vec<_> = summary.totals.values().map(value).collect();

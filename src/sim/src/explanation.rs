@@ -24,7 +24,7 @@ const MAX_ENTRIES: usize = 25;
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Entry {
+pub struct TimelineEntry {
     /// Simulated time since the start, microseconds.
     pub elapsed_us: Micros,
     /// What has happened.
@@ -35,21 +35,28 @@ pub struct Entry {
 #[derive(Debug, Default)]
 pub struct Explanation {
     /// The operations that were executed. One that repeats is listed once.
-    pub operations: Vec<Entry>,
+    pub operations: Vec<TimelineEntry>,
     /// The last events of the drivers and of the group. Of successive renewals it has the last.
-    pub timeline: VecDeque<Entry>,
+    pub timeline: VecDeque<TimelineEntry>,
     group: Option<GroupId>,
     lease: Option<Lease>,
     /// Whether the last entry is a renewal.
     is_renewal_last: bool,
     /// The token under which each node serves the group.
     servers: BTreeMap<usize, HybridTimestamp>,
-    /// The lowest and the highest offset of a clock on which leases have expired, microseconds.
-    offsets: Option<(i64, i64)>,
+    /// The offsets of the clocks on which leases have expired.
+    offsets: Option<OffsetRange>,
     max_skew_ms: u64,
     drift_ppm: u64,
     has_fast_restore: bool,
     has_hidden_freeze: bool,
+}
+
+/// The lowest and the highest offset of several clocks, microseconds.
+#[derive(Clone, Copy, Debug)]
+struct OffsetRange {
+    min: i64,
+    max: i64,
 }
 
 impl Explanation {
@@ -65,7 +72,7 @@ impl Explanation {
     pub fn broken_assumptions(&self) -> Vec<String> {
         let skew_ms = self
             .offsets
-            .map_or(0, |(min, max)| max.abs_diff(min) / MICROS_PER_MILLI);
+            .map_or(0, |range| range.max.abs_diff(range.min) / MICROS_PER_MILLI);
         let skew = format!(
             "clocks differ by {}, more than max-skew = {}",
             millis_text(skew_ms),
@@ -103,12 +110,14 @@ impl Explanation {
 
 /// Whether the store answers so late that a takeover and a restore with this downtime fit between two confirmed heartbeats.
 fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
-    let (scenario, (drivers, network, _)) = (cluster.scenario(), cluster.environment());
+    let scenario = cluster.scenario();
+    let drivers = cluster.drivers();
+    let network = cluster.network();
     let delay = |driver| {
         network
             .effects_on(Process::Store, Process::Driver(driver), cluster.now())
-            .filter(|it| !matches!(it, FaultKind::Duplicate(_)))
-            .map(|it| it.max_delay())
+            .filter(|kind| !matches!(kind, FaultKind::Duplicate(_)))
+            .map(|kind| kind.max_delay())
             .sum()
     };
     let reply = scenario.network.max_request_us()
@@ -117,9 +126,9 @@ fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
     drivers.len() > 1 && reply > downtime.max(scenario.timings.tick_ms * MICROS_PER_MILLI / 2)
 }
 
-fn entry(cluster: &Cluster, text: String) -> Entry {
+fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
     let elapsed_us = cluster.now() - cluster.started_at();
-    Entry { elapsed_us, text }
+    TimelineEntry { elapsed_us, text }
 }
 
 impl Observer for Explanation {
@@ -131,14 +140,14 @@ impl Observer for Explanation {
                 self.has_hidden_freeze |= scenario
                     .operations
                     .iter()
-                    .any(|it| operation.freezes_clock_set_by(it, &names));
+                    .any(|other| operation.freezes_clock_set_by(other, &names));
                 self.has_fast_restore |= operation.action == Action::RestoreStore
                     && may_hide_takeover(cluster, micros(operation.down()));
                 let every = operation
                     .every
-                    .map(|it| format!(" every {}", humantime::format_duration(it)));
+                    .map(|period| format!(" every {}", humantime::format_duration(period)));
                 let text = format!("{operation}{}", every.as_deref().unwrap_or(""));
-                if every.is_none() || self.operations.iter().all(|it| it.text != text) {
+                if every.is_none() || self.operations.iter().all(|known| known.text != text) {
                     self.operations.push(entry(cluster, text));
                 }
                 return;
@@ -168,7 +177,7 @@ impl Observer for Explanation {
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let new = self
             .group
-            .and_then(|it| update.batch.get(it))
+            .and_then(|group| update.batch.get(group))
             .map(|row| update.batch.lease(row));
         let old = std::mem::replace(&mut self.lease, new.clone());
         if old == new {
@@ -208,8 +217,8 @@ impl Observer for Explanation {
                 None => self.servers.remove(&index),
             };
             if old != token {
-                let what = token.map_or("gives no new guards".to_owned(), |it| {
-                    format!("serves with token {}", format_time(it))
+                let what = token.map_or("gives no new guards".to_owned(), |token| {
+                    format!("serves with token {}", format_time(token))
                 });
                 self.add(
                     cluster,
@@ -220,23 +229,32 @@ impl Observer for Explanation {
     }
 
     fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
-        let (now, scenario, (drivers, ..)) =
-            (cluster.now(), cluster.scenario(), cluster.environment());
-        (self.max_skew_ms, self.drift_ppm) =
-            (scenario.timings.max_skew_ms, scenario.clocks.drift_ppm);
-        let drivers = drivers.iter().filter(|it| it.is_active()).filter_map(|it| {
-            Some(
-                it.running
-                    .as_ref()?
-                    .cluster_time(it.clocks(now).physical)
-                    .wrapping_sub(now)
-                    .cast_signed(),
-            )
-        });
-        let watchers = cluster.nodes().iter().filter(|it| !it.uses_push());
-        for offset in drivers.chain(watchers.map(|it| it.clock.ahead(now))) {
-            let (min, max) = self.offsets.unwrap_or((offset, offset));
-            self.offsets = Some((min.min(offset), max.max(offset)));
+        let now = cluster.now();
+        let scenario = cluster.scenario();
+        let drivers = cluster.drivers();
+        self.max_skew_ms = scenario.timings.max_skew_ms;
+        self.drift_ppm = scenario.clocks.drift_ppm;
+        let drivers = drivers
+            .iter()
+            .filter(|driver| driver.is_active())
+            .filter_map(|driver| {
+                Some(
+                    driver
+                        .running
+                        .as_ref()?
+                        .cluster_time(driver.clocks(now).physical)
+                        .wrapping_sub(now)
+                        .cast_signed(),
+                )
+            });
+        let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());
+        for offset in drivers.chain(watchers.map(|node| node.clock.ahead(now))) {
+            let range = self.offsets.get_or_insert(OffsetRange {
+                min: offset,
+                max: offset,
+            });
+            range.min = range.min.min(offset);
+            range.max = range.max.max(offset);
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::MessageCounts;
 use crate::observer::Observer;
-use crate::outages::{OutageLog, OutageScore};
+use crate::outages::{OutageComparison, OutageScore};
 
 /// The measured values of one run or of many.
 ///
@@ -35,7 +35,8 @@ pub struct RunMetrics {
     /// Duration of each time in which no node served a group, microseconds: from the moment at which its last
     /// server stopped until the next one serves, or until the end of the run. Planned moves do not count.
     pub unserved: Distribution,
-    /// The same for the planned moves of leases. As for drivers, one that takes more than a second is an outage instead.
+    /// Duration of each time without a server in a planned move of a lease, microseconds. As for drivers, one that takes
+    /// more than a second is an outage instead.
     pub planned_moves: Distribution,
     /// For each group that exists at the end, the sum of these times, microseconds.
     pub unserved_per_group: Distribution,
@@ -102,7 +103,7 @@ pub struct RunMetrics {
     pub unserved_requests: u64,
     /// Load of the busiest node in a window, percent of the average. Maximum of all windows.
     pub busiest_percent: u64,
-    /// The same in the last window of a run. Maximum of all runs.
+    /// Load of the busiest node in the last window of a run, percent of the average. Maximum of all runs.
     pub busiest_at_end: u64,
     /// Messages between the processes.
     pub traffic: MessageCounts,
@@ -162,7 +163,10 @@ impl RunMetrics {
         self.failed_writes += other.failed_writes;
         self.moved_leases += other.moved_leases;
         self.refusals += other.refusals;
-        self.first_refusal = (self.first_refusal.take()).or_else(|| other.first_refusal.clone());
+        self.first_refusal = self
+            .first_refusal
+            .take()
+            .or_else(|| other.first_refusal.clone());
         self.unserved_requests += other.unserved_requests;
         self.busiest_percent = self.busiest_percent.max(other.busiest_percent);
         self.busiest_at_end = self.busiest_at_end.max(other.busiest_at_end);
@@ -179,7 +183,7 @@ pub struct MetricsCollector {
     /// Total time without a server of each group that was not served all the time, microseconds.
     unserved_per_group: GroupMap<Micros>,
     lease_gaps: LeaseGaps,
-    outages: OutageLog,
+    outages: OutageComparison,
     /// The last holder of each group that is between two accepted leases.
     previous_holders: GroupMap<NodeName>,
     /// The last common expiration that has passed without a renewal.
@@ -285,7 +289,8 @@ impl MetricsCollector {
     /// The store sends a batch to watchers.
     fn on_watched_batch(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let (previous, now) = (watched_leases(cluster), cluster.now());
-        (self.lease_gaps).on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
+        self.lease_gaps
+            .on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
         // Expired leases are not renewed. They count as gaps.
         let replaced = earliest_prolonged_expiration(&previous, &update.batch);
         let left = replaced.map_or(0, |replaced| to_micros(replaced).saturating_sub(now));
@@ -297,11 +302,17 @@ impl MetricsCollector {
         self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
             self.count_holder_change(change);
-            let Some(old) = (change.old.as_ref()).filter(|old| old.accepted && old.prolongable)
+            let Some(old) = change
+                .old
+                .as_ref()
+                .filter(|old| old.accepted && old.prolongable)
             else {
                 continue;
             };
-            let is_kept = (change.new.as_ref()).is_some_and(|new| new.start == old.start);
+            let is_kept = change
+                .new
+                .as_ref()
+                .is_some_and(|new| new.start == old.start);
             if !is_kept && expects_renewal(cluster, (old.holder_id, &old.holder_name), old.group) {
                 self.metrics.false_expiries += 1;
             }
@@ -311,7 +322,7 @@ impl MetricsCollector {
 
 /// Whether the holder of a group's lease is up, and the lease does not end as planned.
 fn expects_renewal(cluster: &Cluster, (id, name): (NodeId, &NodeName), group: GroupId) -> bool {
-    let node = cluster.node(name).filter(|it| it.id() == Some(id));
+    let node = cluster.node(name).filter(|node| node.id() == Some(id));
     node.is_some_and(|node| node.expects_renewal(group, cluster.catalog()))
 }
 
@@ -378,7 +389,7 @@ impl Observer for MetricsCollector {
                 _ => {}
             },
             ClusterEvent::NodeDown(_) => {
-                let down = cluster.nodes().iter().filter(|it| it.id().is_none());
+                let down = cluster.nodes().iter().filter(|node| node.id().is_none());
                 metrics.most_nodes_down = metrics.most_nodes_down.max(down.count());
             }
             // A swarm draws such operations on purpose.
@@ -391,7 +402,7 @@ impl Observer for MetricsCollector {
             }
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
-                    if start.last_server.is_some_and(|it| it.is_planned)
+                    if start.last_server.is_some_and(|server| server.is_planned)
                         && start.unserved_for <= MAX_PLANNED_MOVE_MS * MICROS_PER_MILLI
                     {
                         self.metrics.planned_moves.record(start.unserved_for);

@@ -50,7 +50,10 @@ impl OutageScore {
 
     /// The number of listed periods in [`causes`](Self::causes), and the number of those whose cause fits the operation.
     pub fn fitting(&self) -> (u64, u64) {
-        let listed = (self.causes.iter()).filter_map(|((it, cause), n)| Some((*it, (*cause)?, *n)));
+        let listed = self
+            .causes
+            .iter()
+            .filter_map(|((fault, cause), n)| Some((*fault, (*cause)?, *n)));
         listed.fold((0, 0), |(all, fitting), (action, cause, count)| {
             (
                 all + count,
@@ -106,23 +109,30 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
 
 /// Collects the recorded and the true outages of a run.
 #[derive(Debug, Default)]
-pub(crate) struct OutageLog {
+pub(crate) struct OutageComparison {
     recorded: BTreeMap<u64, Outage>,
     periods: Vec<UnservedPeriod>,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
-    /// The first operation with its time in milliseconds, and the number of all.
-    operations: Option<(Action, u64, usize)>,
+    operations: Option<ExecutedOperations>,
 }
 
-impl OutageLog {
+/// The operations of a run.
+#[derive(Clone, Copy, Debug)]
+struct ExecutedOperations {
+    first_action: Action,
+    first_at_ms: u64,
+    count: usize,
+}
+
+impl OutageComparison {
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         match event {
             ClusterEvent::AllServed(period) => self.periods.push(*period),
             // The wait for a group's first server need not be recorded, but may be.
             ClusterEvent::ServingStarted(starts) => {
-                let waits = starts.iter().filter(|it| !it.was_served);
-                let longest = waits.map(|it| it.unserved_for).max();
+                let waits = starts.iter().filter(|start| !start.was_served);
+                let longest = waits.map(|start| start.unserved_for).max();
                 self.periods.extend(longest.map(|wait| UnservedPeriod {
                     from: cluster.now().saturating_sub(wait),
                     to: Some(cluster.now()),
@@ -138,20 +148,25 @@ impl OutageLog {
             ClusterEvent::Driver(index, DriverEvent::Outage(record))
                 if *index == self.active_driver || record.outage.to_ms.is_some() =>
             {
-                (self.recorded).insert(record.outage.number, record.outage.clone());
+                self.recorded
+                    .insert(record.outage.number, record.outage.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
                 // A driver that runs on a node fails with it.
                 let action = match (
                     operation.action,
-                    cluster.scenario().rules().store_runs_on_nodes,
+                    cluster.scenario().world_rules().store_runs_on_nodes,
                 ) {
                     (Action::CrashDriver | Action::RestartDriver, true) => Action::RestartNode,
                     (Action::PauseDriver, true) => Action::PauseNode,
                     (action, _) => action,
                 };
-                let first = (action, cluster.now() / MICROS_PER_MILLI, 0);
-                self.operations.get_or_insert(first).2 += 1;
+                let first = ExecutedOperations {
+                    first_action: action,
+                    first_at_ms: cluster.now() / MICROS_PER_MILLI,
+                    count: 0,
+                };
+                self.operations.get_or_insert(first).count += 1;
             }
             _ => {}
         }
@@ -167,21 +182,22 @@ impl OutageLog {
         if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
             let (batch, number) = (&watched.update.batch, recorded.len() as u64 + 1);
             let record = OutageDetector::preview(scenario.timings, scenario.rules(), batch, now);
-            recorded.extend(record.map(|it| Outage {
+            recorded.extend(record.map(|record| Outage {
                 number,
-                ..it.outage
+                ..record.outage
             }));
         }
         // The last period is judged only if there was time to detect it.
         let detection_ms = scenario.failures.detection_ms + 2 * scenario.timings.lease_interval_ms;
         let present = cluster.serving().outage(cluster.now());
         self.periods.extend(present.map(|period| {
-            match period.longest / MICROS_PER_MILLI > detection_ms {
-                true => period,
-                false => UnservedPeriod {
+            if period.longest / MICROS_PER_MILLI > detection_ms {
+                period
+            } else {
+                UnservedPeriod {
                     longest: 0,
                     ..period
-                },
+                }
             }
         }));
         // Drivers read the times on their own clocks.
@@ -190,20 +206,29 @@ impl OutageLog {
             let millis = |time: u64| time / MICROS_PER_MILLI;
             let to = outage.to_ms.unwrap_or(u64::MAX).saturating_add(skew);
             let to = to.min(period.to.map_or(u64::MAX, millis));
-            to.checked_sub((outage.from_ms.saturating_sub(skew)).max(millis(period.from)))
+            to.checked_sub(outage.from_ms.saturating_sub(skew).max(millis(period.from)))
         };
         let mut score = OutageScore {
             recorded: recorded.len() as u64,
             ..OutageScore::default()
         };
-        for period in self.periods.iter().filter(|it| it.longest > LONG_US) {
-            let overlaps =
-                (recorded.iter()).filter_map(|it| Some((overlap(it, period)?, it.cause)));
+        for period in self
+            .periods
+            .iter()
+            .filter(|period| period.longest > LONG_US)
+        {
+            let overlaps = recorded
+                .iter()
+                .filter_map(|outage| Some((overlap(outage, period)?, outage.cause)));
             let cause = overlaps.max().map(|(_, cause)| cause);
             score.long_periods += 1;
             score.listed += u64::from(cause.is_some());
             // A process can crash when the faults end, which is a second cause.
-            if let Some((action, _, 1)) = self.operations
+            if let Some(ExecutedOperations {
+                first_action: action,
+                count: 1,
+                ..
+            }) = self.operations
                 && cluster
                     .healed_at()
                     .is_none_or(|healed_at| period.from < healed_at)
@@ -213,12 +238,19 @@ impl OutageLog {
         }
         // A process can crash when the faults end, without an operation.
         let healed_at = cluster.healed_at().map(|time| time / MICROS_PER_MILLI);
-        let first_operation = self.operations.map(|(_, time, _)| time).or(healed_at);
+        let first_operation = self
+            .operations
+            .map(|operations| operations.first_at_ms)
+            .or(healed_at);
         for outage in &recorded {
             let mut periods = self.periods.iter();
-            score.spurious += u64::from(!periods.any(|it| overlap(outage, it).is_some()));
-            let end = outage.to_ms.unwrap_or(u64::MAX - 1);
-            score.without_operation += u64::from(end < first_operation.unwrap_or(u64::MAX));
+            if !periods.any(|period| overlap(outage, period).is_some()) {
+                score.spurious += 1;
+            }
+            let has_ended_before = |time| outage.to_ms.is_some_and(|end| end < time);
+            if first_operation.is_none_or(has_ended_before) {
+                score.without_operation += 1;
+            }
         }
         (recorded, score)
     }

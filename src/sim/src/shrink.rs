@@ -123,7 +123,9 @@ impl Search<'_> {
     fn drop_later_operations(&mut self) {
         let latest = self.violation_time;
         let mut candidate = self.best.clone();
-        (candidate.operations).retain(|operation| operation.at <= latest);
+        candidate
+            .operations
+            .retain(|operation| operation.at <= latest);
         if candidate.heal.is_some_and(|heal| heal > latest) {
             candidate.heal = None;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_driver::records::cluster::swap_record;
 use leasehold_driver::records::request::{
-    BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest,
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
 };
 use leasehold_driver::records::watch::WatchDecoder;
 use leasehold_driver::records::{
@@ -158,7 +158,10 @@ impl Simulation {
             ClusterOutput::DeleteKeys(prefix) => {
                 let entries = self.store.range(&Range::prefix(prefix.as_bytes()))?;
                 self.lose_values(
-                    entries.into_iter().map(|it| Op::Delete(it.key)).collect(),
+                    entries
+                        .into_iter()
+                        .map(|entry| Op::Delete(entry.key))
+                        .collect(),
                     observers,
                 )?;
             }
@@ -202,9 +205,10 @@ impl Simulation {
             StoreRequest::ReadRecord => false,
             _ => !scenario.rules().store_elects_driver,
         };
-        let latency = match has_latency {
-            true => scenario.network.draw_store_us(&mut self.latency_rng),
-            false => 0,
+        let latency = if has_latency {
+            scenario.network.draw_store_us(&mut self.latency_rng)
+        } else {
+            0
         };
         let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
         let reply = match (corruption_seed, &call.request) {
@@ -356,7 +360,7 @@ impl Simulation {
             time: self
                 .last_batch_time
                 .map_or(time, |last| time.max(last.tick())),
-            cause: Cause::default(),
+            cause: WriteCause::default(),
         };
         let latency = scenario.network.store_us;
         let request = StoreRequest::Write(Box::new(write));
@@ -377,7 +381,7 @@ impl Simulation {
 pub fn first_renewal_ms(scenario: &Scenario) -> u64 {
     let timings = &scenario.timings;
     // A node with connections is up after the handshake, a request for the time, its reply and a heartbeat.
-    let messages = 5 * u64::from(!scenario.rules().nodes_watch_store);
+    let messages = 5 * u64::from(!scenario.world_rules().nodes_watch_store);
     let active_after = (3 * scenario.network.max_request_us() + messages * scenario.network.max_us)
         / MICROS_PER_MILLI
         + 1;

@@ -233,9 +233,10 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         ),
         Event::Operation(index) => {
             let operation = cluster.scenario().operations.get(*index)?;
-            let kind = match operation.action.is_fault() {
-                true => "fault",
-                false => "operator",
+            let kind = if operation.action.is_fault() {
+                "fault"
+            } else {
+                "operator"
             };
             // After the end of all faults, operations have no effect.
             if cluster.healed_at().is_some() {
@@ -540,7 +541,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         | ClusterEvent::StopRequested(_)
         | ClusterEvent::LongRequests(..) => return None,
         ClusterEvent::Topology(index, topology)
-            if !cluster.scenario().rules().nodes_watch_store =>
+            if !cluster.scenario().world_rules().nodes_watch_store =>
         {
             let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
             Entry::at(

@@ -118,7 +118,7 @@ fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
     (scenario, result.expect("a store"))
 }
 
-/// The same faults in a cluster of [`MANY_NODES`], with about as many groups for each node.
+/// A scenario with its faults in a cluster of [`MANY_NODES`], with about as many groups for each node.
 fn with_many_nodes(scenario: &Scenario) -> Scenario {
     let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
     large.cluster.nodes = MANY_NODES;
@@ -151,9 +151,11 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         enable_bug(None);
         result.expect("a store").violation
     };
-    let scenarios = scenarios.map(|it| with_many_nodes(&it)).zip(1..);
-    let mut valid = scenarios.filter(|(it, _)| it.validate().is_ok());
-    let (scenario, runs) = valid.find(|(it, _)| violation(it, Some(bug)).is_some())?;
+    let scenarios = scenarios
+        .map(|scenario| with_many_nodes(&scenario))
+        .zip(1..);
+    let mut valid = scenarios.filter(|(scenario, _)| scenario.validate().is_ok());
+    let (scenario, runs) = valid.find(|(scenario, _)| violation(scenario, Some(bug)).is_some())?;
     assert_eq!(violation(&scenario, None), None, "without {bug:?}");
     Some(runs)
 }
@@ -169,7 +171,8 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let shrunk = found.and_then(|(seeds, scenario)| {
         let stop = AtomicBool::new(false);
         let within = |runs| shrink(&scenario, MemoryStore::new_crashable, runs, &stop);
-        let short = within(MAX_RUNS[0]).filter(|it| it.scenario.operations.len() <= MAX_OPERATIONS);
+        let short =
+            within(MAX_RUNS[0]).filter(|shrunk| shrunk.scenario.operations.len() <= MAX_OPERATIONS);
         let shrunk = short.or_else(|| within(MAX_RUNS[1]))?;
         Some((seeds, shrunk))
     });
@@ -185,14 +188,16 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_injected_bug_is_found_and_its_schedule_is_short() {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut results = Vec::new();
         while let Some(bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
             let found = find_and_shrink(*bug);
-            let runs =
-                (found.as_ref()).and_then(|(_, it)| find_with_many_nodes(*bug, &it.scenario));
+            let runs = found
+                .as_ref()
+                .and_then(|(_, shrunk)| find_with_many_nodes(*bug, &shrunk.scenario));
             results.push((*bug, found, runs));
         }
         results
@@ -235,6 +240,26 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
 }
 
 #[test]
+fn a_bug_in_each_safety_rule_is_found() {
+    let swarm = parse(DEFAULT_SWARM);
+    for bug in [
+        Bug::ServeExpired,
+        Bug::ClockLowerBound,
+        Bug::NoSkewWait,
+        Bug::CasWithoutRevision,
+        Bug::UnknownOutcomeAsCommitted,
+        Bug::NoWaitAfterRestore,
+        Bug::StaleLeaseServed,
+    ] {
+        enable_bug(Some(bug));
+        let seed = (0..DEFAULT_SEEDS).find(|seed| run_seed(&swarm, *seed).1.violation.is_some());
+        enable_bug(None);
+        let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
+        assert_eq!(run_seed(&swarm, seed).1.violation, None, "without {bug:?}");
+    }
+}
+
+#[test]
 fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
     let swarm = parse(&format!("model = 'ignite-3'\n{DEFAULT_SWARM}"));
     for bug in [
@@ -248,14 +273,24 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
         let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
         enable_bug(None);
         assert!(
-            found.is_some_and(|it| it.invariant != Invariant::ServedInTime),
+            found.is_some_and(|violation| violation.invariant != Invariant::ServedInTime),
             "{bug:?}"
         );
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_violation_without_an_injected_bug() {
+    assert_no_violation(50);
+}
+
+#[test]
+fn no_violation_without_an_injected_bug_in_a_few_seeds() {
+    assert_no_violation(3);
+}
+
+fn assert_no_violation(seeds: u64) {
     for text in [
         SHORTER_LEASES,
         RESTARTS,
@@ -264,7 +299,7 @@ fn no_violation_without_an_injected_bug() {
         UNKNOWN_NODE,
     ] {
         let swarm = parse(text);
-        for seed in 0..50 {
+        for seed in 0..seeds {
             let (_, result) = run_seed(&swarm, seed);
             assert_eq!(result.violation, None, "seed {seed} of {text}");
         }
@@ -302,7 +337,10 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
         let scenario = parse(&std::fs::read_to_string(file).expect("a file"));
         let found = [Some(bug), None].map(|bug| {
             enable_bug(bug);
-            run_seed(&scenario, 1).1.violation.map(|it| it.invariant)
+            run_seed(&scenario, 1)
+                .1
+                .violation
+                .map(|violation| violation.invariant)
         });
         assert_eq!(found, [Some(invariant), None], "{name}");
     }

@@ -73,13 +73,13 @@ impl SketchSample {
 
 /// Both sides of sending a snapshot in one encoding, without the network.
 #[derive(Debug)]
-pub struct Transfer {
+pub struct SketchTransfer {
     snapshot: Arc<KeySnapshot>,
     encoding: Encoding,
     encoded: Vec<Bytes>,
 }
 
-impl Transfer {
+impl SketchTransfer {
     /// Encodes the chunks that [`read`](Self::read) decodes.
     pub fn new(snapshot: &Arc<KeySnapshot>, encoding: Encoding) -> Self {
         let encoded = chunks(Arc::clone(snapshot), None, encoding).collect();
@@ -110,7 +110,9 @@ impl Transfer {
     /// If the decoder refuses the chunks.
     pub fn read(&self) -> Result<KeySnapshot, SketchError> {
         let mut decoder = Decoder::new(self.encoding, MAX_STATISTICS_BYTES);
-        self.encoded.iter().try_for_each(|it| decoder.push(it))?;
+        self.encoded
+            .iter()
+            .try_for_each(|chunk| decoder.push(chunk))?;
         decoder.finish()
     }
 }
@@ -121,12 +123,12 @@ mod tests {
 
     #[test]
     fn transfer_restores_the_statistics() {
-        for sample in SketchSample::all().filter(|it| it.keys == 100_000) {
+        for sample in SketchSample::all().filter(|sample| sample.keys == 100_000) {
             let snapshot = sample.collect();
             assert_eq!(snapshot.keys.tables().len(), sample.tables);
             for encoding in Encoding::ALL {
-                let transfer = Transfer::new(&snapshot, encoding);
-                let again = Transfer::new(&Arc::new(transfer.read().unwrap()), encoding);
+                let transfer = SketchTransfer::new(&snapshot, encoding);
+                let again = SketchTransfer::new(&Arc::new(transfer.read().unwrap()), encoding);
                 assert!(again.encoded == transfer.encoded, "{sample:?}");
             }
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunks::{Selection, SnapshotWriter};
 use crate::distinct::DistinctSample;
-use crate::key::{Key, MAX_KEY_LEN};
+use crate::key::{MAX_KEY_LEN, RequestKey};
 use crate::quantiles::Quantiles;
 use crate::statistics::{
     KeySnapshot, KeyStatistics, MAX_TABLE_BYTES, MinKey, StatisticsMode, TableStatistics,
@@ -375,11 +375,11 @@ pub(crate) fn decode_table(
         }
         (TableStatisticsKind::Distinct, StatisticsMode::Distinct) => {
             let level = reader.u8(FIELD)?;
-            let mut keys: Vec<(Key, u64)> = Vec::new();
+            let mut keys: Vec<(RequestKey, u64)> = Vec::new();
             while !reader.rest().is_empty() {
                 let length = read_length(reader, FIELD, MAX_KEY_LEN)?;
                 let offset = reader.offset();
-                let key = Key::new(reader.take(length, FIELD)?);
+                let key = RequestKey::new(reader.take(length, FIELD)?);
                 if keys.last().is_some_and(|(last, _)| *last >= key) {
                     return Err(invalid(offset, FIELD, "the keys do not ascend"));
                 }
@@ -393,7 +393,7 @@ pub(crate) fn decode_table(
             let weight = read_weight(reader, FIELD)?;
             let key = reader.rest();
             check_length(reader.offset(), FIELD, key.len(), MAX_KEY_LEN)?;
-            let key = Key::new(key);
+            let key = RequestKey::new(key);
             Ok(TableStatistics::MinKey(MinKey { key, weight }))
         }
         _ => {

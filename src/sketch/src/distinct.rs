@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold_format::model::workload::SplitMix64;
 
-use crate::key::{Key, truncate_key};
+use crate::key::{RequestKey, truncate_key};
 
 /// A sample of the distinct keys of one table. At level n it contains the keys whose hash begins with at
 /// least n zero bits, which is one of 2^n keys on average. Samples of the same keys at the same level are
@@ -13,7 +13,7 @@ use crate::key::{Key, truncate_key};
 pub struct DistinctSample {
     level: u32,
     /// Each key with the greatest weight that was added for it.
-    keys: BTreeMap<Key, u64>,
+    keys: BTreeMap<RequestKey, u64>,
     memory_size: usize,
 }
 
@@ -22,7 +22,7 @@ impl DistinctSample {
     ///
     /// # Errors
     /// If the level is invalid or a key does not belong to it. The text says which.
-    pub(crate) fn from_keys(level: u32, keys: Vec<(Key, u64)>) -> Result<Self, String> {
+    pub(crate) fn from_keys(level: u32, keys: Vec<(RequestKey, u64)>) -> Result<Self, String> {
         if level >= u64::BITS {
             return Err(format!("level {level} is above {}", u64::BITS - 1));
         }
@@ -45,7 +45,7 @@ impl DistinctSample {
     }
 
     /// The keys of the sample, ascending, each with the greatest weight that was added for it.
-    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = (&Key, u64)> {
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = (&RequestKey, u64)> {
         self.keys.iter().map(|(key, weight)| (key, *weight))
     }
 
@@ -65,7 +65,7 @@ impl DistinctSample {
     }
 
     /// The smallest key of the sample.
-    pub(crate) fn min_key(&self) -> Option<&Key> {
+    pub(crate) fn min_key(&self) -> Option<&RequestKey> {
         self.keys.keys().next()
     }
 
@@ -75,11 +75,11 @@ impl DistinctSample {
         if let Some(old) = self.keys.get_mut(key) {
             *old = weight.max(*old);
         } else if is_sampled(key, self.level) {
-            self.insert(Key::new(key), weight);
+            self.insert(RequestKey::new(key), weight);
         }
     }
 
-    fn insert(&mut self, key: Key, weight: u64) {
+    fn insert(&mut self, key: RequestKey, weight: u64) {
         self.memory_size += key.memory_size();
         self.keys.insert(key, weight);
     }
@@ -116,7 +116,7 @@ impl DistinctSample {
         }
         self.level = level;
         self.keys.retain(|key, _| is_sampled(key.as_bytes(), level));
-        self.memory_size = self.keys.keys().map(Key::memory_size).sum();
+        self.memory_size = self.keys.keys().map(RequestKey::memory_size).sum();
     }
 }
 

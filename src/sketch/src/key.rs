@@ -1,4 +1,4 @@
-//! [`Key`]: a key of a table.
+//! [`RequestKey`]: a key of a table.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use datasketches::kll::KllValue;
 /// Maximum length of a key in bytes. Longer keys are truncated, which keeps their order.
 pub const MAX_KEY_LEN: usize = 1024;
 
-/// Estimated memory size of a key without its bytes: [`Key`] itself, two reference counters, the overhead
+/// Estimated memory size of a key without its bytes: [`RequestKey`] itself, two reference counters, the overhead
 /// of the allocator, and the key's weight. An encoded key is smaller.
 pub(crate) const KEY_OVERHEAD: usize = 56;
 
@@ -20,12 +20,12 @@ pub(crate) fn truncate_key(key: &[u8]) -> &[u8] {
     key.get(..MAX_KEY_LEN).unwrap_or(key)
 }
 
-/// Maximum length of a key that needs no allocation. [`Key`] then takes 24 bytes.
+/// Maximum length of a key that needs no allocation. [`RequestKey`] then takes 24 bytes.
 const MAX_INLINE_LEN: usize = 22;
 
 /// A key, ordered by its bytes. Clones of a long key share memory.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Key(KeyBytes);
+pub struct RequestKey(KeyBytes);
 
 /// Sketches spend most of their time on allocating and comparing keys.
 #[derive(Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum KeyBytes {
     Shared(Arc<[u8]>),
 }
 
-impl Key {
+impl RequestKey {
     /// Creates a key from its bytes. Truncates them to [`MAX_KEY_LEN`].
     pub fn new(bytes: &[u8]) -> Self {
         let mut padded = [0; MAX_INLINE_LEN];
@@ -61,7 +61,7 @@ impl Key {
     }
 }
 
-impl Ord for Key {
+impl Ord for RequestKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let head = |padded: &[u8; MAX_INLINE_LEN]| {
@@ -78,28 +78,27 @@ impl Ord for Key {
     }
 }
 
-impl PartialOrd for Key {
+impl PartialOrd for RequestKey {
     #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Borrow<[u8]> for Key {
+impl Borrow<[u8]> for RequestKey {
     fn borrow(&self) -> &[u8] {
         self.as_bytes()
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for RequestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.as_bytes().escape_ascii())
     }
 }
 
-/// The same encoding as that of strings in DataSketches for other languages: the length (4 bytes,
-/// little-endian), then the bytes.
-impl KllValue for Key {
+/// Keys are encoded like strings in DataSketches for other languages: the length (4 bytes, little-endian), then the bytes.
+impl KllValue for RequestKey {
     const MIN_SERIALIZED_SIZE: usize = 4;
 
     fn serialized_size(value: &Self) -> usize {
@@ -144,7 +143,7 @@ mod tests {
             ends in prop::array::uniform2(prop::collection::vec(0..3_u8, 0..4)),
         ) {
             let [a, b] = ends.map(|end| [vec![0; prefix], end].concat());
-            let (first, second) = (Key::new(&a), Key::new(&b));
+            let (first, second) = (RequestKey::new(&a), RequestKey::new(&b));
             prop_assert_eq!(first.as_bytes(), &a);
             prop_assert_eq!((first.cmp(&second), first == second), (a.cmp(&b), a == b));
         }

@@ -6,7 +6,7 @@ use std::fmt;
 use datasketches::common::SearchCriteria;
 use datasketches::kll::{KllSketch, SortedView};
 
-use crate::key::{KEY_OVERHEAD, Key};
+use crate::key::{KEY_OVERHEAD, RequestKey};
 
 /// The highest resolution. The error of a rank is below 0.3 % of the total weight in 99 % of all cases.
 const MAX_K: u16 = 1024;
@@ -21,7 +21,7 @@ pub const MAX_WEIGHT: u64 = 1 << 62;
 /// Quantiles of the keys of one table.
 #[derive(Clone)]
 pub struct Quantiles {
-    sketch: KllSketch<Key>,
+    sketch: KllSketch<RequestKey>,
     /// An upper bound for the memory size of all keys except the smallest and the greatest. It is not exact,
     /// because the sketch does not report which keys it drops.
     memory_size: usize,
@@ -84,7 +84,11 @@ impl Quantiles {
 
     /// An upper bound for the memory size in bytes. [`recount`](Self::recount) makes it exact.
     pub(crate) fn memory_size(&self) -> usize {
-        self.memory_size + self.min_and_max().map(Key::memory_size).sum::<usize>()
+        self.memory_size
+            + self
+                .min_and_max()
+                .map(RequestKey::memory_size)
+                .sum::<usize>()
     }
 
     /// Makes [`memory_size`](Self::memory_size) exact.
@@ -104,7 +108,7 @@ impl Quantiles {
     }
 
     /// The smallest and the greatest key.
-    fn min_and_max(&self) -> impl Iterator<Item = &Key> {
+    fn min_and_max(&self) -> impl Iterator<Item = &RequestKey> {
         self.sketch
             .min_item()
             .into_iter()
@@ -112,12 +116,12 @@ impl Quantiles {
     }
 
     /// The smallest key.
-    pub(crate) fn min_key(&self) -> Option<&Key> {
+    pub(crate) fn min_key(&self) -> Option<&RequestKey> {
         self.sketch.min_item()
     }
 
     /// Adds a key. Returns false without a change if the total weight would exceed [`MAX_WEIGHT`].
-    pub(crate) fn add(&mut self, key: Key, weight: u64) -> bool {
+    pub(crate) fn add(&mut self, key: RequestKey, weight: u64) -> bool {
         if !self.has_room(weight) {
             return false;
         }
@@ -174,22 +178,23 @@ impl Quantiles {
     }
 
     /// The share of all smaller keys in the total weight, from 0 to 1.
-    pub fn position(&self, key: &Key) -> f64 {
+    pub fn position(&self, key: &RequestKey) -> f64 {
         let rank = self.sketch.rank(key, SearchCriteria::Exclusive);
         rank.unwrap_or(0.0)
     }
 
     /// The keys in order. Use this to compute many positions.
-    pub(crate) fn sorted(&self) -> SortedView<Key> {
+    pub(crate) fn sorted(&self) -> SortedView<RequestKey> {
         self.sketch.sorted_view()
     }
 
     /// The error of a single key's weight as a fraction of the total weight. It is lower in 99 % of all
     /// cases.
     pub(crate) fn resolution(&self) -> f64 {
-        match self.sketch.is_estimation_mode() {
-            true => self.sketch.normalized_pmf_error(),
-            false => 0.0,
+        if self.sketch.is_estimation_mode() {
+            self.sketch.normalized_pmf_error()
+        } else {
+            0.0
         }
     }
 }

@@ -92,7 +92,7 @@ pub fn divide_randomly(number: u64, divisor: u64, random: &mut SplitMix64) -> u6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::Key;
+    use crate::key::RequestKey;
     use crate::split::{WeightDistribution, hot_keys};
     use crate::statistics::TableStatistics;
 
@@ -123,7 +123,8 @@ mod tests {
                 panic!("{statistics:?}")
             };
             for tenth in 1..10 {
-                let rank = quantiles.position(&Key::new(&(requests * tenth / 10).to_be_bytes()));
+                let rank =
+                    quantiles.position(&RequestKey::new(&(requests * tenth / 10).to_be_bytes()));
                 assert!(
                     (rank - 0.095 * tenth as f64).abs() < 0.025,
                     "{tenth}: {rank}"

@@ -6,7 +6,7 @@
 use datasketches::common::SearchCriteria::{Exclusive, Inclusive};
 
 use crate::distinct::DistinctSample;
-use crate::key::{Key, MAX_KEY_LEN};
+use crate::key::{MAX_KEY_LEN, RequestKey};
 use crate::quantiles::Quantiles;
 use crate::statistics::TableStatistics;
 
@@ -35,7 +35,7 @@ pub struct WeightDistribution {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Point {
     /// The key.
-    pub key: Key,
+    pub key: RequestKey,
     /// Share of all smaller keys.
     pub begin: f64,
     /// Share of all keys up to this one. Equal to `begin` if the weight of this key is below the resolution.
@@ -126,7 +126,7 @@ impl WeightDistribution {
 
     /// Adds the next key, unless all weight is before it. Of several keys at the same position, the heaviest
     /// remains.
-    fn add(&mut self, key: Key, begin: f64, end: f64) {
+    fn add(&mut self, key: RequestKey, begin: f64, end: f64) {
         let is_significant = end - begin > self.resolution;
         let end = if is_significant { end } else { begin };
         let point = Point { key, begin, end };
@@ -142,7 +142,7 @@ impl WeightDistribution {
 #[derive(Clone, PartialEq, Debug)]
 pub struct KeyShare {
     /// The key.
-    pub key: Key,
+    pub key: RequestKey,
     /// The key's share of the table's weight.
     pub share: f64,
 }
@@ -185,7 +185,7 @@ pub struct SplitProposal {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Boundary {
     /// The first key of the part.
-    pub key: Key,
+    pub key: RequestKey,
     /// The share of all smaller keys.
     pub position: f64,
 }
@@ -240,7 +240,7 @@ fn oversized_keys(points: &[Point], parts: usize) -> Vec<(usize, &Point)> {
 #[derive(Debug)]
 struct KeyRange<'a> {
     /// The first key, or `None` if the range begins before all keys.
-    first: Option<Key>,
+    first: Option<RequestKey>,
     begin: f64,
     end: f64,
     /// The keys at which the range can be divided.
@@ -266,7 +266,9 @@ fn key_ranges<'a>(points: &'a [Point], oversized: &[(usize, &Point)]) -> Vec<Key
             push(first, begin, point.begin, others);
         }
         push(Some(point.key.clone()), point.begin, point.end, &[]);
-        (first, begin, next) = (successor(&point.key), point.end, index + 1);
+        first = successor(&point.key);
+        begin = point.end;
+        next = index + 1;
     }
     if let Some(others) = points.get(next..).filter(|others| !others.is_empty()) {
         push(first, begin, 1.0, others);
@@ -275,16 +277,16 @@ fn key_ranges<'a>(points: &'a [Point], oversized: &[(usize, &Point)]) -> Vec<Key
 }
 
 /// The smallest key that is greater than `key` and all longer keys that are truncated to it.
-fn successor(key: &Key) -> Option<Key> {
+fn successor(key: &RequestKey) -> Option<RequestKey> {
     let mut next = key.as_bytes().to_vec();
     if next.len() < MAX_KEY_LEN {
         next.push(0);
-        return Some(Key::new(&next));
+        return Some(RequestKey::new(&next));
     }
     while let Some(last) = next.pop() {
         if let Some(greater) = last.checked_add(1) {
             next.push(greater);
-            return Some(Key::new(&next));
+            return Some(RequestKey::new(&next));
         }
     }
     None

@@ -8,7 +8,7 @@ use leasehold_format::model::lease::LoadReport;
 use serde::{Deserialize, Serialize};
 
 use crate::distinct::DistinctSample;
-use crate::key::{Key, truncate_key};
+use crate::key::{RequestKey, truncate_key};
 use crate::quantiles::Quantiles;
 
 /// Maximum memory size of the statistics of one table in bytes.
@@ -236,7 +236,7 @@ pub enum TableStatistics {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MinKey {
     /// The key.
-    pub key: Key,
+    pub key: RequestKey,
     /// The weight.
     pub weight: u64,
 }
@@ -245,7 +245,7 @@ impl MinKey {
     fn add(&mut self, key: &[u8], weight: u64) {
         self.weight = self.weight.saturating_add(weight);
         if truncate_key(key) < self.key.as_bytes() {
-            self.key = Key::new(key);
+            self.key = RequestKey::new(key);
         }
     }
 }
@@ -269,7 +269,7 @@ impl TableStatistics {
     }
 
     /// The smallest key, or `None` if there are no keys.
-    pub fn min_key(&self) -> Option<&Key> {
+    pub fn min_key(&self) -> Option<&RequestKey> {
         match self {
             Self::Quantiles(quantiles) => quantiles.min_key(),
             Self::Distinct(sample) => sample.min_key(),
@@ -301,7 +301,7 @@ impl TableStatistics {
         }
         match self {
             Self::Quantiles(quantiles) => {
-                if !quantiles.add(Key::new(key), weight) {
+                if !quantiles.add(RequestKey::new(key), weight) {
                     self.reduce_to_min_key(key, weight);
                 }
             }
@@ -349,7 +349,10 @@ impl TableStatistics {
     /// Adds a key, and drops everything but the smallest key and the weight.
     fn reduce_to_min_key(&mut self, key: &[u8], weight: u64) {
         let mut min = MinKey {
-            key: self.min_key().cloned().unwrap_or_else(|| Key::new(key)),
+            key: self
+                .min_key()
+                .cloned()
+                .unwrap_or_else(|| RequestKey::new(key)),
             weight: self.weight(),
         };
         min.add(key, weight);

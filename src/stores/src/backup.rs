@@ -1,7 +1,7 @@
 //! Backups: all keys of a store at one revision, each with its revisions, as a stream of bytes.
 //! docs/FORMATS.md describes the format.
 //!
-//! [`export`] copies a store into a backup. [`Writer`] and [`Reader`] encode and decode; they hold
+//! [`export`] copies a store into a backup. [`BackupWriter`] and [`BackupReader`] encode and decode; they hold
 //! at most one block and one value in memory.
 //!
 //! Each checksum covers all preceding bytes of the file except other checksums. So it detects a
@@ -68,7 +68,7 @@ pub enum WriteError {
 
 /// Why a backup can't be read.
 #[derive(Debug, Error)]
-pub enum ReadError {
+pub enum BackupReadError {
     /// The input is something else.
     #[error("this is not a backup of leasehold")]
     NotABackup,
@@ -112,7 +112,7 @@ pub fn export<W: Write>(
 ) -> Result<(BackupSummary, W), WriteError> {
     let revision = store.revision()?;
     store.sync()?;
-    let mut writer = Writer::new(output, revision)?;
+    let mut writer = BackupWriter::new(output, revision)?;
     let mut range = Range {
         at: Some(revision),
         limit: Some(PAGE_KEYS),
@@ -132,7 +132,7 @@ pub fn export<W: Write>(
 }
 
 /// Writes a backup to `W`. Each call of `W::write_all` receives a whole block.
-pub struct Writer<W> {
+pub struct BackupWriter<W> {
     output: W,
     /// Over all bytes written except checksums.
     checksum: crc32fast::Hasher,
@@ -141,7 +141,7 @@ pub struct Writer<W> {
     summary: BackupSummary,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> BackupWriter<W> {
     /// Starts a backup of a store at `revision`.
     ///
     /// # Errors
@@ -235,7 +235,7 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads a backup from `R` and validates it completely. The input is not trusted.
-pub struct Reader<R> {
+pub struct BackupReader<R> {
     input: R,
     /// Number of bytes read.
     offset: u64,
@@ -248,16 +248,23 @@ pub struct Reader<R> {
     consumed: usize,
     last_key: Option<Bytes>,
     summary: BackupSummary,
-    /// Numbers of keys and bytes according to the trailer, once it has been read.
-    trailer: Option<(u64, u64)>,
+    /// `None` until the trailer has been read.
+    trailer: Option<Trailer>,
 }
 
-impl<R: Read> Reader<R> {
+/// The numbers of keys and bytes that a backup claims to contain.
+#[derive(Clone, Copy, Debug, Default)]
+struct Trailer {
+    keys: u64,
+    bytes: u64,
+}
+
+impl<R: Read> BackupReader<R> {
     /// Reads the header.
     ///
     /// # Errors
     /// If the input is not a backup that this program can read.
-    pub fn new(input: R) -> Result<Self, ReadError> {
+    pub fn new(input: R) -> Result<Self, BackupReadError> {
         let mut reader = Self {
             input,
             offset: 0,
@@ -273,8 +280,8 @@ impl<R: Read> Reader<R> {
         for expected in MAGIC {
             match reader.read_array::<1>() {
                 Ok([byte]) if byte == expected => {}
-                Ok(_) | Err(ReadError::Truncated { offset: 0 }) => {
-                    return Err(ReadError::NotABackup);
+                Ok(_) | Err(BackupReadError::Truncated { offset: 0 }) => {
+                    return Err(BackupReadError::NotABackup);
                 }
                 Err(error) => return Err(error),
             }
@@ -282,7 +289,7 @@ impl<R: Read> Reader<R> {
         // Before the checksum: another version may have none here.
         let version = u32::from_le_bytes(reader.read_array()?);
         if version != VERSION {
-            return Err(ReadError::UnsupportedVersion(version));
+            return Err(BackupReadError::UnsupportedVersion(version));
         }
         reader.summary.revision = u64::from_le_bytes(reader.read_array()?);
         reader.verify_checksum()?;
@@ -304,7 +311,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the backup is truncated or damaged. Earlier entries are valid, but may not be all.
     #[allow(clippy::should_implement_trait, reason = "an error is final")]
-    pub fn next(&mut self) -> Result<Option<Entry>, ReadError> {
+    pub fn next(&mut self) -> Result<Option<Entry>, BackupReadError> {
         if self.fill_buffer(1)? == 0 {
             return self.check_totals().map(|()| None);
         }
@@ -326,9 +333,13 @@ impl<R: Read> Reader<R> {
     }
 
     /// Checks that a store can contain an entry after the previous ones.
-    fn check_entry(&self, entry: &Entry) -> Result<(), ReadError> {
+    fn check_entry(&self, entry: &Entry) -> Result<(), BackupReadError> {
         let key = entry.key.escape_ascii();
-        if (self.last_key.as_ref()).is_some_and(|last| *last >= entry.key) {
+        if self
+            .last_key
+            .as_ref()
+            .is_some_and(|last| *last >= entry.key)
+        {
             return Err(self.damaged(format!("key `{key}` is not in ascending order")));
         }
         let (created, modified) = (entry.create_revision, entry.mod_revision);
@@ -347,20 +358,20 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn damaged(&self, what: impl Into<String>) -> ReadError {
-        ReadError::Damaged {
+    fn damaged(&self, what: impl Into<String>) -> BackupReadError {
+        BackupReadError::Damaged {
             offset: self.block_offset,
             what: what.into(),
         }
     }
 
-    fn read_revision_before(&mut self, revision: Revision) -> Result<Revision, ReadError> {
+    fn read_revision_before(&mut self, revision: Revision) -> Result<Revision, BackupReadError> {
         let difference = self.read_varint()?;
         let earlier = revision.checked_sub(difference);
         earlier.ok_or_else(|| self.damaged("a revision is below 0"))
     }
 
-    fn read_varint(&mut self) -> Result<u64, ReadError> {
+    fn read_varint(&mut self) -> Result<u64, BackupReadError> {
         self.fill_buffer(reader::MAX_LEN)?;
         let rest = self.decompressed.get(self.consumed..).unwrap_or_default();
         let (number, length) = reader::read(rest).map_err(|_| self.damaged("invalid varint"))?;
@@ -368,9 +379,11 @@ impl<R: Read> Reader<R> {
         Ok(number as u64)
     }
 
-    fn read_bytes(&mut self, what: &str, limit: usize) -> Result<Bytes, ReadError> {
+    fn read_bytes(&mut self, what: &str, limit: usize) -> Result<Bytes, BackupReadError> {
         let length = self.read_varint()?;
-        let fitting = usize::try_from(length).ok().filter(|it| *it <= limit);
+        let fitting = usize::try_from(length)
+            .ok()
+            .filter(|length| *length <= limit);
         let length = fitting.ok_or_else(|| {
             self.damaged(format!(
                 "a {what} of {length} bytes exceeds the limit of {limit}"
@@ -386,7 +399,7 @@ impl<R: Read> Reader<R> {
 
     /// Decompresses blocks until `wanted` bytes are available or the data ends. Returns the number
     /// of available bytes. It allocates memory only for data that exists, whatever `wanted` is.
-    fn fill_buffer(&mut self, wanted: usize) -> Result<usize, ReadError> {
+    fn fill_buffer(&mut self, wanted: usize) -> Result<usize, BackupReadError> {
         while self.decompressed.len() - self.consumed < wanted && self.trailer.is_none() {
             self.decompressed.drain(..self.consumed);
             self.consumed = 0;
@@ -396,7 +409,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a block or the trailer.
-    fn read_block(&mut self) -> Result<(), ReadError> {
+    fn read_block(&mut self) -> Result<(), BackupReadError> {
         self.block_offset = self.offset;
         let length = u32::from_le_bytes(self.read_array()?) as usize;
         if length == 0 {
@@ -419,24 +432,24 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn read_trailer(&mut self) -> Result<(), ReadError> {
+    fn read_trailer(&mut self) -> Result<(), BackupReadError> {
         let keys = u64::from_le_bytes(self.read_array()?);
         let bytes = u64::from_le_bytes(self.read_array()?);
         self.verify_checksum()?;
-        self.trailer = Some((keys, bytes));
+        self.trailer = Some(Trailer { keys, bytes });
         let offset = self.offset;
         match self.read_array::<1>() {
-            Err(ReadError::Truncated { .. }) => Ok(()),
+            Err(BackupReadError::Truncated { .. }) => Ok(()),
             Err(error) => Err(error),
-            Ok(_) => Err(ReadError::Damaged {
+            Ok(_) => Err(BackupReadError::Damaged {
                 offset,
                 what: "unexpected data after the end".to_owned(),
             }),
         }
     }
 
-    fn check_totals(&self) -> Result<(), ReadError> {
-        let (keys, bytes) = self.trailer.unwrap_or_default();
+    fn check_totals(&self) -> Result<(), BackupReadError> {
+        let Trailer { keys, bytes } = self.trailer.unwrap_or_default();
         if (keys, bytes) == (self.summary.keys, self.summary.bytes) {
             return Ok(());
         }
@@ -447,7 +460,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a checksum and compares it with that of all preceding data.
-    fn verify_checksum(&mut self) -> Result<(), ReadError> {
+    fn verify_checksum(&mut self) -> Result<(), BackupReadError> {
         let checksum = self.checksum.clone();
         let stored = u32::from_le_bytes(self.read_array()?);
         if checksum.clone().finalize() != stored {
@@ -457,18 +470,18 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], BackupReadError> {
         let mut bytes = [0; N];
         self.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
     /// Unlike [`Read::read_exact`], reports the exact offset at which the input ends or fails.
-    fn read_exact(&mut self, mut bytes: &mut [u8]) -> Result<(), ReadError> {
+    fn read_exact(&mut self, mut bytes: &mut [u8]) -> Result<(), BackupReadError> {
         while !bytes.is_empty() {
             let offset = self.offset;
             match self.input.read(bytes) {
-                Ok(0) => return Err(ReadError::Truncated { offset }),
+                Ok(0) => return Err(BackupReadError::Truncated { offset }),
                 Ok(count) => {
                     let (read, rest) = bytes.split_at_mut(count);
                     self.checksum.update(read);
@@ -476,7 +489,7 @@ impl<R: Read> Reader<R> {
                     bytes = rest;
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(source) => return Err(ReadError::Input { offset, source }),
+                Err(source) => return Err(BackupReadError::Input { offset, source }),
             }
         }
         Ok(())

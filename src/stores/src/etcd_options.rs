@@ -148,7 +148,10 @@ fn parse_member(text: &str) -> Result<String, String> {
         Some(Ok(port @ 1..)) => port,
         Some(_) => return Err(format!("`{text}` has no valid port")),
     };
-    let is_valid = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+    let is_valid = match host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
         Some(ipv6) => is_made_of(ipv6, |c| c.is_ascii_hexdigit() || ":.".contains(c)),
         None => is_made_of(host, |c| c.is_ascii_alphanumeric() || "-._".contains(c)),
     };

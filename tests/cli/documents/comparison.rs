@@ -37,9 +37,10 @@ pub fn corrected(expected: &[String], output: &[String], varying: Varying) -> Ve
     let mut ellipses = expected.iter().filter(|line| is_ellipsis(line));
     while let Some(section) = sections.next() {
         let is_last = sections.peek().is_none();
-        let max_skipped = match corrected.is_empty() {
-            true => 0,
-            false => output.len().saturating_sub(section.len()),
+        let max_skipped = if corrected.is_empty() {
+            0
+        } else {
+            output.len().saturating_sub(section.len())
         };
         let similarity = |skipped: usize| -> usize {
             let lines = section.iter().zip(&output[skipped..]);
@@ -76,7 +77,7 @@ pub fn corrected(expected: &[String], output: &[String], varying: Varying) -> Ve
 fn common_words(old: &str, new: &str) -> usize {
     let new = form(new, Varying::All);
     let old = form(old, Varying::All);
-    let is_common = |word: &&str| new.split(' ').any(|it| it == *word);
+    let is_common = |word: &&str| new.split(' ').any(|other| other == *word);
     old.split(' ').filter(is_common).count()
 }
 

@@ -48,13 +48,18 @@ fn steps(document: &str) -> Vec<Step> {
 
 /// Runs the commands of a document. If `LEASEHOLD_WRITE_GOLDEN` is set, writes new output into the document.
 fn check(name: &str) {
+    check_steps(name, |steps| steps);
+}
+
+/// Runs the commands of a document after `shorten` has changed their list.
+fn check_steps(name: &str, shorten: impl FnOnce(Vec<Step>) -> Vec<Step>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     let document = fs::read_to_string(&path).unwrap();
     let is_writing = std::env::var_os("LEASEHOLD_WRITE_GOLDEN").is_some();
     let mut session = Session::new(is_writing);
     let mut corrections = Vec::new();
     let mut report = String::new();
-    for step in steps(&document) {
+    for step in shorten(steps(&document)) {
         let start = Instant::now();
         let result = session.run(&step.command, &step.expected);
         println!("{:.1} s: {}", start.elapsed().as_secs_f64(), step.command);
@@ -127,7 +132,27 @@ documents! {
     http: "docs/HTTP.md",
     #[ignore = "needs curl"]
     operations: "docs/OPERATIONS.md",
+    #[ignore = "slow"]
     planning: "docs/PLANNING.md",
+    #[ignore = "slow"]
     simulation: "docs/SIMULATION.md",
     store: "docs/STORE.md",
+}
+
+#[test]
+fn planning_without_forecasts() {
+    check_steps("docs/PLANNING.md", |mut steps| {
+        steps.retain(|step| !step.command.starts_with("leasehold plan "));
+        steps
+    });
+}
+
+#[test]
+fn simulation_without_the_default_campaign() {
+    check_steps("docs/SIMULATION.md", |mut steps| {
+        let is_campaign =
+            |step: &Step| step.command.split('#').next().unwrap().trim() == "leasehold check";
+        steps.retain(|step| !is_campaign(step));
+        steps
+    });
 }

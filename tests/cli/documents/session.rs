@@ -31,7 +31,7 @@ const MIN_START_TIME: Duration = Duration::from_secs(3);
 
 /// Longer simulations of a document are shortened to this.
 const MAX_FOR: Duration = Duration::from_secs(10);
-/// The same for `--speed max`: long enough for two snapshots.
+/// Longer simulations with `--speed max` are shortened to this, which is long enough for two snapshots.
 const MAX_FOR_AT_FULL_SPEED: Duration = Duration::from_secs(300);
 const MAX_SEEDS: u64 = 4;
 
@@ -98,9 +98,10 @@ impl Session {
         } else {
             shorten(command)
         };
-        let varying = match is_deterministic(command) && shortened == command {
-            true => Varying::Measurements,
-            false => Varying::All,
+        let varying = if is_deterministic(command) && shortened == command {
+            Varying::Measurements
+        } else {
+            Varying::All
         };
         let mut process = self.start(&shortened);
         let code = process.wait(HANG_TIMEOUT);
@@ -155,9 +156,10 @@ impl Session {
             return Ok(());
         }
         Err(Failure {
-            reason: match has_ended {
-                true => "the command has ended".to_owned(),
-                false => OTHER_OUTPUT.to_owned(),
+            reason: if has_ended {
+                "the command has ended".to_owned()
+            } else {
+                OTHER_OUTPUT.to_owned()
             },
             output: corrected(expected, &output, Varying::All),
             exit_code_is_right: !has_ended,
@@ -226,7 +228,7 @@ fn subcommand(command: &str) -> &str {
 /// Whether a command prints the same in each run, except for times.
 fn is_deterministic(command: &str) -> bool {
     let mut commands = ["check", "compare", "plan --data", "scenarios"].iter();
-    let is_simulation = commands.any(|it| command.contains(&format!("leasehold {it}")));
+    let is_simulation = commands.any(|name| command.contains(&format!("leasehold {name}")));
     is_simulation && !command.contains("--time-limit")
 }
 
@@ -241,12 +243,13 @@ fn is_endless(command: &str, expected: &[String]) -> bool {
         || expected.iter().any(|line| line == INTERRUPT)
 }
 
-/// The same command for at most [`MAX_FOR`] and [`MAX_SEEDS`].
+/// Shortens a command to at most [`MAX_FOR`] and [`MAX_SEEDS`].
 fn shorten(command: &str) -> String {
     let is_check = subcommand(command) == "check";
-    let max_for = match command.contains("--speed max") {
-        true => MAX_FOR_AT_FULL_SPEED,
-        false => MAX_FOR,
+    let max_for = if command.contains("--speed max") {
+        MAX_FOR_AT_FULL_SPEED
+    } else {
+        MAX_FOR
     };
     let words: Vec<_> = command.split(' ').collect();
     let flags = [""].iter().chain(&words);

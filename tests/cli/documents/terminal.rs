@@ -86,7 +86,12 @@ impl TerminalCommand {
     /// ended in time or was killed.
     pub fn wait(&mut self, timeout: Duration) -> Option<i32> {
         let start = Instant::now();
-        while self.is_running() || self.reader.as_ref().is_some_and(|it| !it.is_finished()) {
+        while self.is_running()
+            || self
+                .reader
+                .as_ref()
+                .is_some_and(|reader| !reader.is_finished())
+        {
             if start.elapsed() > timeout {
                 return None;
             }
@@ -140,7 +145,8 @@ fn screen(output: &str) -> Vec<String> {
             }
             _ => {
                 if column == usize::from(WIDTH) && lines[row].ends_with(&[' '; 10]) {
-                    (row, column) = (row + 1, 0);
+                    row += 1;
+                    column = 0;
                     lines.resize(lines.len().max(row + 1), Vec::new());
                 }
                 let line = &mut lines[row];

@@ -23,8 +23,8 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
     let mut nodes: Vec<_> = ["a", "b", "c", "d", "e", "f"]
         .map(|name| Node::start(&driver, name, &[]))
         .into();
-    driver.until("all nodes serve", |it| {
-        it.served == 200 && it.nodes.iter().filter(|node| node.leases > 0).count() == 6
+    driver.until("all nodes serve", |status| {
+        status.served == 200 && status.nodes.iter().filter(|node| node.leases > 0).count() == 6
     });
     let crashes = [
         "--do",
@@ -41,8 +41,8 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         .unwrap()
         .iter();
     let expected: BTreeSet<_> = objects
-        .filter(|it| it["unserved_at_end"] != 0)
-        .map(|it| it["object_id"].as_i64().unwrap())
+        .filter(|object| object["unserved_at_end"] != 0)
+        .map(|object| object["object_id"].as_i64().unwrap())
         .collect();
     assert!(!expected.is_empty());
     let plan = run(&["plan", "--url", &driver.url]);
@@ -52,8 +52,9 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
     );
 
     nodes.truncate(3);
-    driver.until("the others serve all that they can", |it| {
-        it.without_candidate == expected.len() as u64 && it.served == 200 - expected.len() as u64
+    driver.until("the others serve all that they can", |status| {
+        status.without_candidate == expected.len() as u64
+            && status.served == 200 - expected.len() as u64
     });
     eventually("the same partitions are unserved", || {
         let tables = driver.get("/v1/tables");
@@ -61,8 +62,10 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
             .as_array()
             .unwrap()
             .iter()
-            .filter(|it| it["holders"][0].is_null());
-        let unserved: BTreeSet<_> = unserved.map(|it| it["id"].as_i64().unwrap()).collect();
+            .filter(|table| table["holders"][0].is_null());
+        let unserved: BTreeSet<_> = unserved
+            .map(|table| table["id"].as_i64().unwrap())
+            .collect();
         (unserved == expected)
             .then_some(())
             .ok_or(format!("{unserved:?} instead of {expected:?}"))
@@ -75,8 +78,14 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
     let store = ["--store", "sled", "--data", folder.path().to_str().unwrap()];
     let mut driver = Instance::start(&[&store[..], &["--nodes", "2", "--balance", "off"]].concat());
     let nodes = ["a", "b"].map(|name| Node::start(&driver, name, &[]));
-    driver.until("both are up", |it| {
-        it.served == 40 && it.nodes.iter().filter(|node| node.state == "up").count() == 2
+    driver.until("both are up", |status| {
+        status.served == 40
+            && status
+                .nodes
+                .iter()
+                .filter(|node| node.state == "up")
+                .count()
+                == 2
     });
     text(&run(&[
         "nodes",
@@ -98,8 +107,9 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
         .success()
     );
     let driver = Instance::start(&store);
-    driver.until("b is draining", |it| {
-        it.nodes
+    driver.until("b is draining", |status| {
+        status
+            .nodes
             .iter()
             .map(|node| node.membership.name())
             .eq(["member", "draining"])

@@ -63,7 +63,7 @@ fn driver_waits_until_its_cluster_is_created_once() {
 fn node_follows_only_the_cluster_of_its_flag() {
     let drivers = [0, 1].map(|_| Instance::start(&["--nodes", "1"]));
     let id = drivers[1]
-        .until("it has started", |it| it.cluster.is_some())
+        .until("it has started", |status| status.cluster.is_some())
         .cluster
         .unwrap()
         .id
@@ -86,7 +86,7 @@ fn node_follows_only_the_cluster_of_its_flag() {
 fn lost_cluster_is_brought_back_only_after_a_confirmation() {
     let folder = tempfile::tempdir().unwrap();
     let [first, second, third, backup] =
-        ["1", "2", "3", "backup"].map(|it| folder.path().join(it).display().to_string());
+        ["1", "2", "3", "backup"].map(|name| folder.path().join(name).display().to_string());
     let mut driver = Instance::start(&["--store", "sled", "--data", &first, "--nodes", "1"]);
     let _node = Node::start(&driver, "a", &[]);
     let mut last = driver.until_held().cluster.unwrap();

@@ -47,7 +47,12 @@ fuzz_target!(|data: &[u8]| {
     };
     let view = view.expect("a batch that can be decoded can be opened");
     assert_eq!(view.lease_count(), batch.len());
-    assert!(batch.rows().is_sorted_by(|a, b| a.group() < b.group()));
+    assert!(
+        batch
+            .rows()
+            .iter()
+            .is_sorted_by(|a, b| a.group() < b.group())
+    );
     let step = 1 + batch.len() / 64;
     for row in batch.rows().iter().step_by(step) {
         let group = row.group();

@@ -88,7 +88,7 @@ impl Etcd {
                 directory,
                 client_port: *client,
                 arguments: common
-                    .chain(arguments.iter().map(|it| (*it).to_owned()))
+                    .chain(arguments.iter().map(|argument| (*argument).to_owned()))
                     .collect(),
                 shell: None,
             });

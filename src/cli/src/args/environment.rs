@@ -46,7 +46,7 @@ const WITHOUT_SOURCE: &[&str] = &[
 pub(crate) fn add_variables(command: Command) -> Command {
     let name = command.get_name();
     let (is_server, has_source) = (SERVERS.contains(&name), !WITHOUT_SOURCE.contains(&name));
-    // Those of `import` are for a server of Ignite.
+    // The credentials of `import` are for a server of Ignite.
     let has_credentials = name != "import";
     command.mut_args(|flag| {
         let name = long(&flag);
@@ -75,9 +75,12 @@ pub(crate) fn remove_unused(program: Command) -> Command {
         return program;
     }
     let keep = |command: Command, used: &[&str]| {
-        command.mut_args(|flag| match used.contains(&long(&flag)) {
-            true => flag,
-            false => flag.env(None),
+        command.mut_args(|flag| {
+            if used.contains(&long(&flag)) {
+                flag
+            } else {
+                flag.env(None)
+            }
         })
     };
     let without = program
@@ -112,13 +115,13 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
             .is_some_and(|value| !value.is_empty())
             && !given
                 .iter()
-                .any(|it| excludes(it, flag) || excludes(flag, it))
+                .any(|other| excludes(other, flag) || excludes(flag, other))
     });
     let mut used: Vec<_> = usable.map(long).collect();
     if !SERVERS.contains(&command.get_name()) {
         // With sled, the data directory selects the cluster.
         let is_etcd = std::env::var(format!("{PREFIX}STORE"))
-            .is_ok_and(|it| !matches!(&*it, "sled" | "memory"));
+            .is_ok_and(|store| !matches!(&*store, "sled" | "memory"));
         used.retain(|name| *name != "store" || is_etcd);
         let given = given
             .into_iter()

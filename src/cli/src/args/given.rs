@@ -108,7 +108,9 @@ impl Given {
             given.settings.set(name, model.as_str(), Origin::Flag)?;
             all.push(given);
         }
-        all.extend(all.is_empty().then(|| self.clone()));
+        if all.is_empty() {
+            all.push(self.clone());
+        }
         Ok(all)
     }
 
@@ -154,7 +156,7 @@ fn set_default(program: &mut Command, command: &str, key: &OtherKey) -> Result<(
     if let Some(command) = program.find_subcommand_mut(command) {
         let flag = command
             .get_arguments()
-            .find(|it| it.get_long() == Some(&key.name));
+            .find(|arg| arg.get_long() == Some(&key.name));
         let Some(flag) = flag else { return Ok(()) };
         let value = to_argument_value(flag, &key.value)?;
         if flag.get_action().takes_values() {

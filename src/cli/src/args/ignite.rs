@@ -55,7 +55,11 @@ impl IgniteArgs {
         };
         let tls = self.tls.load()?;
         let url = server_url(url, None, &tls)?;
-        let user = self.user.as_deref().map(|it| self.login(it)).transpose()?;
+        let user = self
+            .user
+            .as_deref()
+            .map(|user| self.login(user))
+            .transpose()?;
         if user.is_some() && !url.is_https() && !url.is_loopback() {
             warn(format!(
                 "the password is sent to {url} in plain text: use https://"
@@ -69,7 +73,9 @@ impl IgniteArgs {
         let login = match (user.split_once(':'), &self.password_file) {
             (Some((name, password)), _) => Some((name, password.to_owned())),
             (None, Some(file)) => Some((user, first_line(file)?)),
-            (None, None) => env_variable("LEASEHOLD_IGNITE_PASSWORD").map(|it| (user, it)),
+            (None, None) => {
+                env_variable("LEASEHOLD_IGNITE_PASSWORD").map(|password| (user, password))
+            }
         };
         let why =
             "--user has no password: set it with --password-file or LEASEHOLD_IGNITE_PASSWORD";

@@ -142,7 +142,9 @@ pub(crate) fn access_for_address(
     };
     for (role, tokens) in access.tokens() {
         let tokens = tokens.current();
-        let mut roles = tokens.iter().filter_map(|it| access.find_token(&it.secret));
+        let mut roles = tokens
+            .iter()
+            .filter_map(|token| access.find_token(&token.secret));
         if let Some((other, _)) = roles.find(|(other, _)| *other != role) {
             return Err(CommandError::Usage(format!(
                 "{} and {} have the same token: give each role its own",
@@ -278,8 +280,9 @@ pub(crate) fn parse_revision(text: &str) -> Result<u64, String> {
 
 /// Parses the name of a node or a host.
 pub(crate) fn parse_name(text: &str) -> Result<String, String> {
-    match is_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err(NAME_RULES.to_owned()),
+    if is_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(NAME_RULES.to_owned())
     }
 }

@@ -162,9 +162,10 @@ impl StoreArgs {
     pub(crate) fn kind(&self, data: &Path) -> Result<StoreKind, CommandError> {
         match &self.store {
             StoreChoice::Etcd(address) => self.etcd.kind(address),
-            StoreChoice::Sled => {
-                (self.etcd.reject_if_given()).map(|()| StoreKind::Sled(data.to_owned()))
-            }
+            StoreChoice::Sled => self
+                .etcd
+                .reject_if_given()
+                .map(|()| StoreKind::Sled(data.to_owned())),
             StoreChoice::Memory => self.etcd.reject_if_given().map(|()| StoreKind::Memory),
         }
     }
@@ -188,7 +189,7 @@ impl EtcdSource {
         let opened = self
             .kind()?
             .map(|kind| recovery::open(&kind, Speed::Times(1.0)));
-        Ok(opened.transpose()?.map(|it| it.store))
+        Ok(opened.transpose()?.map(|open| open.store))
     }
 }
 
@@ -223,7 +224,8 @@ impl EtcdArgs {
         // A password in --user overrides the file.
         let is_in_use = |file: &PathBuf| {
             file.is_file()
-                && first_line(file).ok().as_ref() == options.user.as_ref().map(|it| &it.password)
+                && first_line(file).ok().as_ref()
+                    == options.user.as_ref().map(|user| &user.password)
         };
         options.password_file = self.password_file.clone().filter(is_in_use);
         Ok(options)

@@ -100,8 +100,9 @@ pub(crate) fn server_url(
     tls: &Tls,
 ) -> Result<ServerUrl, CommandError> {
     static WARNING: Once = Once::new();
-    let url: ServerUrl =
-        (text.parse()).map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
+    let url: ServerUrl = text
+        .parse()
+        .map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
     let why = match (url.is_https(), tls.is_enabled()) {
         (true, false) => "requires --trusted-ca-file, to verify the server with",
         (false, true) => "is not encrypted: use https://, or remove the flags for TLS",
@@ -110,7 +111,7 @@ pub(crate) fn server_url(
                 WARNING.call_once(|| {
                     warn(format!(
                         "the token is sent to {url} in plain text: use https://"
-                    ))
+                    ));
                 });
             }
             return Ok(url);

@@ -1,7 +1,7 @@
 //! The results of a scenario's expectations as a table and as an error.
 
 use leasehold_scenario::{Limit, Measure, Unit};
-use leasehold_sim::campaign::Summary;
+use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 
 use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
@@ -14,36 +14,37 @@ pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
         .left("expectation", name)
         .left("limit", limit)
         .right("measured", measured)
-        .left("", |it| {
-            if it.is_met { "met" } else { "NOT MET" }.to_owned()
+        .left("", |result| {
+            if result.is_met { "met" } else { "NOT MET" }.to_owned()
         })
         .text()
 }
 
 /// An error with a line for each expectation that is not met.
 pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
-    let describe = |it| {
+    let describe = |result| {
         format!(
             "{} is {}, but must be {}",
-            name(it),
-            measured(it),
-            limit(it)
+            name(result),
+            measured(result),
+            limit(result)
         )
     };
     let unmet: Vec<_> = results
         .iter()
-        .filter(|it| !it.is_met)
+        .filter(|result| !result.is_met)
         .map(describe)
         .collect();
-    match unmet.is_empty() {
-        true => Ok(()),
-        false => Err(CommandError::Failed(unmet.join("\n       "))),
+    if unmet.is_empty() {
+        Ok(())
+    } else {
+        Err(CommandError::Failed(unmet.join("\n       ")))
     }
 }
 
 /// Warns of expectations that are met, but may say less than was intended.
-pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &Summary) {
-    for result in results.iter().filter(|it| it.is_met) {
+pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &CampaignSummary) {
+    for result in results.iter().filter(|result| result.is_met) {
         let (name, rest) = (name(result), 100.0 - result.percentile);
         match (result.measure, result.limit) {
             (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
@@ -78,9 +79,11 @@ fn limit(result: &ExpectationResult) -> String {
 }
 
 fn measured(result: &ExpectationResult) -> String {
-    (result.measured).map_or("unknown (no renewal)".to_owned(), |value| {
-        quantity(value, result.unit)
-    })
+    result
+        .measured
+        .map_or("unknown (no renewal)".to_owned(), |value| {
+            quantity(value, result.unit)
+        })
 }
 
 fn quantity(value: u64, unit: Unit) -> String {

@@ -245,8 +245,8 @@ pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> 
         .filter_map(|(replicas, objects)| {
             let outages = objects
                 .iter()
-                .filter_map(|it| measures.object_outages.get(it));
-            let longest = precise_duration(outages.map(|it| it.longest).max()?);
+                .filter_map(|object| measures.object_outages.get(object));
+            let longest = precise_duration(outages.map(|outage| outage.longest).max()?);
             let note = match replicas {
                 1 => ". They can't fail over",
                 2 => ", if they need no majority. In Ignite they do",
@@ -272,7 +272,7 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
     for kind in [GroupKind::Table, GroupKind::Zone] {
         let ids: Vec<_> = objects
             .iter()
-            .filter(|((it, _), _)| *it == kind)
+            .filter(|((own_kind, _), _)| *own_kind == kind)
             .map(|((_, id), _)| *id)
             .collect();
         let ranges = ids
@@ -293,23 +293,27 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
     if objects.is_empty() {
         return text;
     }
-    objects.sort_by_key(|(_, it)| Reverse((it.unserved_at_end, it.affected, it.longest)));
+    objects.sort_by_key(|(_, outage)| {
+        Reverse((outage.unserved_at_end, outage.affected, outage.longest))
+    });
     let (shown, others) = objects.split_at(objects.len().min(MAX_OBJECT_ROWS));
     let table = Table::of(shown)
         .left("most affected", |((kind, id), _)| {
-            catalog.map_or(format!("{kind} {id}"), |it| it.object_name((*kind, *id)))
+            catalog.map_or(format!("{kind} {id}"), |catalog| {
+                catalog.object_name((*kind, *id))
+            })
         })
-        .right("partitions", |(_, it)| match it.partitions {
+        .right("partitions", |(_, outage)| match outage.partitions {
             0 => "dropped".to_owned(),
             partitions => count(partitions.into()),
         })
-        .right("not served", |(_, it)| count(it.affected.into()))
-        .right("for at most", |(_, it)| match it.longest {
-            ..1_000_000 => precise_duration(it.longest),
+        .right("not served", |(_, outage)| count(outage.affected.into()))
+        .right("for at most", |(_, outage)| match outage.longest {
+            ..1_000_000 => precise_duration(outage.longest),
             longest => format!("{:.1} s", longest as f64 / 1e6),
         })
-        .right("still at the end", |(_, it)| {
-            count(it.unserved_at_end.into())
+        .right("still at the end", |(_, outage)| {
+            count(outage.unserved_at_end.into())
         })
         .only_if(measures.unserved_at_end > 0);
     let _ = write!(text, "\n{}", table.text());
@@ -346,7 +350,9 @@ pub(crate) fn histograms(measures: &RunMetrics) -> String {
 pub(crate) fn to_json(measures: &RunMetrics) -> Value {
     let mut document = serde_json::Map::new();
     for (_, name, values) in distributions(measures) {
-        let buckets: Vec<Value> = (values.buckets().into_iter())
+        let buckets: Vec<Value> = values
+            .buckets()
+            .into_iter()
             .map(|(bound, count)| json!({ "up_to": bound, "count": count }))
             .collect();
         let distribution = json!({
@@ -367,14 +373,14 @@ pub(crate) fn to_json(measures: &RunMetrics) -> Value {
     {
         document.insert(name.to_owned(), value.into());
     }
-    let objects = measures.object_outages.iter().map(|((kind, id), it)| {
+    let objects = measures.object_outages.iter().map(|((kind, id), outage)| {
         json!({
             "kind": kind,
             "object_id": id,
-            "partitions": it.partitions,
-            "affected": it.affected,
-            "unserved_at_end": it.unserved_at_end,
-            "longest_us": it.longest,
+            "partitions": outage.partitions,
+            "affected": outage.affected,
+            "unserved_at_end": outage.unserved_at_end,
+            "longest_us": outage.longest,
         })
     });
     document.insert("affected_objects".to_owned(), objects.collect());

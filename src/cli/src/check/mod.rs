@@ -22,7 +22,7 @@ use leasehold_format::model::time::Micros;
 use leasehold_scenario::settings::Origin;
 use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::campaign::{
-    Campaign, DEFAULT_SEEDS, RunResult, Summary, run_duration, set_run_duration,
+    Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
 use leasehold_sim::check::Budgets;
 use leasehold_sim::expectations::evaluate;
@@ -187,7 +187,7 @@ impl Check {
                             first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms();
                         // A node of Ignite that stops before this renewal has its shortest outage.
                         Duration::from_millis(
-                            renewal_ms + u64::from(scenario.rules().nodes_watch_store),
+                            renewal_ms + u64::from(scenario.world_rules().nodes_watch_store),
                         )
                     }
                 };
@@ -229,21 +229,27 @@ impl Check {
         self.store.restrict(&mut scenario);
         scenario.validate().map_err(invalid)?;
         self.add_operations(&mut scenario)?;
-        (scenario
+        scenario
             .validate()
-            .and_then(|()| self.store.validate(&scenario)))
-        .map_err(invalid)?;
+            .and_then(|()| self.store.validate(&scenario))
+            .map_err(invalid)?;
         let end = end_of_operations(&scenario);
-        for operation in scenario.operations.iter().filter(|it| it.at >= end) {
+        for operation in scenario
+            .operations
+            .iter()
+            .filter(|operation| operation.at >= end)
+        {
             warn(format!(
                 "the run ends before {}: this operation never happens: {operation}",
                 output::short_duration(operation.at)
             ));
         }
         let bound = scenario.clock_bound_ms();
-        if scenario.operations.iter().any(|it| {
-            it.action == Action::StepClock
-                && it.step_ms.is_some_and(|step| step.unsigned_abs() > bound)
+        if scenario.operations.iter().any(|operation| {
+            operation.action == Action::StepClock
+                && operation
+                    .step_ms
+                    .is_some_and(|step| step.unsigned_abs() > bound)
         }) {
             warn(format!(
                 "clocks stay within {bound} ms: for a larger step, set `clock-bound` in a scenario"
@@ -299,7 +305,7 @@ impl Check {
     fn campaign_info(
         &self,
         scenario: &Scenario,
-        summary: &Summary,
+        summary: &CampaignSummary,
         jobs: usize,
         elapsed: Duration,
         interrupt: &Interrupt,
@@ -315,11 +321,15 @@ impl Check {
                 .into_iter()
                 .next()
                 .filter(|_| scenario.swarm.is_none()),
-            catalog: scenario.initial_state.as_ref().map(|it| it.catalog.clone()),
+            catalog: scenario
+                .initial_state
+                .as_ref()
+                .map(|state| state.catalog.clone()),
             show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
-            expectations: match summary.seeds > 0 && summary.failed.is_none() {
-                true => evaluate(&scenario.expectations, summary),
-                false => Vec::new(),
+            expectations: if summary.seeds > 0 && summary.failed.is_none() {
+                evaluate(&scenario.expectations, summary)
+            } else {
+                Vec::new()
             },
             has_random_schedule: scenario.swarm.is_some(),
             arguments: self
@@ -354,7 +364,7 @@ impl Check {
             .collect()
     }
 
-    /// Those of them that a saved scenario can't replace.
+    /// The given flags that a saved scenario can't replace, each after a space.
     fn data_flags(&self) -> String {
         let Some((source, place)) = self.cluster.flag() else {
             return String::new();
@@ -372,18 +382,19 @@ impl Check {
         &self,
         basis: &Basis,
         info: &CampaignInfo<'_>,
-        summary: &Summary,
+        summary: &CampaignSummary,
         violation: Option<&ViolationReport>,
     ) -> Result<(), CommandError> {
         expectations::warn_of_weak_results(&info.expectations, summary);
-        match self.json {
-            true => output::print_json(
+        if self.json {
+            output::print_json(
                 &basis.add_to_json(SIMULATED, report::to_json(info, summary, violation)),
-            ),
-            false => output::print(&match violation {
+            )
+        } else {
+            output::print(&match violation {
                 Some(violation) => violation.to_text(info),
                 None => basis.to_text(SIMULATED) + &report::to_text(info, summary),
-            }),
+            })
         }
     }
 
@@ -401,12 +412,13 @@ impl Check {
             stop: &interrupt.is_set,
         };
         let progress = Progress::start(Some(1), None);
-        let result = match self.trace {
-            true => print_transcript(&campaign, seed, self.filter(&drawn)?)?,
-            false => campaign.run_seed(seed, &mut ())?,
+        let result = if self.trace {
+            print_transcript(&campaign, seed, self.filter(&drawn)?)?
+        } else {
+            campaign.run_seed(seed, &mut ())?
         };
 
-        let mut summary = Summary::default();
+        let mut summary = CampaignSummary::default();
         if !result.is_stopped_early {
             summary.add(result.clone());
         }
@@ -443,7 +455,9 @@ impl Check {
         }
         Ok(Filter {
             group: self.group,
-            target: target.transpose().map_err(CommandError::Usage)?,
+            target: target
+                .transpose()
+                .map_err(|error| CommandError::Usage(error.to_string()))?,
             from: self.from.map_or(0, micros),
             until: self.until.map(micros),
             include_routine: self.all,
@@ -474,7 +488,9 @@ impl Check {
             explanation: explain(
                 shortest,
                 self.store.factory(),
-                shrunk.as_ref().map_or(&result, |it| &it.outcome),
+                shrunk
+                    .as_ref()
+                    .map_or(&result, |shortened| &shortened.outcome),
             ),
             result,
             shrunk,
@@ -491,7 +507,10 @@ fn end_of_operations(scenario: &Scenario) -> Duration {
 fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
     let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
     let slows_clock = operation.action != Action::WrongClock
-        && (operation.step_ms.or(operation.ppm)).is_some_and(i64::is_negative);
+        && operation
+            .step_ms
+            .or(operation.ppm)
+            .is_some_and(i64::is_negative);
     if operation.at >= end_of_operations(scenario) {
         Some("it is too late for this run: give an earlier `at` or a longer --for")
     } else if is_first && operation.action == Action::StartNode {
@@ -507,7 +526,10 @@ fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'stati
 fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
     match scenario.objects().get(&(group.kind(), group.object())) {
         Some(partitions) => group.partition() < *partitions,
-        None => (scenario.operations.iter()).any(|it| it.action == Action::CreateTables),
+        None => scenario
+            .operations
+            .iter()
+            .any(|operation| operation.action == Action::CreateTables),
     }
 }
 
@@ -525,12 +547,13 @@ fn exit_result(
 
 /// A flag and its value for a shell command, after a space.
 fn flag(name: &str, value: &str) -> String {
-    match value
+    if value
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "-./".contains(c))
     {
-        true => format!(" --{name} {value}"),
-        false => format!(" --{name} '{}'", value.replace('\'', r"'\''")),
+        format!(" --{name} {value}")
+    } else {
+        format!(" --{name} '{}'", value.replace('\'', r"'\''"))
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_sim::START_TIME_US;
-use leasehold_sim::campaign::Summary;
+use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::outages::{OutageScore, fits};
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
 /// Number of outages of a single run that are printed.
 const MAX_ROWS: usize = 10;
 
-pub(crate) fn to_text(summary: &Summary) -> String {
+pub(crate) fn to_text(summary: &CampaignSummary) -> String {
     let (outages, score) = (&summary.measures.outages, &summary.measures.outage_score);
     if score.recorded + score.long_periods == 0 {
         return String::new();
@@ -91,7 +91,9 @@ fn cause_table(score: &OutageScore) -> String {
     }
     let table = Table::of(&lines)
         .left("operation", |(name, _)| (*name).to_owned())
-        .left("periods by cause; (!) does not fit", |(_, it)| it.clone());
+        .left("periods by cause; (!) does not fit", |(_, causes)| {
+            causes.clone()
+        });
     format!("\n{}", table.text())
 }
 

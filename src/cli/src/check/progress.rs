@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use leasehold_scenario::Scenario;
-use leasehold_sim::campaign::{Campaign, RunResult, StoreFactory, Summary, run};
+use leasehold_sim::campaign::{Campaign, CampaignSummary, RunResult, StoreFactory, run};
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::transcript::{Filter, Transcript};
 
@@ -47,11 +47,12 @@ impl Progress {
     }
 
     /// Shows the progress, at most once per interval.
-    pub(crate) fn show(&mut self, summary: &Summary) {
+    pub(crate) fn show(&mut self, summary: &CampaignSummary) {
         let elapsed = self.started_at.elapsed();
-        let interval = match self.bar.is_hidden() {
-            true => LINE_INTERVAL,
-            false => REDRAW_INTERVAL,
+        let interval = if self.bar.is_hidden() {
+            LINE_INTERVAL
+        } else {
+            REDRAW_INTERVAL
         };
         if elapsed < self.last_shown + interval {
             return;
@@ -66,13 +67,15 @@ impl Progress {
         }
     }
 
-    fn line(&self, summary: &Summary, elapsed: Duration) -> String {
+    fn line(&self, summary: &CampaignSummary, elapsed: Duration) -> String {
         let seconds = elapsed.as_secs_f64().max(1e-3);
         let seeds = match self.total_seeds {
             Some(total) => format!("{}/{}", count(summary.seeds), counted(total, "seed")),
             None => counted(summary.seeds, "seed"),
         };
-        let faults: u64 = (summary.operations.iter())
+        let faults: u64 = summary
+            .operations
+            .iter()
             .filter(|(action, _)| action.is_fault())
             .map(|(_, (times, _))| times)
             .sum();
@@ -134,7 +137,12 @@ pub(crate) fn print_transcript(
 
 /// Repeats the run of a violation, and collects what explains it.
 pub(crate) fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
-    let mut explanation = Explanation::new(result.violation.as_ref().and_then(|it| it.group));
+    let mut explanation = Explanation::new(
+        result
+            .violation
+            .as_ref()
+            .and_then(|violation| violation.group),
+    );
     // If the store can't be created, the report has no timeline.
     let _ = run(scenario, store, &AtomicBool::new(false), &mut explanation);
     explanation

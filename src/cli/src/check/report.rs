@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::rules::{Model, StoreMajority};
+use leasehold_driver::catalog::rules::Model;
 use leasehold_format::model::ids::NodeName;
+use leasehold_scenario::StoreMajority;
 use leasehold_scenario::{Action, Scenario};
-use leasehold_sim::campaign::{RunResult, Summary};
+use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::expectations::ExpectationResult;
-use leasehold_sim::explanation::{Entry, Explanation};
+use leasehold_sim::explanation::{Explanation, TimelineEntry};
 use leasehold_sim::shrink::ShrinkResult;
 use serde_json::{Value, json};
 
@@ -74,7 +75,7 @@ impl ViolationReport {
     fn violation(&self) -> Option<&Violation> {
         self.shrunk
             .as_ref()
-            .map_or(&self.result, |it| &it.outcome)
+            .map_or(&self.result, |shrunk| &shrunk.outcome)
             .violation
             .as_ref()
     }
@@ -102,7 +103,7 @@ impl ViolationReport {
         };
         let subject = violation
             .group
-            .map_or("the drivers".to_owned(), |it| it.to_string());
+            .map_or("the drivers".to_owned(), |group| group.to_string());
         let middle = format!("{assumptions}\n\ntimeline of {subject}:\n");
         let mut tail = match &self.scenario_file {
             Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
@@ -117,7 +118,7 @@ impl ViolationReport {
         let room = MAX_LINES.saturating_sub(
             [&head, &middle, &tail]
                 .iter()
-                .map(|it| it.lines().count())
+                .map(|part| part.lines().count())
                 .sum(),
         );
         let faults = last_lines(
@@ -159,7 +160,7 @@ impl ViolationReport {
 
 /// The last entries in at most `max` lines of 80 columns.
 fn last_lines<'a>(
-    entries: impl ExactSizeIterator<Item = &'a Entry>,
+    entries: impl ExactSizeIterator<Item = &'a TimelineEntry>,
     max: usize,
     counts_omitted: bool,
 ) -> String {
@@ -197,14 +198,18 @@ const PLAN_HINT: &str =
     "A fault at another moment can take longer: `leasehold plan` finds the worst one.\n";
 
 /// The report of a campaign without a violation.
-pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = String::new();
     let seconds = info.elapsed.as_secs_f64().max(1e-3);
     let cluster_time = Duration::from_secs(summary.elapsed_us / 1_000_000);
     let verdict = match summary.seeds {
         0 => "interrupted during the first run",
         _ if info.is_interrupted => "no violation before the interrupt",
-        _ if info.expectations.iter().any(|it| !it.is_met) => {
+        _ if info
+            .expectations
+            .iter()
+            .any(|expectation| !expectation.is_met) =>
+        {
             "no violation, but an expectation is NOT MET"
         }
         _ if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) => {
@@ -246,7 +251,7 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
         text.extend(
             info.catalog
                 .iter()
-                .map(|it| metrics::describe_by_replicas(&summary.measures, it)),
+                .map(|catalog| metrics::describe_by_replicas(&summary.measures, catalog)),
         );
         if let Some(node) = &info.first_driver_host {
             let _ = writeln!(
@@ -309,16 +314,19 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &Summary) -> String {
 }
 
 /// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
-fn omissions(info: &CampaignInfo<'_>, summary: &Summary) -> impl Iterator<Item = (Omission, u64)> {
+fn omissions(
+    info: &CampaignInfo<'_>,
+    summary: &CampaignSummary,
+) -> impl Iterator<Item = (Omission, u64)> {
     let all = summary
         .omissions
         .iter()
         .map(|(omission, seeds)| (*omission, *seeds));
-    all.filter(|(it, _)| *it != Omission::NoTrigger || !info.has_random_schedule)
+    all.filter(|(omission, _)| *omission != Omission::NoTrigger || !info.has_random_schedule)
 }
 
 /// A warning if the real store would have stopped. Otherwise empty.
-fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String {
+fn describe_store_majority(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let verb = match info.store_majority {
         StoreMajority::Kept => return String::new(),
         StoreMajority::Uncertain => "can stop",
@@ -334,7 +342,7 @@ fn describe_store_majority(info: &CampaignInfo<'_>, summary: &Summary) -> String
 }
 
 /// A warning if real nodes would have read wrong holders. Otherwise empty.
-fn describe_misread_batches(summary: &Summary) -> String {
+fn describe_misread_batches(summary: &CampaignSummary) -> String {
     let Some(first) = summary.measures.first_misread else {
         return String::new();
     };
@@ -347,7 +355,7 @@ fn describe_misread_batches(summary: &Summary) -> String {
 }
 
 /// Whether partitions were not served, but the runs had few faults.
-fn has_few_outages(summary: &Summary) -> bool {
+fn has_few_outages(summary: &CampaignSummary) -> bool {
     let faults = summary
         .operations
         .iter()
@@ -359,14 +367,17 @@ fn has_few_outages(summary: &Summary) -> bool {
 }
 
 /// How often each of the selected operations was executed.
-pub(crate) fn operation_counts(summary: &Summary, is_selected: impl Fn(Action) -> bool) -> String {
+pub(crate) fn operation_counts(
+    summary: &CampaignSummary,
+    is_selected: impl Fn(Action) -> bool,
+) -> String {
     let operations = summary.operations.iter();
     let selected = operations.filter(|(action, _)| is_selected(**action));
     wrapped_list(selected.map(|(action, (times, _))| format!("{action} {}", count(*times))))
 }
 
 /// How often each invariant was checked on an event that could violate it.
-fn checks_table(summary: &Summary) -> String {
+fn checks_table(summary: &CampaignSummary) -> String {
     let percent = |seeds: u64| seeds as f64 * 100.0 / summary.seeds.max(1) as f64;
     Table::of(&summary.checks.iter().collect::<Vec<_>>())
         .left("invariant", |(invariant, _)| invariant.name().to_owned())
@@ -378,11 +389,13 @@ fn checks_table(summary: &Summary) -> String {
 
 /// The names of the invariants that a model does not keep, and why.
 fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
-    (Invariant::ALL.iter()).filter_map(move |it| Some((it.name(), it.exemption(model.rules())?)))
+    Invariant::ALL
+        .iter()
+        .filter_map(move |invariant| Some((invariant.name(), invariant.exemption(model.rules())?)))
 }
 
 /// The invariants that no event of any run could violate.
-fn unchecked_invariants(summary: &Summary) -> Vec<&'static str> {
+fn unchecked_invariants(summary: &CampaignSummary) -> Vec<&'static str> {
     let unchecked = summary.checks.iter().filter(|(_, (times, _))| *times == 0);
     unchecked.map(|(invariant, _)| invariant.name()).collect()
 }
@@ -409,10 +422,12 @@ pub(crate) fn describe_violation(violation: &Violation) -> String {
 
 pub(crate) fn to_json(
     info: &CampaignInfo<'_>,
-    summary: &Summary,
+    summary: &CampaignSummary,
     found: Option<&ViolationReport>,
 ) -> Value {
-    let operations: Vec<Value> = (summary.operations.iter())
+    let operations: Vec<Value> = summary
+        .operations
+        .iter()
         .map(|(action, (times, seeds))| {
             json!({
                 "do": action.name(),
@@ -422,7 +437,7 @@ pub(crate) fn to_json(
             })
         })
         .collect();
-    let checks: Vec<Value> = (summary.checks.iter())
+    let checks: Vec<Value> = summary.checks.iter()
         .map(|(invariant, (times, seeds))| {
             json!({ "invariant": invariant, "times": times, "seeds": seeds })
         })

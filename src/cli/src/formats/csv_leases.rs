@@ -31,7 +31,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
     let (mut parser, mut header) = (Parser::default(), None);
     for record in builder.from_reader(bytes).byte_records() {
         let record = record.map_err(|error| error.to_string())?;
-        let offset = record.position().map_or(0, |it| it.byte() as usize);
+        let offset = record
+            .position()
+            .map_or(0, |position| position.byte() as usize);
         let at = |why| format!("line {}, {why}", line_at(bytes, offset));
         if record.as_slice().is_empty() {
             continue;
@@ -39,7 +41,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
         if header.is_none() && parser.offsets.is_empty() {
             header = parse_header(&record)
                 .map_err(at)?
-                .map(|it| (it, record.len()));
+                .map(|positions| (positions, record.len()));
             if header.is_some() {
                 continue;
             }
@@ -52,7 +54,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
             ))));
         }
         let group = parser
-            .add(positions.map(|it| record.get(it).unwrap_or_default()))
+            .add(positions.map(|position| record.get(position).unwrap_or_default()))
             .map_err(at)?;
         if let Some(first) = parser.offsets.insert(group, offset) {
             let first = line_at(bytes, first);
@@ -68,7 +70,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
 fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
     if record
         .iter()
-        .any(|it| it.first().is_some_and(u8::is_ascii_digit))
+        .any(|field| field.first().is_some_and(u8::is_ascii_digit))
     {
         return Ok(None);
     }
@@ -76,7 +78,7 @@ fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
     for (name, position) in COLUMNS.iter().zip(&mut positions) {
         let found = record
             .iter()
-            .position(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+            .position(|field| field.eq_ignore_ascii_case(name.as_bytes()));
         *position = found.ok_or_else(|| layout_error(format_args!("no column `{name}`")))?;
     }
     Ok(Some(positions))
@@ -277,7 +279,10 @@ mod tests {
     #[test]
     fn named_tables_do_not_collide_with_numbers() {
         let batch = parse(b"orders,0,a,1,2\n0,0,b,1,2\norders,1,a,1,2").unwrap();
-        let groups: Vec<_> = batch.leases().map(|it| it.group.to_string()).collect();
+        let groups: Vec<_> = batch
+            .leases()
+            .map(|lease| lease.group.to_string())
+            .collect();
         assert_eq!(groups, ["table/0/0", "table/1/0", "table/0/1"]);
         assert_eq!(batch.dictionary().nodes().len(), 2);
     }

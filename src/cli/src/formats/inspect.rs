@@ -79,9 +79,10 @@ impl Inspect {
         }
         if is_delta(&bytes) {
             let report = DeltaReport::new(&name, &bytes, previous.as_ref())?;
-            return match self.json {
-                true => print_json(&report.json()),
-                false => print(&report.text(self.wide)),
+            return if self.json {
+                print_json(&report.json())
+            } else {
+                print(&report.text(self.wide))
             };
         }
         let payload = Payload::new(name, bytes, self.format)?;
@@ -96,9 +97,10 @@ impl Inspect {
                 .iter()
                 .map(|(part, size)| (part.name(), *size)),
         );
-        match self.json {
-            true => print_json(&json(&payload, &breakdown, &parts)),
-            false => print(&text(&payload, &breakdown, &parts)),
+        if self.json {
+            print_json(&json(&payload, &breakdown, &parts))
+        } else {
+            print(&text(&payload, &breakdown, &parts))
         }
     }
 }
@@ -164,9 +166,10 @@ fn text(payload: &Payload, breakdown: &SizeBreakdown, parts: &[(&str, usize)]) -
     let batch = &decoded.batch;
     let mut format = decoded.format.to_string();
     if let Some(version) = version(decoded.format) {
-        let zones = match decoded.has_zones_section {
-            true => "with",
-            false => "without",
+        let zones = if decoded.has_zones_section {
+            "with"
+        } else {
+            "without"
         };
         format.push_str(&format!(
             " (version {version}, {zones} a section for zones)"
@@ -245,11 +248,17 @@ impl DeltaReport {
             holder: lease.and_then(|lease| holder(lease.grant?.holder)),
             candidate: lease.and_then(|lease| name(lease.candidate?)),
         };
-        let removed =
-            (delta.removed.iter()).map(|at| change("removed", Some(*at), group(*at), None));
-        let replaced = (delta.replaced.iter())
+        let removed = delta
+            .removed
+            .iter()
+            .map(|at| change("removed", Some(*at), group(*at), None));
+        let replaced = delta
+            .replaced
+            .iter()
             .map(|(at, lease)| change("replaced", Some(*at), group(*at), Some(*lease)));
-        let added = (delta.added.iter())
+        let added = delta
+            .added
+            .iter()
             .map(|(group, lease)| change("added", None, Some(*group), Some(*lease)));
         let changes = removed.chain(replaced).chain(added).collect();
         Ok(Self {
@@ -262,7 +271,9 @@ impl DeltaReport {
     fn json(&self) -> Value {
         let delta = &self.delta;
         let changes: Vec<_> = self.changes.iter().map(Change::json).collect();
-        let nodes: Vec<_> = (delta.new_nodes.iter())
+        let nodes: Vec<_> = delta
+            .new_nodes
+            .iter()
             .map(|node| json!({"id": node.id, "name_index": node.name}))
             .collect();
         json!({

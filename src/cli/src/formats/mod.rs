@@ -66,7 +66,7 @@ impl Decode {
                 payload.decode(self.strict)?.batch
             }
         };
-        print_with(|out| (batch.leases()).try_for_each(|lease| write_json(out, &lease)))
+        print_with(|out| batch.leases().try_for_each(|lease| write_json(out, &lease)))
     }
 }
 
@@ -186,9 +186,10 @@ fn diagnose(text: &[u8], error: &serde_json::Error) -> String {
     }
     let message = error.to_string();
     let message = message.split(" at line ").next().unwrap_or_default();
-    match error.is_data() {
-        true => message.to_owned(),
-        false => format!("column {}: {message}", error.column()),
+    if error.is_data() {
+        message.to_owned()
+    } else {
+        format!("column {}: {message}", error.column())
     }
 }
 

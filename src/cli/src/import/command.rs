@@ -66,7 +66,11 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(mut self) -> Result<(), CommandError> {
         // The message does not show the URL, which can have a password.
-        if (self.files.iter()).any(|it| it.to_string_lossy().contains("://")) {
+        if self
+            .files
+            .iter()
+            .any(|file| file.to_string_lossy().contains("://"))
+        {
             return Err(CommandError::Usage(
                 "a URL is no file: use --ignite URL".to_owned(),
             ));
@@ -121,23 +125,28 @@ impl Import {
         let _status_line = StatusLineGuard::new(&bar);
         let mut rest = bar.wrap_read(input.open()?);
         let mut start = Vec::new();
-        let read = (rest.by_ref().take(import::DETECTION_BYTES)).read_to_end(&mut start);
+        let read = rest
+            .by_ref()
+            .take(import::DETECTION_BYTES)
+            .read_to_end(&mut start);
         if read.context(&name)? == 0 {
             let why = format!("it is empty. {NOT_FLUSHED}");
             return Err(CommandError::with_context(name, why));
         }
         let whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
-        match import::is_dump(&start) {
-            false if must_be_dump => Err(CommandError::Usage(format!(
-                "{name} is no dump, which starts with 0x: import single batches without --ignite"
-            ))),
-            false => read_batch(name, whole, importer),
-            true if self.files.len() == 1 => {
-                Ok(importer.read_dump(name, whole, self.skip_damaged)?)
+        if import::is_dump(&start) {
+            if self.files.len() != 1 {
+                return Err(CommandError::Usage(format!(
+                    "{name} is a dump: import it without other files"
+                )));
             }
-            true => Err(CommandError::Usage(format!(
-                "{name} is a dump: import it without other files"
-            ))),
+            Ok(importer.read_dump(name, whole, self.skip_damaged)?)
+        } else if must_be_dump {
+            Err(CommandError::Usage(format!(
+                "{name} is no dump, which starts with 0x: import single batches without --ignite"
+            )))
+        } else {
+            read_batch(name, whole, importer)
         }
     }
 }
@@ -146,10 +155,13 @@ impl Import {
 fn is_stdin_redirected() -> bool {
     let input = std::fs::metadata("/dev/stdin");
     #[cfg(unix)]
-    if (input.iter()).any(|it| std::os::unix::fs::FileTypeExt::is_fifo(&it.file_type())) {
+    if input
+        .iter()
+        .any(|metadata| std::os::unix::fs::FileTypeExt::is_fifo(&metadata.file_type()))
+    {
         return true;
     }
-    input.is_ok_and(|it| it.is_file() && it.len() > 0)
+    input.is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0)
 }
 
 fn read_batch(
@@ -291,7 +303,7 @@ fn list_objects(objects: &[ObjectSummary]) -> String {
     rows.extend(
         tables
             .into_iter()
-            .map(|(size, it)| (counted(it, "table"), size)),
+            .map(|(size, tables)| (counted(tables, "table"), size)),
     );
     let more = output::more_in_json(rows.len().saturating_sub(MAX_ROWS));
     let rows = rows.into_iter().take(MAX_ROWS);

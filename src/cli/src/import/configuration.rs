@@ -55,10 +55,12 @@ impl LeaseSettings {
         let mut fields = self.fields().into_iter();
         if let Some((name, range, field)) = fields.find(|(name, ..)| name.as_bytes() == key) {
             // The type 5 is Java's `long`.
-            let bytes = value.strip_prefix(&[5]).and_then(|it| it.try_into().ok());
+            let bytes = value
+                .strip_prefix(&[5])
+                .and_then(|bytes| bytes.try_into().ok());
             *field = bytes
                 .map(u64::from_le_bytes)
-                .filter(|it| range.contains(it));
+                .filter(|number| range.contains(number));
             field.ok_or_else(|| format!("{name} is skipped: it is no number in {range:?}"))?;
         }
         Ok(())
@@ -68,10 +70,14 @@ impl LeaseSettings {
     pub(super) fn timings(&self, estimate_ms: Option<u64>) -> Timings {
         let default = Timings::default();
         Timings {
-            lease_interval_ms: (self.lease_interval_ms.or(estimate_ms))
+            lease_interval_ms: self
+                .lease_interval_ms
+                .or(estimate_ms)
                 .unwrap_or(default.lease_interval_ms),
             max_skew_ms: self.max_skew_ms.unwrap_or(default.max_skew_ms),
-            acceptance_limit_ms: (self.acceptance_limit_ms).unwrap_or(default.acceptance_limit_ms),
+            acceptance_limit_ms: self
+                .acceptance_limit_ms
+                .unwrap_or(default.acceptance_limit_ms),
             ..default
         }
     }

@@ -6,7 +6,7 @@ use leasehold_format::codec::reader::{Reader, invalid};
 use leasehold_format::codec::{DecodeError, mutf8};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
-use leasehold_format::model::topology::Replica;
+use leasehold_format::model::topology::AssignedReplica;
 use leasehold_metastorage::store::Revision;
 
 /// Ignite's key of the lease batch.
@@ -67,7 +67,8 @@ pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
     };
     let key = decode_hex(key).map_err(|why| format!("the key {why}"))?;
     let mut value = decode_hex(value).map_err(|why| format!("the value {why}"))?;
-    let (revision, key) = (key.split_first_chunk())
+    let (revision, key) = key
+        .split_first_chunk()
         .and_then(|(revision, key)| Some((decode_revision(revision)?, key)))
         .ok_or("the key does not start with a revision")?;
     if revision == 0 {
@@ -99,7 +100,10 @@ fn decode_revision(bytes: &[u8; 8]) -> Option<Revision> {
 
 /// Has no branch per digit, because it handles each byte of a dump.
 fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
-    if !(digits.iter()).fold(true, |all, digit| all & digit.is_ascii_hexdigit()) {
+    if !digits
+        .iter()
+        .fold(true, |all, digit| all & digit.is_ascii_hexdigit())
+    {
         return Err("has a character that is not a hexadecimal digit");
     }
     let (pairs, []) = digits.as_chunks() else {
@@ -123,7 +127,7 @@ pub(crate) fn assigned_group(key: &[u8]) -> Option<GroupId> {
 }
 
 /// Decodes the replicas of an assignment, sorted by name. The fields after them are ignored.
-pub(crate) fn decode_replicas(value: &[u8]) -> Result<Vec<Replica>, DecodeError> {
+pub(crate) fn decode_replicas(value: &[u8]) -> Result<Vec<AssignedReplica>, DecodeError> {
     let mut reader = Reader::new(value);
     if reader.array("header")? != [1, 0xEF, 0xBE, 0x43] {
         return Err(invalid(0, "header", "expected 01efbe43"));
@@ -134,7 +138,7 @@ pub(crate) fn decode_replicas(value: &[u8]) -> Result<Vec<Replica>, DecodeError>
         let start = reader.offset();
         let name = mutf8::decode(reader.take(length, "name")?)
             .map_err(|(offset, why)| invalid(start + offset, "name", why))?;
-        replicas.push(Replica {
+        replicas.push(AssignedReplica {
             name: name.into(),
             is_voter: reader.u8("voter")? != 0,
         });

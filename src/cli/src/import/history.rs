@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::records::request::{Cause, RecordKind};
+use leasehold_driver::records::request::{RecordKind, WriteCause};
 use leasehold_driver::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{Decoded, naive_size};
@@ -92,12 +92,16 @@ impl History {
         decoded: Decoded,
     ) -> Result<(), StoreError> {
         self.advance(revision.saturating_sub(1), self.time)?;
-        (self.revision, self.time) = (revision, time.max(self.time.tick()));
+        self.revision = revision;
+        self.time = time.max(self.time.tick());
         let Decoded { batch, format, .. } = decoded;
         let record = encode_record(format, payload);
         let record = record.map_err(|error| StoreError::Invalid(error.to_string()))?;
         // The cause of the first batch is unknown.
-        let previous = self.batches.as_ref().map_or(&batch, |it| &it.leases);
+        let previous = self
+            .batches
+            .as_ref()
+            .map_or(&batch, |batches| &batches.leases);
         let (cause, prolonged_until) = find_cause(previous, &batch, &mut self.new_groups);
         let naive_bytes = naive_size(&batch) as u64;
         let (kind, bytes) = ((RecordKind::Full, format), record.len() as u64);
@@ -112,24 +116,30 @@ impl History {
             leases: LeaseBatch::default(),
             intervals: BTreeMap::new(),
         });
-        if let Some(left) = prolonged_until.and_then(|it| it.physical().checked_sub(row.time)) {
+        if let Some(left) = prolonged_until.and_then(|until| until.physical().checked_sub(row.time))
+        {
             let rounded = (left + INTERVAL_STEP_MS / 2) / INTERVAL_STEP_MS * INTERVAL_STEP_MS;
             *batches.intervals.entry(rounded).or_default() += 1;
         }
         batches.count += 1;
         batches.bytes += payload.len() as u64;
-        (batches.last, batches.leases) = (row, batch);
+        batches.last = row;
+        batches.leases = batch;
         let snapshot = Entry {
             create_revision: batches.first.revision,
             version: batches.count,
             ..new_entry(revision, BATCH_KEY.into(), record.into())
         };
         let size_row = new_entry(revision, size_key(self.time), row_value.into());
-        (self.writer).append(revision, vec![snapshot, size_row, self.heartbeat()])
+        self.writer
+            .append(revision, vec![snapshot, size_row, self.heartbeat()])
     }
 
     fn heartbeat(&self) -> Entry {
-        let first = self.batches.as_ref().map_or(0, |it| it.first.revision);
+        let first = self
+            .batches
+            .as_ref()
+            .map_or(0, |batches| batches.first.revision);
         Entry {
             create_revision: first,
             version: self.revision - first + 1,
@@ -171,8 +181,8 @@ fn find_cause(
     old: &LeaseBatch,
     new: &LeaseBatch,
     new_groups: &mut GroupSet,
-) -> (Cause, Option<HybridTimestamp>) {
-    let (mut cause, mut prolonged_until) = (Cause::default(), None);
+) -> (WriteCause, Option<HybridTimestamp>) {
+    let (mut cause, mut prolonged_until) = (WriteCause::default(), None);
     for pair in old.rows().differences(new.rows(), |_, _| false) {
         match pair {
             (Some(before), Some(after)) if before.start() == after.start() => {
@@ -189,7 +199,7 @@ fn find_cause(
             (_, None) => cause.removed += 1,
         }
         // A dump has no tables: a group that appears or disappears counts as that of a new or dropped one.
-        cause.for_tables += u32::from(match pair {
+        let is_for_tables = match pair {
             (None, Some(after)) if !after.is_accepted() => new_groups.insert(after.group()),
             (Some(before), None) => {
                 new_groups.remove(&before.group());
@@ -202,7 +212,10 @@ fn find_cause(
                 before.start() != after.start() && new_groups.contains(&after.group())
             }
             (None, _) => true,
-        });
+        };
+        if is_for_tables {
+            cause.for_tables += 1;
+        }
     }
     cause.renewal = prolonged_until.is_some();
     (cause, prolonged_until)

@@ -17,7 +17,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::row::Row;
-use leasehold_format::model::topology::{Assignment, Assignments, Replica};
+use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_metastorage::store::{Revision, StoreError};
 use leasehold_stores::sled::SledStore;
 use thiserror::Error;
@@ -95,8 +95,8 @@ pub struct Importer<'a> {
     missing_revisions: u64,
     assignments: Assignments,
     /// Groups with equal replicas share them.
-    replica_sets: BTreeSet<Arc<[Replica]>>,
-    /// Those of the dump so far, or else those of the running cluster.
+    replica_sets: BTreeSet<Arc<[AssignedReplica]>>,
+    /// The settings in the dump so far, or else those of the running cluster.
     settings: LeaseSettings,
     /// The id in the dump.
     cluster_id: Option<Uuid>,
@@ -137,8 +137,10 @@ impl<'a> Importer<'a> {
     pub(crate) fn read_cluster(&mut self, api: &RestApi) -> Result<(), ImportError> {
         self.name = api.url.to_string();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime =
-            (runtime.enable_all().build()).map_err(|why| input_error(self.place(), why))?;
+        let runtime = runtime
+            .enable_all()
+            .build()
+            .map_err(|why| input_error(self.place(), why))?;
         let cluster = runtime.block_on(api.read(|warning| self.warn(warning)));
         // A lookup of the host name can outlast the time-out.
         runtime.shutdown_background();
@@ -151,11 +153,11 @@ impl<'a> Importer<'a> {
     /// Stores a batch with assumed leases of a cluster, at the present time.
     fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
         let failed = |why: &dyn Display| input_error(self.place(), why);
-        let time = HybridTimestamp::new(wall_clock() / 1_000, 0).map_err(|it| failed(&it))?;
-        let batch =
-            LeaseBatch::from_leases(&cluster.assume_leases(time)).map_err(|it| failed(&it))?;
-        let payload = codec::encode(Format::CompactV1, &batch).map_err(|it| failed(&it))?;
-        let decoded = codec::decode(&payload).map_err(|it| failed(&it))?;
+        let time = HybridTimestamp::new(wall_clock() / 1_000, 0).map_err(|error| failed(&error))?;
+        let batch = LeaseBatch::from_leases(&cluster.assume_leases(time))
+            .map_err(|error| failed(&error))?;
+        let payload = codec::encode(Format::CompactV1, &batch).map_err(|error| failed(&error))?;
+        let decoded = codec::decode(&payload).map_err(|error| failed(&error))?;
         cluster.ignite.has_assumed_holders = true;
         self.assignments = std::mem::take(&mut cluster.assignments);
         self.revision += 1;
@@ -192,7 +194,10 @@ impl<'a> Importer<'a> {
         let mut line = Vec::new();
         loop {
             line.clear();
-            let read = (input.by_ref().take(MAX_LINE_BYTES + 1)).read_until(b'\n', &mut line);
+            let read = input
+                .by_ref()
+                .take(MAX_LINE_BYTES + 1)
+                .read_until(b'\n', &mut line);
             if read.map_err(|error| input_error(self.name.clone(), error))? == 0 {
                 break;
             }
@@ -218,7 +223,11 @@ impl<'a> Importer<'a> {
         }
         let last = self.revision;
         // Not an error: the user may have selected a part of the dump.
-        if let Some(latest) = self.counts.latest_revision.filter(|it| *it > last) {
+        if let Some(latest) = self
+            .counts
+            .latest_revision
+            .filter(|revision| *revision > last)
+        {
             self.warn(format_args!(
                 "the dump ends at revision {last}, but the metastorage was at revision {latest}: \
                  the newest leases may be missing"
@@ -247,7 +256,10 @@ impl<'a> Importer<'a> {
             return self.add_leases(entry);
         }
         if entry.key == CLUSTER_ID_KEY {
-            self.cluster_id = (entry.value.as_deref()).and_then(|it| Uuid::from_slice(it).ok());
+            self.cluster_id = entry
+                .value
+                .as_deref()
+                .and_then(|value| Uuid::from_slice(value).ok());
         }
         if let Err(why) = self.settings.read_entry(&entry.key, entry.value.as_deref()) {
             self.warn(why);
@@ -313,9 +325,12 @@ impl<'a> Importer<'a> {
             );
         }
         let batch = decoded.batch.clone();
-        (self.add_batch(entry.time, &payload, decoded)).map_err(LineError::Store)?;
-        (self.outages).set_timings(self.settings.timings(self.history.lease_interval_ms()));
-        (self.outages).add_batch(batch, self.history.time().physical(), &self.assignments);
+        self.add_batch(entry.time, &payload, decoded)
+            .map_err(LineError::Store)?;
+        self.outages
+            .set_timings(self.settings.timings(self.history.lease_interval_ms()));
+        self.outages
+            .add_batch(batch, self.history.time().physical(), &self.assignments);
         Ok(())
     }
 
@@ -325,7 +340,11 @@ impl<'a> Importer<'a> {
         payload: &[u8],
         decoded: Decoded,
     ) -> Result<(), StoreError> {
-        let behind = (self.history.time().physical()).saturating_sub(time.physical());
+        let behind = self
+            .history
+            .time()
+            .physical()
+            .saturating_sub(time.physical());
         if behind > 0 {
             self.warn(format_args!(
                 "the batch is {} ms older than the revision before it, and gets the time of that \
@@ -334,7 +353,8 @@ impl<'a> Importer<'a> {
             ));
         }
         self.batch_revision = self.revision;
-        (self.history).add_batch(self.revision, time, payload, decoded)
+        self.history
+            .add_batch(self.revision, time, payload, decoded)
     }
 
     fn set_assignment(&mut self, group: GroupId, value: Option<&[u8]>) {
@@ -349,7 +369,8 @@ impl<'a> Importer<'a> {
                 let stable = known.unwrap_or_else(|| replicas.into());
                 self.replica_sets.insert(stable.clone());
                 let pending = Arc::default();
-                (self.assignments).insert(group, Assignment { stable, pending });
+                self.assignments
+                    .insert(group, Assignment { stable, pending });
             }
             Some(Err(error)) => {
                 self.warn(format_args!(
@@ -393,7 +414,8 @@ impl<'a> Importer<'a> {
         let batches = batches.ok_or_else(|| input_error(self.name.clone(), none))?;
         let dump = (self.counts.lines > 0).then_some(self.counts);
         let outages = self.outages.finish(self.store, &self.assignments)?;
-        (self.assignments).retain(|group, _| batches.leases.get(*group).is_some());
+        self.assignments
+            .retain(|group, _| batches.leases.get(*group).is_some());
         let stale = match running.as_mut().filter(|_| dump.is_some()) {
             Some(cluster) => {
                 cluster.match_dump(self.cluster_id, &batches.leases, &self.assignments)
@@ -401,7 +423,9 @@ impl<'a> Importer<'a> {
             None => Ok(None),
         };
         let stale = stale.map_err(|why| input_error(self.name.clone(), why))?;
-        let configured = running.as_ref().map_or(self.settings, |it| it.settings);
+        let configured = running
+            .as_ref()
+            .map_or(self.settings, |cluster| cluster.settings);
         // The times of single batches are derived from an assumed interval.
         let estimate_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
         let lease_interval_ms = configured.lease_interval_ms.or(estimate_ms);
@@ -425,7 +449,7 @@ impl<'a> Importer<'a> {
         let unusable = check_simulation(self.store)
             .err()
             .map(|why| format!("the history can be read, but not simulated: {why}"));
-        let unknown = Some(self.outages.unknown_periods).filter(|it| *it > 0).map(|periods| {
+        let unknown = Some(self.outages.unknown_periods).filter(|periods| *periods > 0).map(|periods| {
             format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "period"))
         });
         for warning in [stale, gaps, unusable, unknown].into_iter().flatten() {
@@ -434,7 +458,7 @@ impl<'a> Importer<'a> {
         }
         let record = catalog.record();
         let objects = metadata::summarize_objects(record);
-        let replicas = objects.first().map(|it| it.replicas);
+        let replicas = objects.first().map(|object| object.replicas);
         Ok(Summary {
             batches: batches.count,
             batch_bytes: batches.bytes,
@@ -449,7 +473,8 @@ impl<'a> Importer<'a> {
             nodes: catalog.members().names(),
             voters: record.ignite.voters.clone(),
             has_assumed_holders: record.ignite.has_assumed_holders,
-            replicas: replicas.filter(|first| objects.iter().all(|it| it.replicas == *first)),
+            replicas: replicas
+                .filter(|first| objects.iter().all(|object| object.replicas == *first)),
             objects,
             configured,
             detection_ms: running.as_ref().map(RunningCluster::detection_ms),
@@ -483,7 +508,8 @@ fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
     let mut expirations: Vec<_> = expirations.collect();
     expirations.sort_unstable();
     let median = expirations.get(expirations.len() / 2);
-    let renewed = median.and_then(|it| it.checked_sub(Timings::default().lease_interval_ms));
+    let renewed =
+        median.and_then(|expiration| expiration.checked_sub(Timings::default().lease_interval_ms));
     let renewed = renewed.and_then(|time| HybridTimestamp::new(time, 0).ok());
     batch.rows().iter().map(Row::start).max().max(renewed)
 }

@@ -36,16 +36,16 @@ pub(crate) fn derive(
     running: Option<&RunningCluster>,
 ) -> Result<ClusterRecord, ScenarioError> {
     let dictionary = batch.dictionary();
-    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|it| it.nodes.keys()));
+    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|cluster| cluster.nodes.keys()));
     nodes.extend(
         assignments
             .values()
-            .flat_map(|it| it.stable.iter())
-            .map(|it| &it.name),
+            .flat_map(|assignment| assignment.stable.iter())
+            .map(|replica| &replica.name),
     );
     for row in batch.rows() {
         nodes.insert(dictionary.node(row.holder()).1);
-        nodes.extend(row.candidate().map(|it| dictionary.name(it)));
+        nodes.extend(row.candidate().map(|candidate| dictionary.name(candidate)));
     }
     let nodes: Vec<_> = nodes.into_iter().cloned().collect();
     let mut record = ClusterRecord {
@@ -58,7 +58,9 @@ pub(crate) fn derive(
         replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
             as u32,
         has_assumed_replicas: assignments.is_empty(),
-        ignite: running.map(|it| it.ignite.clone()).unwrap_or_default(),
+        ignite: running
+            .map(|cluster| cluster.ignite.clone())
+            .unwrap_or_default(),
         members: MemberStates::new(&nodes),
         pinned: Arc::new(assignments.clone()),
         ..ClusterRecord::default()
@@ -74,7 +76,10 @@ pub(crate) fn derive(
     ] {
         let (count, partitions) = (
             record.tables.count(kind),
-            record.tables.of_kind(kind).map(|(_, it)| u64::from(it)),
+            record
+                .tables
+                .of_kind(kind)
+                .map(|(_, partitions)| u64::from(partitions)),
         );
         settings.set(name, count, Origin::Stored)?;
         if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
@@ -82,8 +87,9 @@ pub(crate) fn derive(
         }
     }
     let defaults = settings.to_scenario()?;
-    let interval = (timings.lease_interval_ms)
-        .filter(|it| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(it));
+    let interval = timings
+        .lease_interval_ms
+        .filter(|interval| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(interval));
     let time = |ms: Option<u64>| ms.map(|ms| Value::from(millis_text(ms)));
     for (name, value) in [
         ("format", Some(format.into())),
@@ -92,8 +98,14 @@ pub(crate) fn derive(
         ("max-skew", time(timings.max_skew_ms)),
         ("acceptance-limit", time(timings.acceptance_limit_ms)),
         ("detection", time(running.map(RunningCluster::detection_ms))),
-        ("retain", time(running.and_then(|it| it.retain_ms))),
-        ("drivers", running.map(|it| it.ignite.voters.len().into())),
+        (
+            "retain",
+            time(running.and_then(|cluster| cluster.retain_ms)),
+        ),
+        (
+            "drivers",
+            running.map(|cluster| cluster.ignite.voters.len().into()),
+        ),
     ] {
         let Some(value) = value else { continue };
         let origin = match key_named(name).and_then(|key| key.value(&defaults)) {
@@ -139,8 +151,12 @@ fn leased_objects(batch: &LeaseBatch) -> Objects {
 }
 
 fn most_common_voters(assignments: &Assignments) -> Option<usize> {
-    let voters = assignments
-        .values()
-        .map(|it| it.stable.iter().filter(|it| it.is_voter).count());
+    let voters = assignments.values().map(|assignment| {
+        assignment
+            .stable
+            .iter()
+            .filter(|replica| replica.is_voter)
+            .count()
+    });
     most_frequent(voters).map(|(voters, _)| voters)
 }

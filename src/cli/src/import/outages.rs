@@ -23,8 +23,8 @@ pub(super) struct DumpOutages {
     timings: Timings,
     /// The last batch. The detector gets it when no further failed invoke can follow.
     last: Option<LastBatch>,
-    /// When the batch before it was written, and when it was stored.
-    previous: Option<(u64, u64)>,
+    /// The batch before the last one.
+    previous: Option<BatchTimes>,
     /// Whether batches may be missing after the last one.
     has_gap: bool,
     /// Number of times that leases expired where batches may be missing.
@@ -32,6 +32,13 @@ pub(super) struct DumpOutages {
     /// The groups whose assignment was deleted.
     pub dropped: GroupSet,
     records: BTreeMap<u64, Arc<OutageRecord>>,
+}
+
+/// When a batch was written, and when it was stored; milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct BatchTimes {
+    written_at: u64,
+    stored_at: u64,
 }
 
 struct LastBatch {
@@ -94,17 +101,22 @@ impl DumpOutages {
     fn complete_last(&mut self, assignments: &Assignments) {
         let Some(last) = self.last.take() else { return };
         let (batch, written_at, timings) = (&last.batch, last.written_at, &self.timings);
-        let previous = self.previous.replace((written_at, last.stored_at));
-        let Some((previous_written_at, previous_stored_at)) = previous else {
+        let previous = self.previous.replace(BatchTimes {
+            written_at,
+            stored_at: last.stored_at,
+        });
+        let Some(previous) = previous else {
             return self.detector.load(batch, written_at);
         };
         let is_late =
-            written_at + timings.max_skew_ms > previous_written_at + timings.lease_interval_ms;
+            written_at + timings.max_skew_ms > previous.written_at + timings.lease_interval_ms;
         if last.follows_gap && is_late {
             self.unknown_periods += 1;
             self.detector.load(batch, written_at);
         }
-        let due = previous_stored_at.max(previous_written_at + timings.renewal_interval_ms());
+        let due = previous
+            .stored_at
+            .max(previous.written_at + timings.renewal_interval_ms());
         self.detector
             .record_state(DriverState::Inactive, due.min(written_at));
         self.detector
@@ -115,18 +127,19 @@ impl DumpOutages {
         let state = &|group| match batch.get(group) {
             Some(row) if !self.dropped.contains(&group) => {
                 let expiration = row.expiration(batch.common_expiration()).physical();
-                match row.is_accepted() {
-                    false => GroupState::Offered,
-                    true if expiration + timings.max_skew_ms < written_at => {
-                        GroupState::WithoutReplica
-                    }
-                    true => GroupState::Other,
+                if !row.is_accepted() {
+                    GroupState::Offered
+                } else if expiration + timings.max_skew_ms < written_at {
+                    GroupState::WithoutReplica
+                } else {
+                    GroupState::Other
                 }
             }
             _ => GroupState::Dropped,
         };
         let groups = Groups { assignments, state };
-        (self.detector).on_batch(batch, written_at, last.stored_at, groups);
+        self.detector
+            .on_batch(batch, written_at, last.stored_at, groups);
         self.detector.take_open_changes();
         while let Some(record) = self.detector.take_unstored() {
             self.records.insert(record.outage.number, record);
@@ -146,7 +159,7 @@ impl DumpOutages {
         let records: Vec<_> = std::mem::take(&mut self.records).into_values().collect();
         let progress = self
             .detector
-            .progress(self.previous.map_or(0, |(written_at, _)| written_at));
+            .progress(self.previous.map_or(0, |previous| previous.written_at));
         outages::write_all(store, &records, progress)?;
         Ok(progress.number)
     }

@@ -116,18 +116,24 @@ impl RestApi {
     ) -> Result<RunningCluster, String> {
         let state: ClusterState = self.get("cluster/state").await?;
         let listed: Vec<ClusterNode> = self.get("cluster/topology/logical").await?;
-        let nodes: BTreeMap<_, _> = listed.iter().map(|it| (it.name.clone(), it.id)).collect();
+        let nodes: BTreeMap<_, _> = listed
+            .iter()
+            .map(|node| (node.name.clone(), node.id))
+            .collect();
         let mut required = state.ms_nodes.union(&state.cmg_nodes);
         if state.ms_nodes.is_empty()
             || listed.len() > MAX_NODES
             || BTreeSet::from_iter(nodes.values()).len() != listed.len()
-            || !nodes.keys().chain(required.clone()).all(|it| is_name(it))
+            || !nodes
+                .keys()
+                .chain(required.clone())
+                .all(|name| is_name(name))
         {
             return Err(format!(
                 "unknown answer: expected a voter, and at most {MAX_NODES} distinct nodes with printable names"
             ));
         }
-        if let Some(down) = required.find(|it| !nodes.contains_key(*it)) {
+        if let Some(down) = required.find(|name| !nodes.contains_key(*name)) {
             return Err(format!(
                 "node {down} is down, so its replicas are missing from the answer. {WHEN_COMPLETE}"
             ));
@@ -152,8 +158,8 @@ impl RestApi {
             settings,
             retain_ms: retain
                 .as_str()
-                .and_then(|it| it.parse().ok())
-                .filter(|it| *it <= MAX_VALUE),
+                .and_then(|text| text.parse().ok())
+                .filter(|millis| *millis <= MAX_VALUE),
         };
         let (kind, [global, local]) = self.partition_states(&state.ignite_version).await?;
         add_replicas(
@@ -161,7 +167,10 @@ impl RestApi {
             kind,
             global.states.iter().chain(&local.states),
         )?;
-        let mut degraded = global.states.iter().filter(|it| it.state != "AVAILABLE");
+        let mut degraded = global
+            .states
+            .iter()
+            .filter(|state| state.state != "AVAILABLE");
         if let Some(first) = degraded.next() {
             on_warning(format!(
                 "Ignite reports too few healthy replicas for {}, first in zone {}. That is normal with \
@@ -205,9 +214,10 @@ impl RestApi {
 
     /// The body of the answer. `None` after the time-out.
     async fn request(&self, path: &str) -> Result<Option<Bytes>, HttpError> {
-        let max_bytes = match path.starts_with("recovery/") {
-            true => MAX_LIST_BYTES,
-            false => MAX_ANSWER_BYTES,
+        let max_bytes = if path.starts_with("recovery/") {
+            MAX_LIST_BYTES
+        } else {
+            MAX_ANSWER_BYTES
         };
         let path = format!("{ROOT}{path}");
         let body = async { read_body(self.client.get(&self.url, &path).await?, max_bytes).await };
@@ -258,11 +268,13 @@ impl RestApi {
 
     /// The start of a text from the server, in brackets. Empty if it repeats the password.
     fn quote(&self, text: &str) -> String {
-        let is_repeated =
-            |it: &String| text.contains(it) || text.contains(&it.escape_debug().to_string());
-        match self.secrets.iter().any(is_repeated) {
-            true => String::new(),
-            false => format!(" ({:.MAX_QUOTED_CHARS$})", text.replace('\n', " ")),
+        let is_repeated = |secret: &String| {
+            text.contains(secret) || text.contains(&secret.escape_debug().to_string())
+        };
+        if self.secrets.iter().any(is_repeated) {
+            String::new()
+        } else {
+            format!(" ({:.MAX_QUOTED_CHARS$})", text.replace('\n', " "))
         }
     }
 }
@@ -271,7 +283,7 @@ impl RestApi {
 fn number(configuration: &Value, key: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let find = |unit| configuration.pointer(&format!("/ignite/{}{unit}", key.replace('.', "/")));
     let value = find(UNIT).or_else(|| find("")).and_then(Value::as_u64);
-    value.filter(|it| range.contains(it)).ok_or_else(|| {
+    value.filter(|value| range.contains(value)).ok_or_else(|| {
         format!(
             "unknown answer: {key} is missing in the configuration, or no number in {range:?}. \
                  Import a dump without --ignite"
@@ -280,7 +292,7 @@ fn number(configuration: &Value, key: &str, range: RangeInclusive<u64>) -> Resul
 }
 
 fn timers(shared: &Value, node: &Value) -> Result<IgniteTimers, String> {
-    let of_node = |key, range| number(node, key, range).map(|it| it as u32);
+    let of_node = |key, range| number(node, key, range).map(|value| value as u32);
     Ok(IgniteTimers {
         ping_interval_ms: of_node("network.membership.failurePingInterval", 1..=600_000)?,
         suspicion_multiplier: of_node(
@@ -311,7 +323,7 @@ fn add_replicas<'a>(
             .or_default();
         let replicas = partitions.entry(state.partition_id).or_default();
         let name = state.node_name.as_ref();
-        replicas.extend(name.filter(|it| cluster.nodes.contains_key(*it)));
+        replicas.extend(name.filter(|name| cluster.nodes.contains_key(*name)));
     }
     for (number, ((table, zone), partitions)) in (0..).zip(objects) {
         let most = partitions.values().map(BTreeSet::len).fold(1, usize::max);
@@ -323,16 +335,17 @@ fn add_replicas<'a>(
                 ));
             }
             let group = GroupId::first_of(kind, table.unwrap_or(number)).with_partition(partition);
-            (cluster.assignments).insert(group, Assignment::stable(replicas.into_iter().cloned()));
+            cluster
+                .assignments
+                .insert(group, Assignment::stable(replicas.into_iter().cloned()));
         }
         if kind == GroupKind::Zone {
             cluster.ignite.zone_names.insert(number, zone.clone());
         }
     }
-    match cluster.assignments.is_empty() {
-        true => {
-            Err("the cluster has no partitions yet: create a table, and import again".to_owned())
-        }
-        false => Ok(()),
+    if cluster.assignments.is_empty() {
+        Err("the cluster has no partitions yet: create a table, and import again".to_owned())
+    } else {
+        Ok(())
     }
 }

@@ -38,7 +38,7 @@ impl RunningCluster {
             if group.partition() == 0 {
                 of_object.clear();
             }
-            let names = assignment.stable.iter().map(|it| &it.name);
+            let names = assignment.stable.iter().map(|replica| &replica.name);
             let name = names.min_by_key(|name| (of_object.get(name), total.get(name)))?;
             *of_object.entry(name).or_default() += 1;
             *total.entry(name).or_default() += 1;
@@ -61,10 +61,10 @@ impl RunningCluster {
         assignments: &Assignments,
     ) -> Result<Option<String>, String> {
         let difference = self.match_zones(assignments);
-        let mut holders = leases.leases().map(|it| it.holder_name);
-        let unknown = holders.find(|it| !self.nodes.contains_key(it));
+        let mut holders = leases.leases().map(|lease| lease.holder_name);
+        let unknown = holders.find(|name| !self.nodes.contains_key(name));
         let difference = unknown
-            .map(|it| format!("its node {it} is not in the cluster"))
+            .map(|name| format!("its node {name} is not in the cluster"))
             .or(difference);
         let why = match (id, difference) {
             (Some(id), _) if id != self.id => format!("it has the id {id}, not {}", self.id),
@@ -93,7 +93,9 @@ impl RunningCluster {
                 &dumped.remove(&replicas).unwrap_or_default()[..],
             ) {
                 ([(GroupKind::Zone, number)], [(GroupKind::Zone, id)]) => {
-                    (self.ignite.zone_names).extend(names.remove(number).map(|name| (*id, name)));
+                    self.ignite
+                        .zone_names
+                        .extend(names.remove(number).map(|name| (*id, name)));
                 }
                 ([.., (kind, id)], found) if found.len() != objects.len() => {
                     let name = names.remove(id).unwrap_or_else(|| id.to_string());
@@ -120,7 +122,7 @@ fn by_replicas(assignments: &Assignments) -> BTreeMap<Replicas<'_>, Vec<(GroupKi
             assignment
                 .stable
                 .iter()
-                .map(|it| (group.partition(), &it.name)),
+                .map(|replica| (group.partition(), &replica.name)),
         );
     }
     let mut found = BTreeMap::<_, Vec<_>>::new();

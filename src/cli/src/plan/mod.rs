@@ -23,6 +23,7 @@ use leasehold_sim::SimulationError;
 use leasehold_sim::plan::cliffs::{Cause, lapses_without_fault};
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
+use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
 use leasehold_sim::plan::sweep::{Cell, Sweep};
 use leasehold_sim::plan::trial::Trial;
@@ -128,15 +129,18 @@ impl Plan {
         let bases = models.iter().map(|given| Self::basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
-        let has_only_zones = bases.iter().any(|it| it.scenario.has_only_zone_leases());
+        let has_only_zones = bases
+            .iter()
+            .any(|basis| basis.scenario.has_only_zone_leases());
         let mut trials = Vec::new();
         for Basis { scenario, settings } in &mut bases {
             // All models get the same leases.
             if has_only_zones {
                 scenario.cluster.tables = 0;
             }
-            let clock_skew_ms =
-                (settings.is_given("clock-skew")).then_some(scenario.clocks.max_offset_ms);
+            let clock_skew_ms = settings
+                .is_given("clock-skew")
+                .then_some(scenario.clocks.max_offset_ms);
             let trial = Trial::new(scenario, clock_skew_ms, self.age);
             scenario.clocks.max_offset_ms = trial.clock_skew_ms();
             trials.push(trial);
@@ -154,7 +158,8 @@ impl Plan {
     fn basis(stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
         let mut basis = stored.with(&given.settings)?;
         let scenario = &mut basis.scenario;
-        (scenario.operations, scenario.swarm) = (Vec::new(), None);
+        scenario.operations = Vec::new();
+        scenario.swarm = None;
         scenario.validate().map_err(|error| given.error(error))?;
         match scenario.objects().into_values().map(u64::from).sum() {
             1..=MAX_PARTITIONS => Ok(basis),
@@ -260,20 +265,22 @@ impl Plan {
                 nodes: names.nodes().iter().step_by(3).cloned().collect(),
             });
         }
-        let may_have_standby = |it: &Trial| {
-            it.scenario.can_replace_driver() || !it.scenario.rules().store_runs_on_nodes
+        let may_have_standby = |trial: &Trial| {
+            trial.scenario.can_replace_driver() || !trial.scenario.world_rules().store_runs_on_nodes
         };
-        failures.extend(
-            all.iter()
-                .any(may_have_standby)
-                .then_some(Failure::DriverWithStandby),
-        );
-        let has_single_driver = all.iter().any(|it| !it.scenario.can_replace_driver());
-        failures.extend(has_single_driver.then_some(Failure::OnlyDriver));
+        if all.iter().any(may_have_standby) {
+            failures.push(Failure::DriverWithStandby);
+        }
+        let has_single_driver = all.iter().any(|trial| !trial.scenario.can_replace_driver());
+        if has_single_driver {
+            failures.push(Failure::OnlyDriver);
+        }
         failures.push(Failure::PlannedStop {
             nodes: node.clone(),
         });
-        let shows_pause = all.iter().any(|it| it.scenario.rules().has_random_timers);
+        let shows_pause = all
+            .iter()
+            .any(|trial| ForecastRules::of(trial.scenario.model).has_random_timers);
         let pause_ms = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE_MS));
         failures.extend(pause_ms.map(|pause_ms| Failure::Pause {
             nodes: node,
@@ -398,6 +405,6 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 fn parse_pause(text: &str) -> Result<u64, String> {
     let pause = parse_millis(text)
         .ok()
-        .filter(|it| (1..=600_000).contains(it));
+        .filter(|millis| (1..=600_000).contains(millis));
     pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
 }

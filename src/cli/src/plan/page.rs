@@ -23,7 +23,7 @@ pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> Str
             "{settings}",
             settings
                 .iter()
-                .map(|it| escape(it))
+                .map(|line| escape(line))
                 .collect::<Vec<_>>()
                 .join("<br>"),
         ),
@@ -162,7 +162,7 @@ fn ticks(max: f64) -> impl Iterator<Item = f64> {
     let power = 10_f64.powf((max / 6.0).max(1.0).log10().floor());
     let step = [1.0, 2.0, 5.0]
         .into_iter()
-        .find(|it| 6.0 * it * power > max)
+        .find(|factor| 6.0 * factor * power > max)
         .unwrap_or(10.0)
         * power;
     (0..6)
@@ -191,14 +191,15 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
     let results = [
         (
             "margin",
-            cell.margin_us.map(|it| format!("{:.2} s", it as f64 / 1e6)),
+            cell.margin_us
+                .map(|micros| format!("{:.2} s", micros as f64 / 1e6)),
         ),
         (
             "outage",
             cell.node_outage_us
-                .map(|it| format!("{:.1} s", it as f64 / 1e6)),
+                .map(|micros| format!("{:.1} s", micros as f64 / 1e6)),
         ),
-        ("per day", cell.bytes_per_day.map(|it| bytes(it as f64))),
+        ("per day", cell.bytes_per_day.map(|size| bytes(size as f64))),
     ];
     let settings = cell
         .point

@@ -4,14 +4,15 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::catalog::rules::StoreMajority;
 use leasehold_driver::catalog::settings::Layout;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::cliffs::{Cause, Cliff};
 use leasehold_sim::plan::experiment::Impact;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
 use leasehold_sim::plan::margin::{Margin, Term};
+use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ impl Report<'_> {
             "cliffs": self.cliffs,
             "failures": self.failures,
             "configuration_keys": self.trial.scenario.model.configuration_keys(),
-            "not_simulated": self.trial.scenario.model.not_simulated(),
+            "not_simulated": ForecastRules::of(self.trial.scenario.model).not_simulated,
             "restarts_until_misread": self.trial.restarts_until_misread(),
             "storage": self.storage,
         });
@@ -117,12 +118,13 @@ impl Report<'_> {
             .left("MARGIN of a renewal", |(name, ..)| name.clone())
             .right("", |(_, time, _)| format!("{:.3} s", *time as f64 / 1e6))
             .left("", |(.., note)| (*note).to_owned());
-        let result = match margin.has_lapsed {
-            false => "no lease lapsed".to_owned(),
-            true => format!(
+        let result = if margin.has_lapsed {
+            format!(
                 "leases LAPSED: not served for {} of the time",
                 percent(margin.unserved_percent)
-            ),
+            )
+        } else {
+            "no lease lapsed".to_owned()
         };
         format!(
             "{}The renewal then takes up to {} to reach the holder.\n\
@@ -181,7 +183,7 @@ impl Report<'_> {
         let outages = self.named_failures().flat_map(|(name, cost)| {
             let apart = cost
                 .without_failover
-                .map(|it| outage_row(WITHOUT_FAILOVER.to_owned(), it));
+                .map(|range| outage_row(WITHOUT_FAILOVER.to_owned(), range));
             [outage_row(name, cost.outage)].into_iter().chain(apart)
         });
         let terms = self.named_failures().map(|(name, cost)| {
@@ -238,10 +240,10 @@ impl Report<'_> {
             ))
         });
         let (mut notes, scenario): (String, _) = (notes.collect(), &self.basis.scenario);
-        if scenario.rules().store_runs_on_nodes && !scenario.can_replace_driver() {
+        if scenario.world_rules().store_runs_on_nodes && !scenario.can_replace_driver() {
             let voters = scenario
                 .known_voters()
-                .map_or("a voter".to_owned(), |it| it.join(" or "));
+                .map_or("a voter".to_owned(), |voters| voters.join(" or "));
             let note = format!(
                 "NO STANDBY in {model}: that needs 3 voters of the store. While {voters} is down, no partition is served."
             );
@@ -261,7 +263,7 @@ impl Report<'_> {
             if short_name(nodes).is_none() {
                 let items = [format!("{name}:")]
                     .into_iter()
-                    .chain(nodes.iter().map(|it| it.to_string()));
+                    .chain(nodes.iter().map(|node| node.to_string()));
                 let _ = writeln!(notes, "{}", wrapped_list(items));
             }
             for (partitions, what) in [
@@ -288,11 +290,15 @@ impl Report<'_> {
         let mut ranges = self
             .failures
             .iter()
-            .flat_map(|it| it.without_failover.into_iter().chain([it.outage]));
-        if ranges.any(|it| it.worst.lost > 0) {
+            .flat_map(|failure| failure.without_failover.into_iter().chain([failure.outage]));
+        if ranges.any(|range| range.worst.lost > 0) {
             notes.push_str("An outage with no end lasts until the restart of the failed nodes.\n");
         }
-        if self.failures.iter().any(|it| it.without_majority > 0) {
+        if self
+            .failures
+            .iter()
+            .any(|failure| failure.without_majority > 0)
+        {
             notes.push_str(
                 "Partitions without a majority can't commit in a database, even with a lease.\n",
             );
@@ -326,11 +332,11 @@ impl Report<'_> {
         let size = |size: u64| bytes(size as f64);
         let mut text = Table::of(&storage.formats)
             .left("BYTES stored\n* is in use", format_name)
-            .right("renewal,\nnow", |it| size(it.bytes_per_renewal))
-            .right("next\nday", |it| size(it.bytes_per_day))
-            .right("next\n30 days", |it| size(it.bytes_per_month))
-            .right(&retained, |it| size(it.bytes_retained))
-            .right("SENT,\nnext day", |it| size(it.sent_bytes_per_day))
+            .right("renewal,\nnow", |cost| size(cost.bytes_per_renewal))
+            .right("next\nday", |cost| size(cost.bytes_per_day))
+            .right("next\n30 days", |cost| size(cost.bytes_per_month))
+            .right(&retained, |cost| size(cost.bytes_retained))
+            .right("SENT,\nnext day", |cost| size(cost.sent_bytes_per_day))
             .only_if(rules.sends_previous_batch)
             .text();
         let renewals = decimal(storage.renewals_per_day, 0);
@@ -338,18 +344,19 @@ impl Report<'_> {
             text,
             "{renewals} renewals a day. The store grows until its history is complete."
         );
-        let _ = match rules.stores_size_rows {
-            true => writeln!(
+        let _ = if ForecastRules::of(self.trial.scenario.model).stores_size_rows {
+            writeln!(
                 text,
                 "Keys, size rows and heartbeats add {} a day, up to {} after {}.",
                 size(storage.overhead_bytes_per_day),
                 size(storage.overhead_bytes_retained),
                 short_duration(store.retain_sizes.max(store.retain))
-            ),
-            false => writeln!(
+            )
+        } else {
+            writeln!(
                 text,
                 "Only batches are counted, no keys and no other data of the store."
-            ),
+            )
         };
         if rules.sends_previous_batch {
             let _ = writeln!(
@@ -379,8 +386,11 @@ impl Report<'_> {
             header("request", capacity.max_request_bytes),
             header("quota", capacity.quota_bytes),
         );
-        let cell =
-            |crossing: Option<Crossing>| crossing.map(|it| self.crossing(it)).unwrap_or_default();
+        let cell = |crossing: Option<Crossing>| {
+            crossing
+                .map(|crossing| self.crossing(crossing))
+                .unwrap_or_default()
+        };
         let mut text = match capacity.max_request_bytes.or(capacity.quota_bytes) {
             None => {
                 "LIMITS of the store: none. Set yours with --max-request-bytes or --quota-bytes.\n"
@@ -388,9 +398,9 @@ impl Report<'_> {
             }
             Some(_) => Table::of(&self.storage.formats)
                 .left("LIMITS of the store\nare exceeded with", format_name)
-                .right(&request, |it| cell(it.request_limit))
+                .right(&request, |cost| cell(cost.request_limit))
                 .only_if(capacity.max_request_bytes.is_some())
-                .right(&quota, |it| cell(it.quota))
+                .right(&quota, |cost| cell(cost.quota))
                 .only_if(capacity.quota_bytes.is_some())
                 .text(),
         };
@@ -472,9 +482,9 @@ pub(crate) fn describe_cliff(cliff: &Cliff) -> (String, String) {
 pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
     let mut notes =
         "If a driver crashes, detection lasts until a driver is active again.\n".to_owned();
-    for scenario in reports.iter().map(|it| &it.trial.scenario) {
-        let (model, rules) = (scenario.model.name(), scenario.rules());
-        if rules.store_runs_on_nodes && scenario.can_replace_driver() {
+    for scenario in reports.iter().map(|report| &report.trial.scenario) {
+        let model = scenario.model.name();
+        if scenario.world_rules().store_runs_on_nodes && scenario.can_replace_driver() {
             let _ = writeln!(
                 notes,
                 "The driver of {model} is a node. If that node crashes, stops or pauses, the\n\
@@ -482,7 +492,7 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
                  partition whose Raft leader has failed."
             );
         }
-        if rules.has_random_timers {
+        if ForecastRules::of(scenario.model).has_random_timers {
             notes.push_str(
                 "A planned stop is at its worst if the node leads the membership group.\n\
                  A pause counts as detection. One that outlasts the detection is a crash.\n\
@@ -490,8 +500,8 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
             );
         }
     }
-    for model in reports.iter().map(|it| it.trial.scenario.model) {
-        if let lines @ [_, ..] = model.not_simulated() {
+    for model in reports.iter().map(|report| report.trial.scenario.model) {
+        if let lines @ [_, ..] = ForecastRules::of(model).not_simulated {
             let _ = writeln!(
                 notes,
                 "\nNOT SIMULATED, but seen in real clusters of {}:\n- {}",
@@ -505,8 +515,8 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
 
 /// A row of the table of failures.
 fn outage_row(name: String, OutageRange { best, worst }: OutageRange) -> Vec<String> {
-    let outage = |it: Impact| match it.lost {
-        0 => outage_time(it.unserved_us),
+    let outage = |impact: Impact| match impact.lost {
+        0 => outage_time(impact.unserved_us),
         _ => "no end".to_owned(),
     };
     let back = |time: Option<Micros>| time.map_or("restart".to_owned(), outage_time);

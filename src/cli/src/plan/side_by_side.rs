@@ -18,19 +18,23 @@ type Row = (String, String);
 pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let mut text = section(reports, "settings (* assumed)", settings);
     let mut seen = BTreeSet::new();
-    for note in reports.iter().flat_map(|it| it.basis.notes(SIMULATED)) {
+    for note in reports
+        .iter()
+        .flat_map(|report| report.basis.notes(SIMULATED))
+    {
         if seen.insert(note.clone()) {
             let _ = writeln!(text, "{note}");
         }
     }
-    let mut outages = section(reports, "OUTAGE, with its terms at worst", |it| {
-        outages(it, reports)
+    let mut outages = section(reports, "OUTAGE, with its terms at worst", |report| {
+        outages(report, reports)
     });
-    let (lapsing, simulated): (Vec<_>, Vec<_>) =
-        reports.iter().partition(|it| it.failures.is_empty());
-    outages.extend(simulated.iter().map(|it| it.store_notes()));
+    let (lapsing, simulated): (Vec<_>, Vec<_>) = reports
+        .iter()
+        .partition(|report| report.failures.is_empty());
+    outages.extend(simulated.iter().map(|report| report.store_notes()));
     // The replicas are the same in all models.
-    outages.extend(simulated.first().map(|it| it.failure_notes()));
+    outages.extend(simulated.first().map(|report| report.failure_notes()));
     for report in lapsing {
         let _ = writeln!(
             outages,
@@ -41,19 +45,23 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let mut sections = vec![
         text,
         section(reports, "MARGIN", margin),
-        section(reports, "CLIFFS: first lease lapses at", |it| {
-            it.cliffs.iter().map(describe_cliff).collect()
+        section(reports, "CLIFFS: first lease lapses at", |report| {
+            report.cliffs.iter().map(describe_cliff).collect()
         }),
         outages + &model_notes(reports),
     ];
-    sections.extend(reports.iter().map(|it| configuration_keys(it.trial)));
+    sections.extend(
+        reports
+            .iter()
+            .map(|report| configuration_keys(report.trial)),
+    );
     let mut stored = section(reports, "BYTES of batches", sizes);
     stored.extend(reports.iter().map(|report| misread_warning(report.trial)));
     sections.push(stored);
     sections.extend(
         reports
             .iter()
-            .map(|it| format!("{}:\n{}", name(it), it.limits())),
+            .map(|report| format!("{}:\n{}", name(report), report.limits())),
     );
     sections.join("\n")
 }
@@ -85,7 +93,7 @@ fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Ve
     };
     let header: Vec<_> = [&*title]
         .into_iter()
-        .chain(reports.iter().map(|it| name(it)))
+        .chain(reports.iter().map(|report| name(report)))
         .collect();
     table(&header, lines)
 }
@@ -112,9 +120,10 @@ fn settings(report: &Report<'_>) -> Vec<Row> {
 
 fn margin(report: &Report<'_>) -> Vec<Row> {
     let margin = &report.margin;
-    let unserved = match margin.has_lapsed {
-        true => percent(margin.unserved_percent),
-        false => "-".to_owned(),
+    let unserved = if margin.has_lapsed {
+        percent(margin.unserved_percent)
+    } else {
+        "-".to_owned()
     };
     vec![
         (
@@ -134,8 +143,8 @@ fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
         rows.extend(terms.into_iter().zip(outage_terms(&cost.outage.worst)));
         if all
             .iter()
-            .filter_map(|it| it.failures.get(index))
-            .any(|it| it.without_failover.is_some())
+            .filter_map(|report| report.failures.get(index))
+            .any(|cost| cost.without_failover.is_some())
         {
             rows.push((
                 WITHOUT_FAILOVER.to_owned(),
@@ -160,12 +169,12 @@ fn range(OutageRange { best, worst }: OutageRange) -> String {
 }
 
 fn sizes(report: &Report<'_>) -> Vec<Row> {
-    let sizes = report.storage.chosen().into_iter().flat_map(|it| {
+    let sizes = report.storage.chosen().into_iter().flat_map(|cost| {
         [
-            ("stored by a renewal", it.bytes_per_renewal),
-            ("stored in the next day", it.bytes_per_day),
-            ("sent in the next day", it.sent_bytes_per_day),
-            ("history", it.bytes_retained),
+            ("stored by a renewal", cost.bytes_per_renewal),
+            ("stored in the next day", cost.bytes_per_day),
+            ("sent in the next day", cost.sent_bytes_per_day),
+            ("history", cost.bytes_retained),
             (
                 "size rows and heartbeats, a day",
                 report.storage.overhead_bytes_per_day,

@@ -43,11 +43,17 @@ pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
 pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
     let margin = |cell: &Cell| match (cell.verdict, cell.margin_us) {
         (Verdict::Lapses, _) => "LAPSES".to_owned(),
-        (_, margin) => marked(cell, margin.map(|it| format!("{:.2}", it as f64 / 1e6))),
+        (_, margin) => marked(
+            cell,
+            margin.map(|micros| format!("{:.2}", micros as f64 / 1e6)),
+        ),
     };
     let outage = |cell: &Cell| match (cell.verdict, cell.node_outage_us) {
         (Verdict::Safe | Verdict::Tight, None) => "never".to_owned(),
-        (_, outage) => marked(cell, outage.map(|it| format!("{:.1}", it as f64 / 1e6))),
+        (_, outage) => marked(
+            cell,
+            outage.map(|micros| format!("{:.1}", micros as f64 / 1e6)),
+        ),
     };
     let mut text = grid("MARGIN of a renewal, seconds", sweep, cells, &margin);
     text += &grid(
@@ -95,7 +101,7 @@ fn grid(title: &str, sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> Str
         None => (format!("\n{title}"), vec![String::new()]),
         Some(axis) => (
             format!("\n{title}, by {}", axis.setting.name()),
-            axis.values.iter().map(|it| short_time(*it)).collect(),
+            axis.values.iter().map(|value| short_time(*value)).collect(),
         ),
     };
     for (part, names) in names.chunks(MAX_COLUMNS).enumerate() {

@@ -100,9 +100,10 @@ impl Leases {
                     entry.state = LeaseState::at(&entry.lease, time);
                 }
             }
-            return print_with(|out| match self.json {
-                true => print_json(out, &listing),
-                false => {
+            return print_with(|out| {
+                if self.json {
+                    print_json(out, &listing)
+                } else {
                     print_listing(out, &listing, self.wide)?;
                     print_time(out, listing.time, listing.revision)
                 }
@@ -119,9 +120,10 @@ impl Leases {
                 lease.lease.holder_name
             )));
         }
-        print_with(|out| match self.json {
-            true => write_json(out, &lease),
-            false => {
+        print_with(|out| {
+            if self.json {
+                write_json(out, &lease)
+            } else {
                 print_one(out, &lease)?;
                 print_time(out, lease.time, lease.revision)
             }
@@ -133,14 +135,19 @@ impl Leases {
         let holder = self.holder.as_deref();
         let listing = read_all(source, holder, revision);
         // A node that was removed from the cluster can still have leases.
-        if !listing.as_ref().is_ok_and(|it| !it.leases.is_empty()) {
+        if !listing
+            .as_ref()
+            .is_ok_and(|listing| !listing.leases.is_empty())
+        {
             self.check_holder(|| source.nodes())?;
         }
         let mut listing = listing?;
-        listing.leases.retain(|it| self.selects(it.lease.group));
+        listing
+            .leases
+            .retain(|entry| self.selects(entry.lease.group));
         match self.selection {
             Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
-                let on = holder.map(|it| format!(" on {it}")).unwrap_or_default();
+                let on = holder.map(|name| format!(" on {name}")).unwrap_or_default();
                 Err(CommandError::Failed(format!("{object} has no lease{on}")))
             }
             _ => Ok(listing),
@@ -171,7 +178,10 @@ impl Leases {
 pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
     let listing = read_all(source, None, None)?;
     let range = selection.range();
-    Ok((listing.leases.iter()).any(|it| range.contains(&it.lease.group)))
+    Ok(listing
+        .leases
+        .iter()
+        .any(|entry| range.contains(&entry.lease.group)))
 }
 
 /// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
@@ -215,7 +225,9 @@ fn read_all(
     while listing.next > query.after {
         query.after = listing.next;
         let page = source.ask(&query)?;
-        (listing.revision, listing.time, listing.next) = (page.revision, page.time, page.next);
+        listing.revision = page.revision;
+        listing.time = page.time;
+        listing.next = page.next;
         listing.leases.extend(page.leases);
     }
     Ok(listing)
@@ -229,9 +241,10 @@ fn print_json(out: &mut impl Write, listing: &api::Leases) -> io::Result<()> {
 }
 
 fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
-    let max_rows = match stdout_is_terminal() {
-        true => MAX_TERMINAL_ROWS,
-        false => usize::MAX,
+    let max_rows = if stdout_is_terminal() {
+        MAX_TERMINAL_ROWS
+    } else {
+        usize::MAX
     };
     let rows = listing.leases.get(..max_rows).unwrap_or(&listing.leases);
     let start = |entry: &LeaseEntry| entry.lease.start.physical();
@@ -319,7 +332,7 @@ fn describe_time(
     writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
 }
 
-/// The same for a time that the user has chosen.
+/// Prints the time that states and relative times refer to, if the user has chosen it.
 fn describe_past_time(out: &mut impl Write, time: u64, revision: u64) -> io::Result<()> {
     writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
@@ -366,13 +379,19 @@ impl Leases {
                 Event::Other => continue,
             };
             if !self.selects(change.lease.group)
-                || (self.holder.as_deref()).is_some_and(|name| *name != *change.lease.holder_name)
+                || self
+                    .holder
+                    .as_deref()
+                    .is_some_and(|name| *name != *change.lease.holder_name)
             {
                 continue;
             }
-            print_with(|out| match self.json {
-                true => writeln!(out, "{data}"),
-                false => writeln!(out, "{}", describe_change(name, &change, self.wide)),
+            print_with(|out| {
+                if self.json {
+                    writeln!(out, "{data}")
+                } else {
+                    writeln!(out, "{}", describe_change(name, &change, self.wide))
+                }
             })?;
         }
         Err(failed(&"the instance has ended"))

@@ -107,9 +107,12 @@ impl Hot {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         if let Some(file) = &self.file {
             let statistics = read_keys(&Input::new(file.clone()), self.parts as usize)?;
-            return print_with(|out| match self.json {
-                true => write_json(out, &statistics),
-                false => print_key_file(out, &statistics, self.parts),
+            return print_with(|out| {
+                if self.json {
+                    write_json(out, &statistics)
+                } else {
+                    print_key_file(out, &statistics, self.parts)
+                }
             });
         }
         let client = self.instance.open()?;
@@ -139,10 +142,12 @@ impl Hot {
         let (top, parts) = (self.top.to_string(), self.parts.to_string());
         let parts = ("parts", &*parts);
         match self.table {
-            Some(table) => {
-                (client.get(&format!("/v1/hot/{table}"), &[parts])).map(HotResponse::One)
-            }
-            None => (client.get("/v1/hot", &[("top", &top), parts])).map(HotResponse::All),
+            Some(table) => client
+                .get(&format!("/v1/hot/{table}"), &[parts])
+                .map(HotResponse::One),
+            None => client
+                .get("/v1/hot", &[("top", &top), parts])
+                .map(HotResponse::All),
         }
     }
 
@@ -189,7 +194,7 @@ impl Hot {
 /// Longer keys are shortened in the table of keys.
 const MAX_KEY_CHARS: usize = 40;
 
-/// The same in the table of tables.
+/// Longer keys are shortened in the table of tables.
 const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
@@ -242,11 +247,13 @@ fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Res
     }
     writeln!(out)?;
     Table::of(&table.partitions)
-        .right("partition", |it| it.partition.to_string())
-        .right("cost", |it| count(it.cost))
-        .right("share", |it| percent(it.share))
+        .right("partition", |partition| partition.partition.to_string())
+        .right("cost", |partition| count(partition.cost))
+        .right("share", |partition| percent(partition.share))
         .left("holder", holder)
-        .right("times average node", |it| decimal(it.times_average, 2))
+        .right("times average node", |partition| {
+            decimal(partition.times_average, 2)
+        })
         .write(out)?;
     for line in overloaded_partitions(table) {
         writeln!(out, "{line}")?;
@@ -342,8 +349,8 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
         .right("share", |table| percent(table.share))
         .left("hottest\npartition", |table| {
             let hottest = table.partitions.first();
-            hottest.map_or_else(String::new, |it| {
-                format!("{} ({})", it.partition, percent(it.share))
+            hottest.map_or_else(String::new, |partition| {
+                format!("{} ({})", partition.partition, percent(partition.share))
             })
         })
         .left("its holder", |table| {
@@ -352,9 +359,9 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
         .only_if(wide)
         .left("hottest\nkey", |table| {
             let hottest = table.keys.hot.first();
-            hottest.map_or_else(String::new, |it| {
-                let key = shorten_key(&it.key, max_key_chars);
-                format!("{key} ({})", percent(it.share))
+            hottest.map_or_else(String::new, |hot| {
+                let key = shorten_key(&hot.key, max_key_chars);
+                format!("{key} ({})", percent(hot.share))
             })
         })
         .right("hot keys", |table| count(table.keys.hot.len() as u64))
@@ -364,13 +371,16 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
 
 /// A line for each partition whose load alone exceeds the average load of a node.
 fn overloaded_partitions(table: &HotTable) -> impl Iterator<Item = String> {
-    let partitions = table.partitions.iter().filter(|it| it.exceeds_node);
-    partitions.map(|it| {
+    let partitions = table
+        .partitions
+        .iter()
+        .filter(|partition| partition.exceeds_node);
+    partitions.map(|partition| {
         format!(
             "{}/{} alone has {} times the average load of a node: a move can't help.",
             table.table,
-            it.partition,
-            decimal(it.times_average, 2)
+            partition.partition,
+            decimal(partition.times_average, 2)
         )
     })
 }
@@ -387,9 +397,12 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
         Table::of(&keys.hot)
             .left("hot key", |key| shorten_key(&key.key, MAX_KEY_CHARS))
             .right("share", |key| percent(key.share))
-            .left("", |key| match keys.unsplittable.contains(key) {
-                true => "exceeds one part".to_owned(),
-                false => String::new(),
+            .left("", |key| {
+                if keys.unsplittable.contains(key) {
+                    "exceeds one part".to_owned()
+                } else {
+                    String::new()
+                }
             })
             .write(out)?;
         if !keys.unsplittable.is_empty() {
@@ -400,7 +413,10 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
         }
         writeln!(out)?;
     }
-    let begins = keys.boundaries.iter().map(|it| (&*it.key, it.position));
+    let begins = keys
+        .boundaries
+        .iter()
+        .map(|boundary| (&*boundary.key, boundary.position));
     let begins: Vec<_> = std::iter::once(("", 0.0)).chain(begins).collect();
     let ends = begins.iter().skip(1).map(|(_, position)| *position);
     let parts_with_ends = (1_u64..).zip(&begins).zip(ends.chain([1.0]));

@@ -106,7 +106,7 @@ impl Source {
             Self::Instance(client) => client.nodes(),
             Self::Store(store) => Ok(read_catalog(&**store)
                 .map_err(read_error)?
-                .map_or(Vec::new(), |it| it.members().names())),
+                .map_or(Vec::new(), |catalog| catalog.members().names())),
         }
     }
 
@@ -177,7 +177,7 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
         Err(OpenStoreError::InUse(_, instance)) => instance,
         result => {
             let store = result?;
-            if matches!(read_catalog(&*store), Ok(Some(it)) if it.record().ignite.has_assumed_holders)
+            if matches!(read_catalog(&*store), Ok(Some(catalog)) if catalog.record().ignite.has_assumed_holders)
             {
                 warn(
                     "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their history. Import a dump for these",
@@ -264,12 +264,13 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
     }
     let exists = data.exists();
     let data = data.display();
-    Err(CommandError::Failed(match exists {
-        true => format!("{data} is a file, not a data directory"),
-        false => format!(
+    Err(CommandError::Failed(if exists {
+        format!("{data} is a file, not a data directory")
+    } else {
+        format!(
             "there is no directory {data}: create it with `leasehold run --data {data}`, or select \
              another with --data DIR"
-        ),
+        )
     }))
 }
 
@@ -277,7 +278,7 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
 /// closed the store.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same if an instance probably runs on the directory.
+/// Time to wait for the lock of a directory on which an instance probably runs.
 const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Opens a data directory on which no instance runs.
@@ -324,7 +325,7 @@ pub(crate) const TEMP_PREFIX: &str = ".restoring-";
 pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
     let mut entries = fs::read_dir(data).into_iter().flatten().flatten();
     let is_temporary =
-        |entry: fs::DirEntry| (entry.file_name().to_string_lossy()).starts_with(TEMP_PREFIX);
+        |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
     if store_path(data).exists() || !entries.any(is_temporary) {
         return Ok(());
     }
@@ -392,7 +393,7 @@ const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// Maximum time until the head of a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The same for the health check of an instance that may have ended.
+/// Time-out for the health check of an instance that may have ended.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// HTTP client for one running instance.

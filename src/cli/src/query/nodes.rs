@@ -116,7 +116,7 @@ impl Nodes {
                     let mut ended = exchange
                         .peers
                         .iter()
-                        .filter_map(|it| Some((&it.name, it.ended.as_ref()?)));
+                        .filter_map(|peer| Some((&peer.name, peer.ended.as_ref()?)));
                     ended.try_for_each(|(name, why)| writeln!(out, "{name} is disconnected: {why}"))
                 })
             }
@@ -136,19 +136,23 @@ impl Change {
             NodeCommand::Remove => (Method::DELETE, format!("/v1/nodes/{name}")),
         };
         client.request(method, &path)?;
-        let (text, nodes) = match self.no_wait {
-            true => (
+        let (text, nodes) = if self.no_wait {
+            (
                 format!(
                     "{command} {}: stored; `leasehold nodes` shows the progress",
                     self.name
                 ),
                 client.get("/v1/nodes", &[])?,
-            ),
-            false => self.wait(client, command)?,
+            )
+        } else {
+            self.wait(client, command)?
         };
-        print_with(|out| match json {
-            true => write_json(out, &nodes),
-            false => writeln!(out, "{text}"),
+        print_with(|out| {
+            if json {
+                write_json(out, &nodes)
+            } else {
+                writeln!(out, "{text}")
+            }
         })
     }
 
@@ -214,7 +218,7 @@ impl Change {
                         has_hinted = true;
                         let _ = writeln!(io::stderr(), "{text}");
                     }
-                    bar.set_message(format!("{text} · {} s", started.elapsed().as_secs()))
+                    bar.set_message(format!("{text} · {} s", started.elapsed().as_secs()));
                 }
             }
             thread::sleep(POLL_INTERVAL);
@@ -228,8 +232,15 @@ struct Wait<'a> {
     name: &'a str,
     has_even_shares: bool,
     max_idle_ms: u64,
-    /// The node's number of leases, and the cluster time since when it has had that.
-    last_change: Option<(u64, u64)>,
+    last_change: Option<LeaseCount>,
+}
+
+/// A node's number of leases.
+#[derive(Clone, Copy, Debug)]
+struct LeaseCount {
+    leases: u64,
+    /// Cluster time since which the node has had this number, milliseconds.
+    since: u64,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -254,12 +265,16 @@ impl Wait<'_> {
         if node.trusted_in_ms.is_some()
             || self
                 .last_change
-                .is_none_or(|(leases, _)| leases != node.leases)
+                .is_none_or(|count| count.leases != node.leases)
         {
-            self.last_change = Some((node.leases, nodes.time));
+            self.last_change = Some(LeaseCount {
+                leases: node.leases,
+                since: nodes.time,
+            });
         }
-        let is_idle =
-            (self.last_change).is_some_and(|(_, since)| nodes.time > since + self.max_idle_ms);
+        let is_idle = self
+            .last_change
+            .is_some_and(|count| nodes.time > count.since + self.max_idle_ms);
         let holds = format!("holds {}", counted(node.leases, "lease"));
         match (self.command, node.membership) {
             (NodeCommand::Drain, MemberState::Draining) => match &node.kept {

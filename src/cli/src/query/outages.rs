@@ -64,9 +64,10 @@ impl Outages {
         let now = cluster_time(&source)?;
         if let Some(number) = self.explain {
             let details = source.ask(&OutageQuery { number })?;
-            return match self.json {
-                true => output::print_json(&json!(details)),
-                false => output::print(&explain(&details, now)),
+            return if self.json {
+                output::print_json(&json!(details))
+            } else {
+                output::print(&explain(&details, now))
             };
         }
         let (since, until) = self.range.resolve(now)?;
@@ -125,7 +126,7 @@ fn cluster_time(source: &Source) -> Result<u64, CommandError> {
 
 /// The time during which there was at least one outage.
 fn total_ms(outages: &[Outage], now: u64) -> u64 {
-    let period = |it: &Outage| (it.from_ms, it.to_ms.unwrap_or(now));
+    let period = |outage: &Outage| (outage.from_ms, outage.to_ms.unwrap_or(now));
     let mut periods: Vec<_> = outages.iter().map(period).collect();
     periods.sort_unstable();
     let (mut total, mut counted_until) = (0, 0);
@@ -138,10 +139,12 @@ fn total_ms(outages: &[Outage], now: u64) -> u64 {
 
 /// The number of outages, their durations and their causes.
 fn summarize(outages: &[Outage], now: u64) -> String {
-    let Some(longest) = outages.iter().max_by_key(|it| it.duration_ms(now)) else {
+    let Some(longest) = outages.iter().max_by_key(|outage| outage.duration_ms(now)) else {
         return String::new();
     };
-    let is_exact = outages.iter().all(|it| it.to_ms.is_some() && !it.at_least);
+    let is_exact = outages
+        .iter()
+        .all(|outage| outage.to_ms.is_some() && !outage.at_least);
     let mut text = format!(
         "{}, {}{} in total. `--explain {}` shows the longest, {}.\n",
         counted(outages.len() as u64, "outage"),
@@ -155,7 +158,9 @@ fn summarize(outages: &[Outage], now: u64) -> String {
         *causes.entry(outage.cause).or_default() += 1;
     }
     if causes.len() < outages.len() {
-        let causes = causes.iter().map(|(it, n)| format!("{it} {}", count(*n)));
+        let causes = causes
+            .iter()
+            .map(|(cause, n)| format!("{cause} {}", count(*n)));
         let causes = ["by cause:".to_owned()].into_iter().chain(causes);
         let _ = writeln!(text, "{}", wrapped_list(causes));
     }
@@ -202,9 +207,11 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         let _ = writeln!(text, "\nleases of:\n{}", wrapped_list(names));
     }
     let mut tables: Vec<_> = details.tables.iter().collect();
-    tables.sort_by_key(|it| std::cmp::Reverse(it.partitions));
+    tables.sort_by_key(|table| std::cmp::Reverse(table.partitions));
     let (shown, others) = tables.split_at(tables.len().min(MAX_TABLES));
-    let shown = (shown.iter()).map(|it| format!("{} ({})", it.table, count(it.partitions)));
+    let shown = shown
+        .iter()
+        .map(|table| format!("{} ({})", table.table, count(table.partitions)));
     let _ = writeln!(
         text,
         "\ntables and zones (partitions):\n{}",

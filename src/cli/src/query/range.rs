@@ -34,7 +34,10 @@ pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, String> {
     if let Ok(ago) = humantime::parse_duration(text) {
         return Ok(PastTime::Ago(millis(ago)));
     }
-    let unix_ms = (text.parse().ok()).filter(|_| text.len() >= MIN_UNIX_MS_DIGITS);
+    let unix_ms = text
+        .parse()
+        .ok()
+        .filter(|_| text.len() >= MIN_UNIX_MS_DIGITS);
     let time = unix_ms.or_else(|| parse_date(text).map(millis));
     time.map(PastTime::At).ok_or_else(|| {
         "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
@@ -89,7 +92,9 @@ impl TimeRangeArgs {
         let is_empty = match (self.since, self.until) {
             // Also if nothing is stored, and both ends are 0.
             (Some(PastTime::Ago(since)), Some(PastTime::Ago(until))) => since <= until,
-            _ => (since.zip(until)).is_some_and(|(since, until)| since >= until),
+            _ => since
+                .zip(until)
+                .is_some_and(|(since, until)| since >= until),
         };
         let since = since.unwrap_or(0);
         match until {

@@ -83,9 +83,10 @@ fn fetch_last_record(
     revision: Option<Revision>,
 ) -> Result<StoredRecord, CommandError> {
     let (revision, bytes) = fetch_record(client, revision, None)?;
-    let previous = match is_delta(&bytes) {
-        true => fetch_log_before(client, revision, &bytes),
-        false => None,
+    let previous = if is_delta(&bytes) {
+        fetch_log_before(client, revision, &bytes)
+    } else {
+        None
     };
     Ok(StoredRecord {
         revision,

@@ -42,8 +42,8 @@ fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
     read_catalog(store)
         .ok()
         .flatten()
-        .map_or(Timings::default().max_skew_ms, |it| {
-            it.record().settings.lowest_max_skew_ms
+        .map_or(Timings::default().max_skew_ms, |catalog| {
+            catalog.record().settings.lowest_max_skew_ms
         })
 }
 
@@ -66,9 +66,12 @@ impl Verify {
             },
             Err(error) => return Err(error.into()),
         };
-        print_with(|out| match self.json {
-            true => write_json(out, &report),
-            false => print_report(out, &report),
+        print_with(|out| {
+            if self.json {
+                write_json(out, &report)
+            } else {
+                print_report(out, &report)
+            }
         })?;
         match report.damaged {
             0 => Ok(()),

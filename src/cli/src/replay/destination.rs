@@ -7,7 +7,7 @@ use leasehold_embed::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use leasehold_embed::statistics::REQUESTS;
 use leasehold_exchange::chunk::{ChunkReply, MAX_CHUNK_BYTES};
 use leasehold_exchange::compression::Compression;
-use leasehold_exchange::message::{Encoded, Encoding};
+use leasehold_exchange::message::{Encoded, PacketEncoding};
 use leasehold_exchange::partition_writer::Delivery;
 use leasehold_exchange::stats::PacketStats;
 use leasehold_format::model::ids::NodeName;
@@ -22,20 +22,23 @@ pub(super) struct Destination {
     pub name: NodeName,
     /// `None` if the node has no HTTP server that the driver knows.
     pub url: Option<ServerUrl>,
-    pub encoding: Encoding,
+    pub encoding: PacketEncoding,
     /// Rows that the node has counted.
     pub counted: u64,
     /// The chunks that have reached the node, or may have.
     pub sent: PacketStats,
     /// The strongest method among these chunks.
     pub compression: Compression,
-    in_flight: (Compression, PacketStats),
+    /// The compression of the chunk that is being sent.
+    in_flight_compression: Compression,
+    /// The sizes of that chunk.
+    in_flight_stats: PacketStats,
     /// Whether the latest chunk has failed. Only the first failure of a series is reported.
     is_failing: bool,
 }
 
 impl Destination {
-    pub(crate) fn new(name: NodeName, url: Option<ServerUrl>, encoding: Encoding) -> Self {
+    pub(crate) fn new(name: NodeName, url: Option<ServerUrl>, encoding: PacketEncoding) -> Self {
         Self {
             name,
             url,
@@ -43,7 +46,8 @@ impl Destination {
             counted: 0,
             sent: PacketStats::default(),
             compression: Compression::None,
-            in_flight: (Compression::None, PacketStats::default()),
+            in_flight_compression: Compression::None,
+            in_flight_stats: PacketStats::default(),
             is_failing: false,
         }
     }
@@ -54,7 +58,8 @@ impl Destination {
         http: HttpClient,
         chunk: Encoded,
     ) -> impl Future<Output = Result<ChunkReply, HttpError>> + use<> {
-        self.in_flight = (chunk.compression, chunk.stats);
+        self.in_flight_compression = chunk.compression;
+        self.in_flight_stats = chunk.stats;
         let content_type = match self.encoding.version {
             0 => "application/json",
             _ => "application/octet-stream",
@@ -109,7 +114,8 @@ impl Destination {
                 );
             }
         };
-        let (compression, stats) = &self.in_flight;
+        let compression = &self.in_flight_compression;
+        let stats = &self.in_flight_stats;
         self.compression = self.compression.max(*compression);
         self.sent.add(stats);
         (delivery, None)

@@ -18,7 +18,7 @@ use leasehold_daemon::server::api::{ExchangeStatus, PeerEntry, Tables};
 use leasehold_embed::http_client::{HttpClient, ServerUrl};
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
-use leasehold_exchange::message::{Encoding, MAX_ROWS_PER_PACKET};
+use leasehold_exchange::message::{MAX_ROWS_PER_PACKET, PacketEncoding};
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange, negotiate};
 use leasehold_exchange::partition_writer::{Outgoing, PartitionWriter};
 use leasehold_exchange::stats::PacketStats;
@@ -132,10 +132,12 @@ impl Replay {
         runtime.shutdown_background();
         drop(status_line);
         result?;
-        let printed = match self.json {
-            true => print_json(&transfer.json()),
-            false if transfer.error.is_some() && transfer.writer.counts().read == 0 => Ok(()),
-            false => print(&transfer.text()),
+        let printed = if self.json {
+            print_json(&transfer.json())
+        } else if transfer.error.is_some() && transfer.writer.counts().read == 0 {
+            Ok(())
+        } else {
+            print(&transfer.text())
         };
         transfer.into_result().and(printed)
     }
@@ -213,7 +215,7 @@ impl Transfer<'_> {
                 Some(sent) = sending.join_next() => {
                     let (node, result) = sent.context("can't send a chunk")?;
                     let (delivery, error) = self.nodes[node].on_result(result);
-                    error.into_iter().for_each(|error| self.stop(error));
+                    for error in error.into_iter() { self.stop(error); }
                     self.nodes[node].counted += self.writer.on_delivery(self.now(), node, delivery);
                 }
                 Some(routes) = fetching.join_next() => {
@@ -269,7 +271,7 @@ impl Transfer<'_> {
             } else {
                 Locality::Remote
             };
-            let encoding = Encoding {
+            let encoding = PacketEncoding {
                 version,
                 level,
                 locality,
@@ -278,13 +280,18 @@ impl Transfer<'_> {
             let url = address.map(|address| ServerUrl::new(address, self.driver.tls()));
             match self.nodes.iter_mut().find(|node| node.name == peer.name) {
                 // A driver forgets the address of a disconnected node, which may still serve.
-                Some(node) => (node.url, node.encoding) = (url.or(node.url.take()), encoding),
+                Some(node) => {
+                    node.url = url.or(node.url.take());
+                    node.encoding = encoding;
+                }
                 None => self.nodes.push(Destination::new(peer.name, url, encoding)),
             }
         }
         let mut holders = Vec::new();
         for page in routes.pages {
-            let numbers: Vec<_> = (page.nodes.iter())
+            let numbers: Vec<_> = page
+                .nodes
+                .iter()
                 .map(|name| self.nodes.iter().position(|node| node.name == *name))
                 .collect();
             for table in page.tables {

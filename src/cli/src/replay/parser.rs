@@ -74,7 +74,10 @@ impl RowParser {
                 )),
             };
             result.map_err(|error| format!("line {line}: {error}"))?;
-            (self.text_len, self.fields, self.line, self.is_first_row) = (0, 0, None, false);
+            self.text_len = 0;
+            self.fields = 0;
+            self.line = None;
+            self.is_first_row = false;
         }
     }
 
@@ -101,10 +104,12 @@ impl RowParser {
         };
         let fields @ [table, key, cost] =
             split().ok_or("the row is not UTF-8: write binary keys in hexadecimal")?;
-        if self.is_first_row && fields.map(|it| it.trim().to_lowercase()) == HEADER {
+        if self.is_first_row && fields.map(|field| field.trim().to_lowercase()) == HEADER {
             return Ok(());
         }
-        let table = (table.parse().map(ObjectId::table))
+        let table = table
+            .parse()
+            .map(ObjectId::table)
             .or_else(|_| table.parse())
             .map_err(|_| {
                 format!(
@@ -135,7 +140,9 @@ mod tests {
             rows.extend(result.err());
             rows
         });
-        others.iter().for_each(|other| assert_eq!(*other, whole));
+        for other in others.iter() {
+            assert_eq!(*other, whole);
+        }
         whole
     }
 

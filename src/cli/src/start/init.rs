@@ -75,25 +75,25 @@ fn plan(
     given: &Settings,
 ) -> Result<Start, StartError> {
     let refuse = |reason: &str| Err(DaemonError::Identity(reason.to_owned()).into());
-    let stored = store.get(RECORD_KEY, None)?.map(|it| it.value);
+    let stored = store.get(RECORD_KEY, None)?.map(|entry| entry.value);
     let old = stored
         .clone()
-        .filter(|it| request.cluster_id.is_none() || ClusterRecord::is_intact(it));
+        .filter(|value| request.cluster_id.is_none() || ClusterRecord::is_intact(value));
     let old = old
         .map(Catalog::decode)
         .transpose()
         .map_err(RecordError::Cluster)?;
     let identity = old
         .as_ref()
-        .map(|it| it.record().identity)
-        .filter(|it| it.is_initialized());
+        .map(|catalog| catalog.record().identity)
+        .filter(|identity| identity.is_initialized());
     let has_leases = !store
         .range(&Range {
             limit: Some(1),
             ..Range::prefix(LEASE_PREFIX)
         })?
         .is_empty();
-    let id = match (identity.map(|it| it.id), request.cluster_id) {
+    let id = match (identity.map(|identity| identity.id), request.cluster_id) {
         _ if store.get(COPY_KEY, None)?.is_some() => {
             return refuse("the store has an unfinished restore: run `leasehold restore` again");
         }

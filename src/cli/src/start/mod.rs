@@ -15,7 +15,7 @@ use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_driver::catalog::settings::StoredSettings;
 use leasehold_driver::records::cluster::{RECORD_KEY, swap_record};
 use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::records::{
     ReadError, RecordError, StoredState, outages, {self},
 };
@@ -70,7 +70,7 @@ impl Start {
         kind: ClusterKind,
         may_resize: bool,
     ) -> Result<Self, StartError> {
-        let stored = store.get(RECORD_KEY, None)?.map(|it| it.value);
+        let stored = store.get(RECORD_KEY, None)?.map(|entry| entry.value);
         let old = stored
             .clone()
             .map(Catalog::decode)
@@ -82,7 +82,8 @@ impl Start {
         Self::plan_from(store, (stored, old), given, kind, may_resize, |_| {})
     }
 
-    /// The same for a stored value and its catalog, which a damaged one does not have. `finish` can change the new record.
+    /// Plans a start from the stored record and its catalog. A damaged record has no catalog. `finish` can change the new
+    /// record.
     pub(crate) fn plan_from(
         store: &dyn Metastorage,
         (replaced, old): (Option<Bytes>, Option<Catalog>),
@@ -112,12 +113,12 @@ impl Start {
                 )
             }
         };
-        if let (None, Some(leases)) = (&old, data.leases().filter(|it| !it.is_empty())) {
+        if let (None, Some(leases)) = (&old, data.leases().filter(|leases| !leases.is_empty())) {
             let fits = leases.len() as u64 == record.tables.group_count()
                 && leases
                     .rows()
                     .iter()
-                    .all(|it| record.tables.contains(it.group()));
+                    .all(|row| record.tables.contains(row.group()));
             if !fits && !may_resize {
                 return Err(StartError::RecordMissing(leases.len()));
             }
@@ -128,7 +129,10 @@ impl Start {
         }
         let scenario = settings.to_scenario()?;
         if settings.origin("operation") != Origin::Stored
-            && scenario.operations.iter().any(|it| it.every.is_some())
+            && scenario
+                .operations
+                .iter()
+                .any(|operation| operation.every.is_some())
         {
             record.settings.operations_from = time;
         }
@@ -138,7 +142,8 @@ impl Start {
                 .then_some(given.to_scenario()?.cluster.nodes);
             expect_real_nodes(&mut record, nodes, &mut notes);
         } else if record.members.names().is_empty() {
-            (record.kind, record.members) = (kind, scenario.new_record().members);
+            record.kind = kind;
+            record.members = scenario.new_record().members;
         }
         finish(&mut record);
         match &old {
@@ -147,8 +152,8 @@ impl Start {
             None => record.add_version(0, &[]),
         }
         // A size that fits the scenario can be too large together with the stored tables.
-        let catalog =
-            Catalog::decode(Catalog::new(record).encoded().clone()).map_err(ScenarioError)?;
+        let catalog = Catalog::decode(Catalog::new(record).encoded().clone())
+            .map_err(|error| ScenarioError(error.to_string()))?;
         Ok(Self {
             settings,
             scenario,
@@ -230,7 +235,7 @@ impl Start {
         self.recovered(driver, event)
     }
 
-    fn recovered<M>(self, machine: M, event: LeaseEvent) -> Recovered<M> {
+    fn recovered<M>(self, machine: M, event: WatchedRevision) -> Recovered<M> {
         Recovered {
             machine,
             revision: self.data.revision,
@@ -244,11 +249,12 @@ impl Start {
 fn valid_scenario(settings: &Settings, kind: ClusterKind) -> Result<Scenario, ScenarioError> {
     let scenario = settings.to_scenario()?;
     scenario.validate().map_err(|error| {
-        match settings.origin("operation") == Origin::Stored && error.is_about_operation() {
-            true => ScenarioError(format!(
+        if settings.origin("operation") == Origin::Stored && error.is_about_operation() {
+            ScenarioError(format!(
                 "stored {error}. To end the stored operations, add --end-operations"
-            )),
-            false => error,
+            ))
+        } else {
+            error
         }
     })?;
     scenario.validate_for_real_store()?;
@@ -330,7 +336,7 @@ fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut
         record.pinned = Arc::default();
     }
     let members = &mut record.members;
-    if let Some(nodes) = nodes.filter(|it| *it != members.min_nodes) {
+    if let Some(nodes) = nodes.filter(|nodes| *nodes != members.min_nodes) {
         notes.push(format!(
             "changing nodes from {} to {nodes}",
             members.min_nodes
@@ -383,9 +389,9 @@ impl StoredData {
     }
 
     /// The stored leases, as the watch would deliver them.
-    fn to_event(&self) -> LeaseEvent {
+    fn to_event(&self) -> WatchedRevision {
         let Some(state) = &self.state else {
-            return LeaseEvent::default();
+            return WatchedRevision::default();
         };
         let batch = state.delta_log.batch();
         let update = LeaseUpdate {
@@ -395,10 +401,10 @@ impl StoredData {
             changes: diff(&LeaseBatch::default(), batch).into(),
             batch: batch.clone(),
         };
-        LeaseEvent {
+        WatchedRevision {
             revision: update.revision,
             update: Some(Arc::new(update)),
-            ..LeaseEvent::default()
+            ..WatchedRevision::default()
         }
     }
 }

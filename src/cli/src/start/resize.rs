@@ -46,13 +46,13 @@ pub(super) fn resize(
         let present: Vec<_> = record.tables.of_kind(kind).collect();
         let common = present
             .first()
-            .filter(|first| present.iter().all(|it| it.1 == first.1));
-        let count =
-            new_value(count, Some(present.len() as u64)).map_or(present.len(), |it| it as usize);
-        let new_size = new_value(size, common.map(|it| it.1.into()));
+            .filter(|first| present.iter().all(|object| object.1 == first.1));
+        let count = new_value(count, Some(present.len() as u64))
+            .map_or(present.len(), |count| count as usize);
+        let new_size = new_value(size, common.map(|object| object.1.into()));
         let last_id = match kind {
             GroupKind::Table => record.tables.last_id,
-            GroupKind::Zone => present.last().map_or(0, |it| it.0),
+            GroupKind::Zone => present.last().map_or(0, |object| object.0),
         };
         let size = value(size, after) as u32;
         let all = present
@@ -85,20 +85,21 @@ pub(super) fn resize(
             _ => record.seed = after.seed,
         }
     }
-    match may_change || changes.is_empty() {
-        true => Ok(changes),
-        false => Err(ClusterMismatch {
+    if may_change || changes.is_empty() {
+        Ok(changes)
+    } else {
+        Err(ClusterMismatch {
             stored: stored.join(", "),
             requested: requested.join(", "),
             changes: changes.join(", "),
-        }),
+        })
     }
 }
 
 /// Describes what `from` has and `to` has not: whole tables or zones, and partitions of those that both have.
 fn describe_missing(verb: &str, kind: GroupKind, from: &Objects, to: &Objects) -> Vec<String> {
     let (mut objects, mut partitions, mut others) = (0, 0, 0);
-    for (key, count) in from.iter().filter(|((it, _), _)| *it == kind) {
+    for (key, count) in from.iter().filter(|((own_kind, _), _)| *own_kind == kind) {
         match to.get(key) {
             Some(left) => others += u64::from(count.saturating_sub(*left)),
             None => {
@@ -134,7 +135,7 @@ fn describe_missing(verb: &str, kind: GroupKind, from: &Objects, to: &Objects) -
 pub struct ClusterMismatch {
     /// The settings as stored, such as `tables = 1000, nodes = 3`.
     pub stored: String,
-    /// The same settings as requested.
+    /// The requested values of these settings.
     pub requested: String,
     /// What the change would do.
     pub changes: String,

@@ -34,16 +34,16 @@ pub(crate) fn load_scenario(
 pub(crate) fn scenario_of_entries(
     entries: &[Entry],
 ) -> Result<Option<(Scenario, Settings)>, StartError> {
-    let get = |key: &[u8]| entries.iter().find(|it| *it.key == *key);
+    let get = |key: &[u8]| entries.iter().find(|entry| *entry.key == *key);
     let mut batches = vec![get(records::BATCH_KEY).cloned()];
     batches.extend(
         entries
             .iter()
-            .filter(|it| it.key.starts_with(records::DELTA_PREFIX))
+            .filter(|entry| entry.key.starts_with(records::DELTA_PREFIX))
             .cloned()
             .map(Some),
     );
-    let state = StoredState::from_entries(&batches)?.filter(|it| !it.batch().is_empty());
+    let state = StoredState::from_entries(&batches)?.filter(|state| !state.batch().is_empty());
     let (Some(record), Some(state), Some(heartbeat)) = (get(RECORD_KEY), state, get(HEARTBEAT_KEY))
     else {
         return Ok(None);

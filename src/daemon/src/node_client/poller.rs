@@ -132,7 +132,8 @@ impl StatisticsPoller {
                 max_memory,
             };
             let context = Arc::clone(&self.context);
-            (self.requests).spawn(async move { context.poll_node(request).await });
+            self.requests
+                .spawn(async move { context.poll_node(request).await });
         }
     }
 }
@@ -276,7 +277,7 @@ impl StatisticsRequest {
             path.push_str("sketchEncoding=OCTET_STREAM&");
         }
         if !tables.is_empty() {
-            let names: Vec<_> = tables.iter().map(|it| it.table.to_string()).collect();
+            let names: Vec<_> = tables.iter().map(|table| table.table.to_string()).collect();
             path.push_str(&format!("table={}", names.join(",")));
         }
         let path = path.trim_end_matches(['?', '&']);

@@ -75,7 +75,7 @@ impl Access {
             let tokens = tokens.current();
             let token = tokens
                 .iter()
-                .find(|it| it.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
+                .find(|token| token.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
             Some((role, token.name.clone()))
         })
     }
@@ -93,7 +93,7 @@ impl Access {
             let named = certificate
                 .organizations
                 .iter()
-                .filter_map(|it| AccessRole::of_organization(it));
+                .filter_map(|organization| AccessRole::of_organization(organization));
             let default = self
                 .tokens()
                 .next()
@@ -102,7 +102,7 @@ impl Access {
             names.push(format!("certificate {}", certificate.names.join(",")));
         }
         if let Some((of_token, name)) =
-            bearer_token(request.headers()).and_then(|it| self.find_token(it))
+            bearer_token(request.headers()).and_then(|token| self.find_token(token))
         {
             role = role.max(of_token);
             names.push(format!("{of_token} token {name}"));
@@ -206,7 +206,9 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
     };
     let host = headers.get(HOST).map(HeaderValue::as_bytes);
     let origin = origin.as_bytes();
-    let origin = (origin.strip_prefix(b"http://")).or_else(|| origin.strip_prefix(b"https://"));
+    let origin = origin
+        .strip_prefix(b"http://")
+        .or_else(|| origin.strip_prefix(b"https://"));
     origin.is_some() && origin == host
 }
 

@@ -225,7 +225,7 @@ impl ConnectionSlots {
         let replaced = async {
             if closed.await.is_err() {
                 // The connection has released its slot, and stays open.
-                pending().await
+                pending::<()>().await;
             }
         };
         (ConnectionSlot { slots, id }, replaced)

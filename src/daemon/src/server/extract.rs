@@ -137,7 +137,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
         match extract::Query::try_from_uri(&parts.uri) {
             Ok(extract::Query(parameters)) => Ok(Self(parameters)),
             Err(error) => {
-                let reason = (error.body_text()).replace("a nonzero usize", "a number above 0");
+                let reason = error
+                    .body_text()
+                    .replace("a nonzero usize", "a number above 0");
                 Err(ApiError::new(error.status(), reason))
             }
         }

@@ -166,14 +166,14 @@ fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Resp
     leasehold.register("build", "Version of leasehold", version);
     let lines = DROPPED_LOG_LINES
         .get()
-        .map_or(0, |it| it.dropped_lines() as u64);
+        .map_or(0, |counter| counter.dropped_lines() as u64);
     let help = "Log lines that were dropped because standard error was not read";
     leasehold.register("log_lines_dropped", help, ConstCounter::new(lines));
     let validities = [&access.tls, &access.store_tls]
         .into_iter()
         .flat_map(|tls| tls.validities());
     let expiries: BTreeMap<_, _> = validities
-        .map(|it| (it.file.display().to_string(), it.until))
+        .map(|validity| (validity.file.display().to_string(), validity.until))
         .collect();
     let help = "When a certificate in use expires, since the Unix epoch";
     leasehold.register_with_unit(
@@ -235,9 +235,12 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     }
     registry.register("leases", "Stored leases by state", gauges("state", states));
     let nodes = status.nodes.iter();
-    let held = gauges("node", nodes.clone().map(|it| (&it.name, it.leases)));
+    let held = gauges("node", nodes.clone().map(|node| (&node.name, node.leases)));
     registry.register("leases_held", "Accepted leases by holder", held);
-    let ahead = gauges("node", nodes.map(|it| (&it.name, it.clock_ahead_ms / 1e3)));
+    let ahead = gauges(
+        "node",
+        nodes.map(|node| (&node.name, node.clock_ahead_ms / 1e3)),
+    );
     let help = "Difference of the clock of a node's machine from cluster time";
     registry.register_with_unit("node_clock_ahead", help, Unit::Seconds, ahead);
 
@@ -324,12 +327,12 @@ fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
         }
         family
     };
-    let packets = counters(|it| it.packets, false);
+    let packets = counters(|traffic| traffic.packets, false);
     registry.register("exchange_packets", "Packets to and from nodes", packets);
-    let raw = counters(|it| it.raw_bytes, false);
-    let input = counters(|it| it.compressor_bytes, true);
-    let output = counters(|it| it.compressed_bytes, true);
-    let wire = counters(|it| it.wire_bytes, false);
+    let raw = counters(|traffic| traffic.raw_bytes, false);
+    let input = counters(|traffic| traffic.compressor_bytes, true);
+    let output = counters(|traffic| traffic.compressed_bytes, true);
+    let wire = counters(|traffic| traffic.wire_bytes, false);
     for (name, help, family) in [
         ("exchange_raw", "Packet bodies before compression", raw),
         ("exchange_compressor", "Input of the compressor", input),
@@ -351,14 +354,14 @@ fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
     let is_connected = |peer: &Peer| matches!(peer.state, PeerState::Connected(_));
     let connected = peers
         .clone()
-        .map(|it| (&it.name, u32::from(is_connected(it))));
+        .map(|peer| (&peer.name, u32::from(is_connected(peer))));
     let help = "1 if the node is connected, 0 if it was connected before";
     registry.register("exchange_connected", help, gauges("peer", connected));
-    let versions = peers.clone().filter(|it| is_connected(it));
-    let versions = versions.filter_map(|it| Some((&it.name, u32::from(it.version?))));
+    let versions = peers.clone().filter(|peer| is_connected(peer));
+    let versions = versions.filter_map(|peer| Some((&peer.name, u32::from(peer.version?))));
     let help = "Protocol version of the connection to a node";
     registry.register("exchange_version", help, gauges("peer", versions));
-    let queued = gauges("peer", peers.map(|it| (&it.name, it.queued_bytes)));
+    let queued = gauges("peer", peers.map(|peer| (&peer.name, peer.queued_bytes)));
     let help = "Send queue of a node";
     registry.register_with_unit("exchange_queued", help, Unit::Bytes, queued);
 }
@@ -368,17 +371,17 @@ fn register_load(view: &View, registry: &mut Registry) {
     let nodes = node_costs(&view.loads(), view.status());
     let costs = nodes
         .iter()
-        .filter_map(|it| Some((&it.name, it.cost? as f64)));
+        .filter_map(|node| Some((&node.name, node.cost? as f64)));
     let help = "Cost of the requests to a node in its last window of 10 s";
     registry.register("node_load", help, gauges("node", costs));
     let ratios = nodes
         .iter()
-        .filter_map(|it| Some((&it.name, it.times_average?)));
+        .filter_map(|node| Some((&node.name, node.times_average?)));
     let help = "Load of a node divided by the average of all nodes";
     registry.register("node_load_to_average", help, gauges("node", ratios));
     let ages = nodes
         .iter()
-        .filter_map(|it| Some((&it.name, it.age_ms? as f64 / 1e3)));
+        .filter_map(|node| Some((&node.name, node.age_ms? as f64 / 1e3)));
     let help = "Cluster time since the last load report of a node";
     registry.register_with_unit("node_load_age", help, Unit::Seconds, gauges("node", ages));
 }

@@ -56,7 +56,7 @@ const MAX_LEASES: usize = 10_000;
 pub struct NodeService {
     /// The node.
     pub node: NodeHandle,
-    /// The same node, if it has drivers to ask for holders.
+    /// The node as an [`EmbeddedNode`], if it has drivers to ask for holders.
     pub embedded: Option<EmbeddedNode>,
     /// Authentication and permissions.
     pub access: Access,

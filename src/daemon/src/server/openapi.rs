@@ -123,7 +123,7 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
     pub(crate) fn media(self, description: &str, types: &[&str]) -> Self {
         let content: Value = types
             .iter()
-            .map(|it| (*it, json!({"schema": {}})))
+            .map(|media_type| (*media_type, json!({"schema": {}})))
             .collect();
         self.response(200, json!({"description": description, "content": content}))
     }

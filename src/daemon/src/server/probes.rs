@@ -46,7 +46,7 @@ impl Probe {
     pub(crate) fn respond(&self, checks: &[(&str, Option<String>)]) -> Response {
         let checks = checks
             .iter()
-            .filter(|(name, _)| !self.exclude.iter().any(|it| it == name));
+            .filter(|(name, _)| !self.exclude.iter().any(|excluded| excluded == name));
         let error = checks.clone().find_map(|(_, error)| error.clone());
         if !self.verbose {
             return Health::new(error).into_response();

@@ -66,9 +66,10 @@ pub(crate) fn router(app: App) -> Router {
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .with_state(app.clone());
-    let routes = match app.view.store().defers_sync() {
-        true => routes.layer(map_response_with_state(app.view, sync_store)),
-        false => routes,
+    let routes = if app.view.store().defers_sync() {
+        routes.layer(map_response_with_state(app.view, sync_store))
+    } else {
+        routes
     };
     with_layers(routes, app.access, app.memory, app.request_metrics)
 }

@@ -54,7 +54,8 @@ pub async fn serve_until_initialized(
         initializer,
         reason: watch::Sender::new(reason),
     };
-    let unavailable = |State(it): State<Waiting>| async move { ApiError::unavailable(it.reason()) };
+    let unavailable =
+        |State(waiting): State<Waiting>| async move { ApiError::unavailable(waiting.reason()) };
     let routes = Router::new()
         .route(
             "/livez",
@@ -62,13 +63,15 @@ pub async fn serve_until_initialized(
         )
         .route(
             "/readyz",
-            get(|State(it): State<Waiting>, probe: Probe| async move {
-                probe.respond(&[("cluster", Some(it.reason()))])
+            get(|State(waiting): State<Waiting>, probe: Probe| async move {
+                probe.respond(&[("cluster", Some(waiting.reason()))])
             }),
         )
         .route(
             "/healthz",
-            get(|State(it): State<Waiting>| async move { Health::new(Some(it.reason())) }),
+            get(
+                |State(waiting): State<Waiting>| async move { Health::new(Some(waiting.reason())) },
+            ),
         )
         .route("/v1/init", post(initialize))
         .route("/", get(unavailable))

@@ -51,13 +51,14 @@ async fn handle_connection(mut stream: TcpStream, replies: Arc<Replies>) -> Opti
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.ok()?);
         }
-        let (reply, then) = match head.starts_with(b"GET /v1/key-statistics HTTP") {
-            true => &replies[0],
-            false => &replies[1],
+        let (reply, then) = if head.starts_with(b"GET /v1/key-statistics HTTP") {
+            &replies[0]
+        } else {
+            &replies[1]
         };
         stream.write_all(reply).await.ok()?;
         match then {
-            Then::Close if reply.windows(10).any(|it| it == b"keep-alive") => {}
+            Then::Close if reply.windows(10).any(|bytes| bytes == b"keep-alive") => {}
             Then::Close => return None,
             Then::Wait => tokio::time::sleep(Duration::from_secs(60)).await,
             Then::SendSlowly => loop {
@@ -163,63 +164,73 @@ const CASES: &[Case] = &[
     ),
     (|_| [redirect(), no_reply()], "302"),
     (
-        |it| [window_list(&snapshot(&it.node, 8)), no_reply()],
+        |sample| [window_list(&snapshot(&sample.node, 8)), no_reply()],
         "not measured the last 10 s",
     ),
-    (|it| [window_list(&it.snapshot), redirect()], "302"),
+    (|sample| [window_list(&sample.snapshot), redirect()], "302"),
     (
-        |it| [window_list(&it.snapshot), no_reply()],
+        |sample| [window_list(&sample.snapshot), no_reply()],
         "does not answer",
     ),
     (
-        |it| [window_list(&it.snapshot), complete("text/html", &it.json)],
+        |sample| {
+            [
+                window_list(&sample.snapshot),
+                complete("text/html", &sample.json),
+            ]
+        },
         "type `text/html`",
     ),
     (
-        |it| [window_list(&it.snapshot), complete(BINARY, &it.corrupted())],
+        |sample| {
+            [
+                window_list(&sample.snapshot),
+                complete(BINARY, &sample.corrupted()),
+            ]
+        },
         "can't be read",
     ),
     (
-        |it| {
+        |sample| {
             [
-                window_list(&it.snapshot),
-                (unfinished(BINARY, it.truncated()), Then::SendSlowly),
+                window_list(&sample.snapshot),
+                (unfinished(BINARY, sample.truncated()), Then::SendSlowly),
             ]
         },
         "",
     ),
     (
-        |it| {
+        |sample| {
             [
-                window_list(&it.snapshot),
-                (unfinished(BINARY, it.truncated()), Then::SendEndlessly),
+                window_list(&sample.snapshot),
+                (unfinished(BINARY, sample.truncated()), Then::SendEndlessly),
             ]
         },
         "can't be read",
     ),
     (
-        |it| {
+        |sample| {
             [
-                window_list(&it.snapshot),
-                (unfinished(JSON, &it.json), Then::SendEndlessly),
+                window_list(&sample.snapshot),
+                (unfinished(JSON, &sample.json), Then::SendEndlessly),
             ]
         },
         "can't be read",
     ),
     (
-        |it| {
+        |sample| {
             [
-                window_list(&it.snapshot),
+                window_list(&sample.snapshot),
                 complete(JSON, &bytes(&snapshot(&incarnation(99), 9), Encoding::Json)),
             ]
         },
         "`node99` answers",
     ),
     (
-        |it| {
+        |sample| {
             [
-                window_list(&it.snapshot),
-                complete(BINARY, &bytes(&snapshot(&it.node, 8), Encoding::Binary)),
+                window_list(&sample.snapshot),
+                complete(BINARY, &bytes(&snapshot(&sample.node, 8), Encoding::Binary)),
             ]
         },
         "not measured the last 10 s",

@@ -51,17 +51,21 @@ async fn last_three_windows_are_listed_with_their_sizes() {
     let (_, _, body) = send(&node, "GET", "/v1/key-statistics", "").await;
     let all: Windows = serde_json::from_slice(&body).unwrap();
     assert_eq!(all.node.as_ref(), Some(&node.incarnation));
-    let windows: Vec<_> = all.windows.iter().map(|it| it.window).collect();
+    let windows: Vec<_> = all.windows.iter().map(|window| window.window).collect();
     assert_eq!(windows, [8, 9, 10]);
     let window = &all.windows[2];
     assert_eq!(window.cost, loads[3].total());
-    let tables: Vec<_> = window.tables.iter().map(|it| (it.table, it.cost)).collect();
+    let tables: Vec<_> = window
+        .tables
+        .iter()
+        .map(|table| (table.table, table.cost))
+        .collect();
     let table = ObjectId::table;
     assert_eq!(
         tables,
         [(table(1), 500), (table(2), 1_500), (table(3), 2_500)]
     );
-    assert!(window.bytes > 3_000 && window.tables.iter().all(|it| it.bytes > 1_000));
+    assert!(window.bytes > 3_000 && window.tables.iter().all(|table| table.bytes > 1_000));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,9 +73,10 @@ async fn window_has_the_requested_encoding_if_the_node_supports_it() {
     for supports_binary in [true, false] {
         let node = TestNode::start(1, supports_binary).await;
         let load = node.add_window(9);
-        let binary = match supports_binary {
-            true => "application/octet-stream",
-            false => "application/json",
+        let binary = if supports_binary {
+            "application/octet-stream"
+        } else {
+            "application/json"
         };
         for (query, kind) in [
             ("", "application/json"),

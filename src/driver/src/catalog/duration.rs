@@ -5,27 +5,36 @@ use std::time::Duration;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 
+use crate::catalog::error::SettingError;
+
 /// Parses a duration such as `2500ms` or `1m 30s`.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, SettingError> {
     humantime::parse_duration(text).map_err(|_| {
-        format!("`{text}` is not a duration: write for example \"2500ms\", \"10m\" or \"30d\"")
+        SettingError(format!(
+            "`{text}` is not a duration: write for example \"2500ms\", \"10m\" or \"30d\""
+        ))
     })
 }
 
 /// Parses a duration into whole milliseconds.
-pub fn parse_millis(text: &str) -> Result<u64, String> {
+pub fn parse_millis(text: &str) -> Result<u64, SettingError> {
     match parse_micros(text)? {
         micros if micros % 1_000 == 0 => Ok(micros / 1_000),
-        _ => Err(format!("`{text}` is not a whole number of milliseconds")),
+        _ => Err(SettingError(format!(
+            "`{text}` is not a whole number of milliseconds"
+        ))),
     }
 }
 
 /// Parses a duration into microseconds. It is limited, so that sums of such times don't overflow.
-pub(crate) fn parse_micros(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_micros(text: &str) -> Result<u64, SettingError> {
     const MAX: Duration = Duration::from_secs(10_000 * 86_400);
     match parse_duration(text)? {
         time if time <= MAX => Ok(time.as_micros() as u64),
-        _ => Err(format!("`{text}` is longer than {}", duration_text(MAX))),
+        _ => Err(SettingError(format!(
+            "`{text}` is longer than {}",
+            duration_text(MAX)
+        ))),
     }
 }
 

@@ -73,7 +73,7 @@ impl IgniteTimers {
         u64::from(self.ping_interval_ms).saturating_mul(self.half_intervals(nodes)) / 2
     }
 
-    /// The same time as a number of half ping intervals.
+    /// The median time in which a dead node is removed, as a number of half ping intervals.
     fn half_intervals(&self, nodes: u32) -> u64 {
         let bits = u64::from(u32::BITS - nodes.leading_zeros());
         3 + 2 * u64::from(self.suspicion_multiplier) * bits
@@ -98,8 +98,9 @@ impl IgniteTimers {
         ]
     }
 
-    /// The same for a planned stop. If the node leads the membership group, an election timer must expire, and a request
-    /// to the old leader must time out and be repeated.
+    /// The shortest and the longest time from a planned stop until the node has left the topology, milliseconds. If the
+    /// node leads the membership group, an election timer must expire, and a request to the old leader must time out and be
+    /// repeated.
     pub fn stop_range_ms(&self) -> [u64; 2] {
         let retry_ms =
             u64::from(self.raft_response_timeout_ms) + u64::from(self.raft_retry_delay_ms);
@@ -120,7 +121,7 @@ pub fn election_range_ms(median_ms: u64) -> [u64; 2] {
         ELECTION_TIMEOUT_MS - RAFT_HEARTBEAT_MS,
         ELECTION_TIMEOUT_MS + MAX_ELECTION_TIMER_MS,
     ]
-    .map(|it| it * median_ms / MEDIAN_ELECTION_MS)
+    .map(|millis| millis * median_ms / MEDIAN_ELECTION_MS)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //!    └──── no lease names it ──── removing ◄──remove───┘
 //! ```
 //!
-//! The active driver changes a member or a draining node without a command (`driver/member_changes.rs`):
+//! The active driver changes a member or a draining node without a command (`member_changes.rs`):
 //!
 //! ```text
 //! member ──is down──► replaced ──no lease names it──► forgotten
@@ -145,7 +145,7 @@ impl MemberStates {
         Some(self.nodes.get(name)?.effective_state())
     }
 
-    /// The same. An unknown node becomes a member as soon as it connects, and counts as one.
+    /// The state of a node. An unknown node becomes a member as soon as it connects, so it counts as one.
     pub fn of(&self, name: &str) -> MemberState {
         self.get(name).unwrap_or_default()
     }
@@ -159,18 +159,21 @@ impl MemberStates {
     pub fn iter(&self) -> impl Iterator<Item = (&NodeName, MemberState)> {
         self.nodes
             .iter()
-            .map(|(name, it)| (name, it.effective_state()))
+            .map(|(name, member)| (name, member.effective_state()))
     }
 
     /// The nodes with a state.
     pub fn with_state(&self, state: MemberState) -> impl Iterator<Item = &NodeName> {
         self.iter()
-            .filter_map(move |(name, it)| (it == state).then_some(name))
+            .filter_map(move |(name, own_state)| (own_state == state).then_some(name))
     }
 
     /// The nodes that may hold leases, with `node2` before `node10`.
     pub fn names(&self) -> Vec<NodeName> {
-        let mut nodes: Vec<_> = self.iter().filter(|(_, it)| it.is_in_cluster()).collect();
+        let mut nodes: Vec<_> = self
+            .iter()
+            .filter(|(_, state)| state.is_in_cluster())
+            .collect();
         nodes.sort_by_cached_key(|&(name, _)| natural_key(name));
         nodes.into_iter().map(|(name, _)| name.clone()).collect()
     }
@@ -183,23 +186,26 @@ impl MemberStates {
     /// The nodes whose leases move to others on command.
     pub fn draining(&self) -> BTreeSet<NodeName> {
         let states = [MemberState::Draining, MemberState::Removing].into_iter();
-        states.flat_map(|it| self.with_state(it)).cloned().collect()
+        states
+            .flat_map(|state| self.with_state(state))
+            .cloned()
+            .collect()
     }
 
     /// The nodes that have replicas.
     pub(crate) fn with_replicas(&self) -> Vec<NodeName> {
         let nodes = self
             .iter()
-            .filter(|(_, it)| matches!(it, MemberState::Member | MemberState::Draining));
+            .filter(|(_, state)| matches!(state, MemberState::Member | MemberState::Draining));
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
     /// How often a node has joined. Unlike the number of nodes, this never decreases.
     pub fn joins(&self) -> usize {
-        let joins = self.nodes.values().map(|it| it.joins);
+        let joins = self.nodes.values().map(|member| member.joins);
         joins
             .chain([self.deleted_joins])
-            .map(|it| it as usize)
+            .map(|count| count as usize)
             .sum()
     }
 
@@ -225,7 +231,7 @@ impl MemberStates {
     pub(crate) fn forget(&mut self, name: &NodeName) {
         if self.with_state(MemberState::Forgotten).count() >= MAX_FORGOTTEN {
             let before = self.joins();
-            self.nodes.retain(|_, it| !it.is_forgotten());
+            self.nodes.retain(|_, member| !member.is_forgotten());
             self.deleted_joins = self
                 .deleted_joins
                 .saturating_add((before - self.joins()) as u32);
@@ -254,7 +260,7 @@ impl MemberStates {
         let has_deleted_more = self.deleted_joins > other.deleted_joins;
         if self.deleted_joins < other.deleted_joins {
             self.nodes
-                .retain(|name, it| !it.is_forgotten() || other.nodes.contains_key(name));
+                .retain(|name, member| !member.is_forgotten() || other.nodes.contains_key(name));
             self.deleted_joins = other.deleted_joins;
         }
         for (name, other) in &other.nodes {
@@ -266,7 +272,8 @@ impl MemberStates {
             }
             let own = self.nodes.entry(name.clone()).or_insert(*other);
             if (own.joins, own.changes) < (other.joins, other.changes) {
-                (own.presence, own.changes) = (other.presence, other.changes);
+                own.presence = other.presence;
+                own.changes = other.changes;
             }
             if own.joins < other.joins {
                 own.joins = other.joins;
@@ -292,7 +299,7 @@ impl MemberStates {
     ) -> Result<(), AdminError> {
         use MemberState::{Draining, Forgotten, Joining, Member, Removed, Removing};
         let conflict = |reason: String| Err(AdminError::Conflict(reason));
-        let state = self.get(name).filter(|it| *it == Forgotten);
+        let state = self.get(name).filter(|state| *state == Forgotten);
         let next = match (command, state.or(self.state_when_up(name))) {
             _ if !is_name(name) => return Err(AdminError::Invalid(NAME_RULES.to_owned())),
             (NodeCommand::Add, None | Some(Removed | Forgotten)) => {
@@ -334,13 +341,17 @@ pub fn list_groups(groups: &[GroupId], count: usize) -> String {
         .take(MAX_LISTED_GROUPS)
         .map(GroupId::to_string);
     let mut listed: Vec<_> = listed.collect();
-    listed.extend((count > listed.len()).then(|| "…".to_owned()));
+    if count > listed.len() {
+        listed.push("…".to_owned());
+    }
     listed.join(", ")
 }
 
 /// Sorts `node-2` before `node-10`: numbers compare by their length first.
 fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
-    let parts = (name.as_bytes()).chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    let parts = name
+        .as_bytes()
+        .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
     let digits = |part: &[u8]| part.iter().filter(|byte| byte.is_ascii_digit()).count();
     parts.map(|part| (digits(part), part)).collect()
 }

@@ -1,11 +1,12 @@
 //! What all drivers of a cluster share: tables, members, replicas and settings.
 //!
 //! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and [`Catalog::apply`] gives the next.
-//! Only drivers store that, by compare-and-set (`driver/record_sync.rs`), in the simulator as in a process.
+//! Only drivers store that, by compare-and-set (`record_sync.rs`), in the simulator as in a process.
 
 pub mod change;
 pub mod command;
 pub mod duration;
+pub mod error;
 pub mod ignite;
 pub mod members;
 pub mod node_names;
@@ -23,9 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeName};
-use leasehold_format::model::topology::{Assignment, Assignments, Replica};
+use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
+use crate::catalog::error::InvalidRecord;
 use crate::catalog::members::{MemberState, MemberStates, list_groups};
 use crate::catalog::placement::Placement;
 use crate::catalog::record::ClusterRecord;
@@ -57,12 +59,12 @@ impl Catalog {
     ///
     /// # Errors
     /// If it is damaged, or of another build.
-    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, String> {
+    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, InvalidRecord> {
         if !ClusterRecord::is_intact(&encoded) {
-            return Err("its checksum is missing or wrong".to_owned());
+            return Err(InvalidRecord("its checksum is missing or wrong".to_owned()));
         }
         let record: ClusterRecord =
-            serde_json::from_slice(&encoded).map_err(|error| error.to_string())?;
+            serde_json::from_slice(&encoded).map_err(|error| InvalidRecord(error.to_string()))?;
         record.validate()?;
         let settings = record.settings.parse()?;
         Ok(Self {
@@ -175,7 +177,7 @@ impl Catalog {
         let mut objects = BTreeMap::<_, Vec<_>>::new();
         for ((kind, id), _) in self.tables().iter() {
             let replicas = self.assignment(GroupId::first_of(kind, id)).stable;
-            let voters = replicas.iter().filter(|it| it.is_voter).count();
+            let voters = replicas.iter().filter(|replica| replica.is_voter).count();
             objects.entry(voters).or_default().push((kind, id));
         }
         objects
@@ -211,9 +213,9 @@ impl Catalog {
             ..self.record.clone()
         };
         let placement = record.placement();
-        Arc::make_mut(&mut record.pinned).retain(|group, it| {
-            placement.refit(*group, &mut it.stable, &self.placement);
-            placement.refit(*group, &mut it.pending, &self.placement);
+        Arc::make_mut(&mut record.pinned).retain(|group, assignment| {
+            placement.refit(*group, &mut assignment.stable, &self.placement);
+            placement.refit(*group, &mut assignment.pending, &self.placement);
             true
         });
         record
@@ -233,7 +235,7 @@ impl Catalog {
         let zones = record.tables.count(GroupKind::Zone) as usize;
         match change {
             RecordChange::CreateTables { tables, partitions } => {
-                record.tables.create(*tables, *partitions)?
+                record.tables.create(*tables, *partitions)?;
             }
             RecordChange::DropTables(ids) => {
                 record.tables.remove(ids)?;
@@ -253,18 +255,21 @@ impl Catalog {
                     .settings
                     .choose(values)
                     .and_then(|()| record.settings.parse()?.validate(zones));
-                result.map_err(AdminError::Invalid)?;
+                result.map_err(|error| AdminError::Invalid(error.to_string()))?;
             }
             RecordChange::StartMoves(groups) => {
-                let groups = groups.iter().filter(|it| self.contains(**it));
-                Arc::make_mut(&mut record.pinned).extend(groups.map(|it| (*it, self.moving(*it))));
+                let groups = groups.iter().filter(|group| self.contains(**group));
+                Arc::make_mut(&mut record.pinned)
+                    .extend(groups.map(|group| (*group, self.moving(*group))));
             }
-            RecordChange::FinishMoves => Arc::make_mut(&mut record.pinned).retain(|_, it| {
-                if !it.pending.is_empty() {
-                    it.stable = std::mem::take(&mut it.pending);
-                }
-                true
-            }),
+            RecordChange::FinishMoves => {
+                Arc::make_mut(&mut record.pinned).retain(|_, assignment| {
+                    if !assignment.pending.is_empty() {
+                        assignment.stable = std::mem::take(&mut assignment.pending);
+                    }
+                    true
+                });
+            }
         }
         record.add_version(id, &self.encoded);
         let next = self.with_record(record);
@@ -279,10 +284,10 @@ impl Catalog {
     /// The replicas of a group while each moves to the next node.
     fn moving(&self, group: GroupId) -> Assignment {
         let (stable, nodes) = (self.assignment(group).stable, self.nodes());
-        let next = |it: &Replica| {
+        let next = |replica: &AssignedReplica| {
             nodes
                 .iter()
-                .find(|node| **node > it.name)
+                .find(|node| **node > replica.name)
                 .or(nodes.first())
                 .cloned()
         };
@@ -311,12 +316,12 @@ impl Catalog {
             .into_iter()
             .map(|(group, _)| group);
         let groups: Vec<_> = groups
-            .filter(|it| {
+            .filter(|group| {
                 !after
-                    .assignment(*it)
+                    .assignment(*group)
                     .stable
                     .iter()
-                    .any(|it| can_take(&it.name))
+                    .any(|replica| can_take(&replica.name))
             })
             .collect();
         let partitions = match groups.len() {
@@ -371,8 +376,8 @@ mod tests {
         name: &str,
         down: &str,
     ) -> Result<Catalog, AdminError> {
-        catalog.apply(1, &RecordChange::Node(command, name.into()), &|it| {
-            **it != *down
+        catalog.apply(1, &RecordChange::Node(command, name.into()), &|member| {
+            **member != *down
         })
     }
 
@@ -420,7 +425,7 @@ mod tests {
                             stable.len(),
                             stable
                                 .iter()
-                                .filter(|it| old.has_replica_on(group, &it.name))
+                                .filter(|catalog| old.has_replica_on(group, &catalog.name))
                                 .count()
                         ),
                         (3, 2)
@@ -473,7 +478,7 @@ mod tests {
         let (first, mut recreated) = (catalog(), catalog_with(3, 3, 1).record().clone());
         let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
         let [joined, both] =
-            [&first, &drained].map(|it| with_state(it, "new", MemberState::Member));
+            [&first, &drained].map(|replica| with_state(replica, "new", MemberState::Member));
         assert_eq!(drained.record().merge(joined.record()), *both.record());
         assert_eq!(joined.record().merge(drained.record()), *both.record());
         recreated.begin_generation(0);
@@ -486,10 +491,10 @@ mod tests {
     #[test]
     fn record_that_no_driver_could_follow_is_refused() {
         let changes: [fn(&mut ClusterRecord); 4] = [
-            |it| it.replicas = 0,
-            |it| it.history.clear(),
-            |it| it.members.min_nodes = u32::MAX,
-            |it| it.members.set(&"".into(), MemberState::Member),
+            |record| record.replicas = 0,
+            |record| record.history.clear(),
+            |record| record.members.min_nodes = u32::MAX,
+            |record| record.members.set(&"".into(), MemberState::Member),
         ];
         for change in changes {
             let mut record = ClusterRecord {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use leasehold_format::model::ids::{GroupId, NodeName};
-use leasehold_format::model::topology::{Assignment, Replica};
+use leasehold_format::model::topology::{AssignedReplica, Assignment};
 use leasehold_format::model::workload::SplitMix64;
 
 /// Groups of one slot have the same replicas.
@@ -20,9 +20,9 @@ pub(super) struct Placement {
     /// Of the names of the nodes.
     hashes: Vec<u64>,
     /// Computed on first use.
-    slots: Vec<OnceLock<Arc<[Replica]>>>,
+    slots: Vec<OnceLock<Arc<[AssignedReplica]>>>,
     /// Each distinct set, by the indexes of its nodes. Slots share them.
-    sets: Mutex<BTreeMap<Vec<usize>, Arc<[Replica]>>>,
+    sets: Mutex<BTreeMap<Vec<usize>, Arc<[AssignedReplica]>>>,
 }
 
 impl PartialEq for Placement {
@@ -43,7 +43,7 @@ impl Placement {
         }
     }
 
-    pub(crate) fn replicas(&self, group: GroupId) -> &Arc<[Replica]> {
+    pub(crate) fn replicas(&self, group: GroupId) -> &Arc<[AssignedReplica]> {
         let slot = SplitMix64::new(self.seed ^ group.packed()).below(SLOTS);
         self.slots[slot as usize].get_or_init(|| {
             let ranks = self
@@ -59,22 +59,23 @@ impl Placement {
             let mut sets = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
             let set = sets.entry(best.iter().map(|(_, node)| *node).collect());
             set.or_insert_with_key(|nodes| {
-                Assignment::stable(nodes.iter().map(|it| self.nodes[*it].clone())).stable
+                Assignment::stable(nodes.iter().map(|index| self.nodes[*index].clone())).stable
             })
             .clone()
         })
     }
 
     /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one if the hash chooses it.
-    pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[Replica]>, before: &Self) {
+    pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[AssignedReplica]>, before: &Self) {
         let hashed = self.replicas(group);
-        let is_in =
-            |placement: &Self, it: &Replica| placement.nodes.binary_search(&it.name).is_ok();
-        let added = hashed.iter().filter(|it| !is_in(before, it));
-        let kept = set.iter().filter(|it| is_in(self, it));
-        let mut fitted: Vec<Replica> = Vec::new();
+        let is_in = |placement: &Self, replica: &AssignedReplica| {
+            placement.nodes.binary_search(&replica.name).is_ok()
+        };
+        let added = hashed.iter().filter(|replica| !is_in(before, replica));
+        let kept = set.iter().filter(|replica| is_in(self, replica));
+        let mut fitted: Vec<AssignedReplica> = Vec::new();
         for replica in added.chain(kept).chain(hashed.iter()) {
-            if fitted.iter().all(|it| it.name != replica.name) {
+            if fitted.iter().all(|other| other.name != replica.name) {
                 fitted.push(replica.clone());
             }
         }

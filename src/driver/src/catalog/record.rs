@@ -8,11 +8,12 @@ use leasehold_exchange::message::is_name;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind};
-use leasehold_format::model::topology::{Assignment, Assignments, Replica};
+use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::catalog::command::CommandId;
+use crate::catalog::error::InvalidRecord;
 use crate::catalog::ignite::IgniteCluster;
 use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
@@ -113,7 +114,7 @@ impl ClusterRecord {
             number: self
                 .history
                 .back()
-                .map_or(0, |it| it.number.saturating_add(1)),
+                .map_or(0, |version| version.number.saturating_add(1)),
             command,
             parent: crc32fast::hash(parent),
             last_table: self.tables.last_id,
@@ -124,28 +125,31 @@ impl ClusterRecord {
     }
 
     /// Checks a decoded record.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), InvalidRecord> {
         self.tables.validate()?;
-        let numbers = self.history.iter().map(|it| it.number);
+        let numbers = self.history.iter().map(|version| version.number);
         if self.history.is_empty() || !numbers.chain([u64::MAX]).is_sorted_by(|a, b| a < b) {
-            return Err("its history is empty or not in ascending order".to_owned());
+            return Err(InvalidRecord(
+                "its history is empty or not in ascending order".to_owned(),
+            ));
         }
         // The batches of an imported cluster can be read although it can't be simulated.
         if self.kind != ClusterKind::Real {
             return Ok(());
         }
         let settings = self.settings.parse()?;
-        let field = match () {
-            () if settings.model != Model::Leasehold => "model",
-            () if !(1..=MAX_NODES).contains(&(self.replicas as usize)) => "replicas",
-            () if self.members.min_nodes as usize > MAX_NODES
-                || !self.members.iter().all(|(name, _)| is_name(name)) =>
-            {
-                "members"
-            }
-            () => return settings.validate(self.tables.count(GroupKind::Zone) as usize),
+        let field = if settings.model != Model::Leasehold {
+            "model"
+        } else if !(1..=MAX_NODES).contains(&(self.replicas as usize)) {
+            "replicas"
+        } else if self.members.min_nodes as usize > MAX_NODES
+            || !self.members.iter().all(|(name, _)| is_name(name))
+        {
+            "members"
+        } else {
+            return Ok(settings.validate(self.tables.count(GroupKind::Zone) as usize)?);
         };
-        Err(format!("`{field}` is not valid"))
+        Err(InvalidRecord(format!("`{field}` is not valid")))
     }
 
     /// Whether this record has all commands of another, and more.
@@ -155,7 +159,7 @@ impl ClusterRecord {
             && self
                 .history
                 .iter()
-                .all(|it| it.number != other.number || *it == other)
+                .all(|version| version.number != other.number || *version == other)
     }
 
     /// What the store must have if it has `stored`, and a driver has seen this record there.
@@ -169,11 +173,12 @@ impl ClusterRecord {
             Ordering::Greater => return self.clone(),
             Ordering::Equal => {}
         }
-        let (mut merged, other) =
-            match self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored) {
-                true => (self.clone(), stored),
-                false => (stored.clone(), self),
-            };
+        let (mut merged, other) = if self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored)
+        {
+            (self.clone(), stored)
+        } else {
+            (stored.clone(), self)
+        };
         merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
         merged
             .members
@@ -190,8 +195,11 @@ impl ClusterRecord {
         let (placement, pinned) = (self.placement(), Arc::make_mut(&mut self.pinned));
         for row in leases.rows() {
             let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
-            let hashed = placement.replicas(group).iter().map(|it| &it.name);
-            if hashed.clone().all(|it| it != holder)
+            let hashed = placement
+                .replicas(group)
+                .iter()
+                .map(|replica| &replica.name);
+            if hashed.clone().all(|name| name != holder)
                 && placement.nodes.binary_search(holder).is_ok()
             {
                 pinned.get_or_insert_with(group, || {
@@ -203,12 +211,12 @@ impl ClusterRecord {
 }
 
 /// Each distinct pair of stable and pending replicas, with the packed ids of its groups.
-type Packed = Vec<([Arc<[Replica]>; 2], Vec<u64>)>;
+type Packed = Vec<([Arc<[AssignedReplica]>; 2], Vec<u64>)>;
 
 fn pack<S: Serializer>(pinned: &Assignments, to: S) -> Result<S::Ok, S::Error> {
     let mut sets = BTreeMap::<_, Vec<_>>::new();
-    for (group, it) in pinned.iter() {
-        sets.entry([&it.stable, &it.pending])
+    for (group, assignment) in pinned.iter() {
+        sets.entry([&assignment.stable, &assignment.pending])
             .or_default()
             .push(group.packed());
     }

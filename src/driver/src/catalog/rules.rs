@@ -1,6 +1,9 @@
-//! [`Model`]: whose placement driver is simulated. A model is a set of [`Rules`] and [`Defaults`].
+//! [`Model`]: whose placement driver is simulated, and the [`Rules`] by which that driver works.
 //!
-//! The protocol and the simulator read rules, not the model. The rules of Apache Ignite 3.1.0 are those of its classes
+//! The driver reads rules, not the model. The differences of the simulated world and of forecasts are `WorldRules` in
+//! `leasehold-scenario` and `ForecastRules` in `leasehold-sim`.
+//!
+//! The rules of Apache Ignite 3.1.0 are those of its classes
 //! `LeaseUpdater`, `LeaseNegotiator` and `LeaseTracker`. docs/PLANNING.md compares them with measurements.
 
 use std::time::Duration;
@@ -31,12 +34,9 @@ pub enum Model {
     Ignite3,
 }
 
-/// The behaviour in which the models differ.
+/// The behaviour in which the drivers of the models differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run the code of
-    /// `leasehold node`, and get their leases in packets from the drivers.
-    pub nodes_watch_store: bool,
     /// A holder answers at once only while more than the maximum skew is left on its lease. Later requests wait for
     /// the renewal, which counts as not served.
     pub stops_serving_early: bool,
@@ -47,9 +47,6 @@ pub struct Rules {
     /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or the same node for all
     /// groups, and that node names the leader.
     pub spreads_offers: bool,
-    /// Any replica can win the election of a group, also before the failure of its leader is detected. Otherwise the
-    /// first replica that is up wins.
-    pub elects_any_replica: bool,
     /// Unanswered offers are repeated, and their number is limited. Otherwise an offer is sent once, and its node
     /// keeps it during an election. If it is lost, the group waits for the acceptance limit.
     pub repeats_offers: bool,
@@ -65,23 +62,11 @@ pub struct Rules {
     /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
     /// store's latency, a single driver does not wait for it, and the new driver ticks at once.
     pub store_elects_driver: bool,
-    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
-    /// pauses with its node. Until the store has a leader again, all requests wait.
-    pub store_runs_on_nodes: bool,
-    /// Detection and elections take random times. Simulations use their medians, and forecasts their
-    /// [ranges](IgniteTimers::detection_range_ms).
-    pub has_random_timers: bool,
-    /// A group without a majority of its voters is not served. Only forecasts apply this.
-    pub needs_group_majority: bool,
     /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no time for
     /// a takeover are refused.
     pub restricts_timings: bool,
     /// A write contains the previous batch as its condition, and each tick during a pending write sends another one.
     pub sends_previous_batch: bool,
-    /// The store also gets size rows and heartbeats.
-    pub stores_size_rows: bool,
-    /// The tables of a zone share the leases of that zone.
-    pub shares_zone_leases: bool,
     /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names (IGNITE-28013). Simulated
     /// nodes do not, so reports [count these batches](Self::misreads).
     pub misreads_many_ids: bool,
@@ -89,46 +74,32 @@ pub struct Rules {
 
 impl Rules {
     const LEASEHOLD: Self = Self {
-        nodes_watch_store: false,
         stops_serving_early: false,
         writes_only_at_ticks: false,
         prolongs_within_skew: false,
         spreads_offers: true,
-        elects_any_replica: false,
         repeats_offers: true,
         tracks_node_health: true,
         waits_for_lost_leases: true,
         hands_over_leases: true,
         store_elects_driver: false,
-        store_runs_on_nodes: false,
-        has_random_timers: false,
-        needs_group_majority: false,
         restricts_timings: true,
         sends_previous_batch: false,
-        stores_size_rows: true,
-        shares_zone_leases: false,
         misreads_many_ids: false,
     };
 
     const IGNITE_3: Self = Self {
-        nodes_watch_store: true,
         stops_serving_early: true,
         writes_only_at_ticks: true,
         prolongs_within_skew: true,
         spreads_offers: false,
-        elects_any_replica: true,
         repeats_offers: false,
         tracks_node_health: false,
         waits_for_lost_leases: false,
         hands_over_leases: false,
         store_elects_driver: true,
-        store_runs_on_nodes: true,
-        has_random_timers: true,
-        needs_group_majority: true,
         restricts_timings: false,
         sends_previous_batch: true,
-        stores_size_rows: false,
-        shares_zone_leases: true,
         misreads_many_ids: true,
     };
 
@@ -163,31 +134,6 @@ impl Rules {
     pub const fn batches_per_request(self) -> u32 {
         if self.sends_previous_batch { 2 } else { 1 }
     }
-
-    /// Whether the store can write while `down` of the cluster's nodes are down.
-    pub fn store_majority(self, nodes: u32, drivers: u32, down: usize) -> StoreMajority {
-        let voters = drivers.min(nodes) as usize;
-        let other_nodes = nodes as usize - voters;
-        if !self.store_runs_on_nodes || 2 * down < voters {
-            StoreMajority::Kept
-        } else if 2 * down.saturating_sub(other_nodes) < voters {
-            StoreMajority::Uncertain
-        } else {
-            StoreMajority::Lost
-        }
-    }
-}
-
-/// Whether a majority of the store's voters is up. Without one, no lease is granted or renewed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StoreMajority {
-    /// It is up.
-    Kept,
-    /// That depends on which nodes are the voters. Only Ignite's REST API names them.
-    Uncertain,
-    /// It is not.
-    Lost,
 }
 
 impl Default for Rules {
@@ -247,6 +193,7 @@ impl Model {
     }
 
     /// Its rules.
+    #[inline]
     pub const fn rules(self) -> Rules {
         match self {
             Self::Leasehold => Rules::LEASEHOLD,
@@ -276,31 +223,6 @@ impl Model {
                 lost_offer: &["replication.leaseAgreementAcceptanceTimeLimitMillis"],
                 hung_request: Some("replication.rpcTimeoutMillis"),
             },
-        }
-    }
-
-    /// What a reader of its simulated times must know, in lines of at most 80 columns.
-    pub const fn caveat(self) -> Option<&'static str> {
-        match self {
-            Self::Leasehold => None,
-            Self::Ignite3 => Some(
-                "Detection, election and takeover are medians of Ignite's timers. The outages of\n\
-                 `plan` cover their ranges. Not simulated: 2 % of Ignite's renewals come one tick\n\
-                 later, so a margin below 0.5 s is sometimes used up.",
-            ),
-        }
-    }
-
-    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
-    /// `tests/data/ignite/cluster`.
-    pub const fn not_simulated(self) -> &'static [&'static str] {
-        match self {
-            Self::Leasehold => &[],
-            Self::Ignite3 => &[
-                "In 22 of 41 trials a request hung 47 to 61 s: clients need their own time-out.",
-                "2 of 2 nodes that were paused beyond the detection did not join again.",
-                "Leases are not balanced: after restarts, one node held all 12 of a zone.",
-            ],
         }
     }
 
@@ -345,24 +267,5 @@ mod tests {
         let seconds =
             [3, 5, 12, 20].map(|nodes| Model::Ignite3.defaults(nodes).detection_ms / 1_000);
         assert_eq!(seconds, [23, 33, 43, 53]);
-    }
-
-    #[test]
-    fn store_on_the_nodes_needs_more_than_half_of_its_voters() {
-        use StoreMajority::{Kept, Lost, Uncertain};
-        for (nodes, drivers, down, expected) in [
-            (3, 3, 1, Kept),
-            (3, 3, 2, Lost),
-            (2, 2, 1, Lost),
-            (3, 1, 1, Uncertain),
-            (12, 5, 2, Kept),
-            (12, 5, 3, Uncertain),
-            (12, 5, 9, Uncertain),
-            (12, 5, 10, Lost),
-        ] {
-            let majority = |rules: Rules| rules.store_majority(nodes, drivers, down);
-            assert_eq!(majority(Rules::IGNITE_3), expected, "{down} of {nodes}");
-            assert_eq!(majority(Rules::LEASEHOLD), Kept);
-        }
     }
 }

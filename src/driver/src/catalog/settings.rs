@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::catalog::duration::text;
+use crate::catalog::error::SettingError;
 use crate::catalog::rules::Model;
 use crate::catalog::setting::{Key, check_ranges};
 use crate::catalog::storage_policy::StorageFormat;
@@ -57,26 +58,26 @@ impl ClusterSettings {
     }
 
     /// Checks the settings for a cluster with this number of zones.
-    pub fn validate(&self, zones: usize) -> Result<(), String> {
+    pub fn validate(&self, zones: usize) -> Result<(), SettingError> {
         let rules = self.model.rules();
         check_ranges(Self::keys(), self)?;
         self.store.validate(zones)?;
         self.timings
             .validate_with(rules.restricts_timings)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| SettingError(error.to_string()))?;
         let (begin, end) = (self.balance.begin_percent, self.balance.end_percent);
         if end >= begin {
-            return Err(format!(
+            return Err(SettingError(format!(
                 "balance: end_percent = {end} must be below begin_percent = {begin}"
-            ));
+            )));
         }
         if self.failures.replace_after_ms.is_some() && !rules.hands_over_leases {
-            return Err(
+            return Err(SettingError(
                 "replace-after needs --model leasehold: with ignite-3 it is `never`".to_owned(),
-            );
+            ));
         }
         if self.balance.by == BalancePolicy::Count && !rules.hands_over_leases {
-            return Err("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned());
+            return Err(SettingError("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned()));
         }
         Ok(())
     }
@@ -87,9 +88,9 @@ impl ClusterSettings {
 pub struct StoredSettings {
     /// The settings that were given at some time.
     pub chosen: Map<String, Value>,
-    /// Those that have their default.
+    /// The settings that have their default.
     pub defaults: Map<String, Value>,
-    /// Those of an imported cluster that the import has not found.
+    /// The settings of an imported cluster that the import has not found.
     pub assumed: Map<String, Value>,
     /// The lowest `max-skew` so far, milliseconds. Successive leases are at least this far apart.
     pub lowest_max_skew_ms: u64,
@@ -99,20 +100,20 @@ pub struct StoredSettings {
 
 impl StoredSettings {
     /// The values that drivers follow. They are not validated.
-    pub(super) fn parse(&self) -> Result<ClusterSettings, String> {
+    pub(super) fn parse(&self) -> Result<ClusterSettings, SettingError> {
         let get = |name: &str| {
             [&self.chosen, &self.defaults, &self.assumed]
                 .into_iter()
-                .find_map(|it| it.get(name))
+                .find_map(|values| values.get(name))
         };
         let mut fields = json!({ "model": get("model") });
         for key in ClusterSettings::keys() {
             if let Some(value) = get(key.name) {
                 key.write(value, &mut fields)
-                    .map_err(|why| format!("{}: {why}", key.name))?;
+                    .map_err(|why| SettingError(format!("{}: {why}", key.name)))?;
             }
         }
-        serde_json::from_value(fields).map_err(|error| error.to_string())
+        serde_json::from_value(fields).map_err(|error| SettingError(error.to_string()))
     }
 
     /// Whether history must be kept, because the retention of an imported cluster is unknown.
@@ -121,7 +122,7 @@ impl StoredSettings {
     }
 
     /// Sets values that an administrator has chosen.
-    pub(super) fn choose(&mut self, values: &Map<String, Value>) -> Result<(), String> {
+    pub(super) fn choose(&mut self, values: &Map<String, Value>) -> Result<(), SettingError> {
         for (name, value) in values {
             self.defaults.remove(name);
             self.assumed.remove(name);
@@ -175,19 +176,19 @@ impl StoreSettings {
         }
     }
 
-    fn validate(&self, zones: usize) -> Result<(), String> {
+    fn validate(&self, zones: usize) -> Result<(), SettingError> {
         if !(2..=MAX_SNAPSHOT_EVERY).contains(&self.snapshot_every) {
-            return Err(format!(
+            return Err(SettingError(format!(
                 "snapshot-every = {} is outside 2..={MAX_SNAPSHOT_EVERY}: to store every batch in full, \
                  choose the layout `full`",
                 self.snapshot_every
-            ));
+            )));
         }
         if zones > 0 && has_tables_only(self.format) {
-            return Err(format!(
+            return Err(SettingError(format!(
                 "zones = {}, but {} carries tables only: use columnar or compact",
                 zones, self.format
-            ));
+            )));
         }
         Ok(())
     }

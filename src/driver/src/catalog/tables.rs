@@ -7,6 +7,7 @@ use leasehold_format::model::ids::{GroupId, GroupKind};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::AdminError;
+use crate::catalog::error::InvalidRecord;
 
 /// Maximum number of groups: the limit of the readers of batches.
 pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
@@ -47,8 +48,11 @@ impl Tables {
                 self.last_id = self.last_id.max(id);
             }
             match self.ranges.last_mut() {
-                Some(it) if (it.kind, it.partitions) == (kind, partitions) && it.last + 1 == id => {
-                    it.last = id
+                Some(range)
+                    if (range.kind, range.partitions) == (kind, partitions)
+                        && range.last + 1 == id =>
+                {
+                    range.last = id;
                 }
                 _ => self.ranges.push(IdRange {
                     kind,
@@ -62,22 +66,23 @@ impl Tables {
 
     /// Kind, id and number of partitions of each, ascending.
     pub fn iter(&self) -> impl Iterator<Item = ((GroupKind, i32), u32)> {
-        self.ranges
-            .iter()
-            .flat_map(|it| (it.first..=it.last).map(|id| ((it.kind, id), it.partitions)))
+        self.ranges.iter().flat_map(|range| {
+            (range.first..=range.last).map(|id| ((range.kind, id), range.partitions))
+        })
     }
 
     /// Ids and partitions of the tables or of the zones, ascending.
     pub fn of_kind(&self, kind: GroupKind) -> impl Iterator<Item = (i32, u32)> {
-        self.iter()
-            .filter_map(move |((it, id), partitions)| (it == kind).then_some((id, partitions)))
+        self.iter().filter_map(move |((own_kind, id), partitions)| {
+            (own_kind == kind).then_some((id, partitions))
+        })
     }
 
     /// Number of tables or of zones.
     pub fn count(&self, kind: GroupKind) -> u64 {
         self.ranges
             .iter()
-            .filter(|it| it.kind == kind)
+            .filter(|range| range.kind == kind)
             .map(IdRange::len)
             .sum()
     }
@@ -86,7 +91,7 @@ impl Tables {
     pub fn group_count(&self) -> u64 {
         self.ranges
             .iter()
-            .map(|it| it.len() * u64::from(it.partitions))
+            .map(|range| range.len() * u64::from(range.partitions))
             .fold(0, u64::saturating_add)
     }
 
@@ -94,11 +99,11 @@ impl Tables {
     pub fn partitions(&self, object: (GroupKind, i32)) -> u32 {
         let range = self.ranges.get(
             self.ranges
-                .partition_point(|it| (it.kind, it.last) < object),
+                .partition_point(|range| (range.kind, range.last) < object),
         );
         range
-            .filter(|it| (it.kind, it.first) <= object)
-            .map_or(0, |it| it.partitions)
+            .filter(|range| (range.kind, range.first) <= object)
+            .map_or(0, |range| range.partitions)
     }
 
     /// Whether a group exists.
@@ -109,7 +114,7 @@ impl Tables {
     /// The groups that `other` does not have, ascending.
     pub fn groups_not_in(&self, other: Option<&Self>) -> impl Iterator<Item = GroupId> {
         self.iter().flat_map(move |((kind, id), partitions)| {
-            let common = other.map_or(0, |it| it.partitions((kind, id)));
+            let common = other.map_or(0, |tables| tables.partitions((kind, id)));
             (common..partitions)
                 .map(move |partition| GroupId::first_of(kind, id).with_partition(partition))
         })
@@ -152,25 +157,28 @@ impl Tables {
     }
 
     /// Checks decoded tables.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), InvalidRecord> {
         let groups = self.group_count();
         if groups > MAX_GROUPS {
-            return Err(format!(
+            return Err(InvalidRecord(format!(
                 "it has {groups} partitions, the maximum is {MAX_GROUPS}"
-            ));
+            )));
         }
-        let is_valid = |it: &IdRange| {
-            it.first <= it.last
-                && it.partitions > 0
-                && (it.kind == GroupKind::Zone || it.last <= self.last_id)
+        let is_valid = |range: &IdRange| {
+            range.first <= range.last
+                && range.partitions > 0
+                && (range.kind == GroupKind::Zone || range.last <= self.last_id)
         };
-        match self.ranges.iter().all(is_valid)
+        if self.ranges.iter().all(is_valid)
             && self
                 .ranges
                 .is_sorted_by(|a, b| (a.kind, a.last) < (b.kind, b.first))
         {
-            true => Ok(()),
-            false => Err("its tables are empty or not in ascending order".to_owned()),
+            Ok(())
+        } else {
+            Err(InvalidRecord(
+                "its tables are empty or not in ascending order".to_owned(),
+            ))
         }
     }
 }

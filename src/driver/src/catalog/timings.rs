@@ -32,11 +32,13 @@ settings! {
 
 impl Timings {
     /// A fixed time, scaled to the lease interval.
+    #[inline]
     pub fn scaled(&self, time: u64) -> u64 {
         scaled(time, self.lease_interval_ms)
     }
 
     /// The driver prolongs leases that expire within this time: half the lease interval.
+    #[inline]
     pub const fn due_within_ms(&self) -> u64 {
         self.lease_interval_ms / 2
     }
@@ -49,11 +51,11 @@ impl Timings {
 
     /// Longest time between two heartbeats of the active driver. Without other drivers, those in its renewals suffice.
     pub fn heartbeat_interval_ms(&self, has_other_drivers: bool) -> u64 {
-        match has_other_drivers {
-            true => self.heartbeat_ms,
-            false => self
-                .heartbeat_ms
-                .max(self.renewal_interval_ms() + self.tick_ms),
+        if has_other_drivers {
+            self.heartbeat_ms
+        } else {
+            self.heartbeat_ms
+                .max(self.renewal_interval_ms() + self.tick_ms)
         }
     }
 
@@ -84,9 +86,10 @@ impl Timings {
         let long = max_skew_ms.saturating_mul(4).saturating_add(2_000);
         // Below 2 s the allowance for the store is a quarter of the interval.
         let scaled = max_skew_ms.saturating_mul(40).div_ceil(3);
-        match scaled < SHORT_LEASE_MS {
-            true => scaled.next_multiple_of(20).max(MIN_LEASE_INTERVAL_MS),
-            false => short.min(long),
+        if scaled < SHORT_LEASE_MS {
+            scaled.next_multiple_of(20).max(MIN_LEASE_INTERVAL_MS)
+        } else {
+            short.min(long)
         }
     }
 
@@ -116,7 +119,8 @@ impl Timings {
         self.validate_with(true)
     }
 
-    /// The same. Without `is_restricted`, accepts timings with which a late tick or a takeover costs the leases.
+    /// Checks the constraints. Without `is_restricted`, accepts timings with which a late tick or a takeover costs the
+    /// leases.
     #[doc(hidden)]
     pub fn validate_with(&self, is_restricted: bool) -> Result<(), TimingsError> {
         let Self {
@@ -128,13 +132,17 @@ impl Timings {
             takeover_ms: takeover,
             safe_time_ms: safe_time,
         } = *self;
-        let check = |is_valid: bool, error: String| match is_valid {
-            true => Ok(()),
-            false => Err(TimingsError(error)),
+        let check = |is_valid: bool, error: String| {
+            if is_valid {
+                Ok(())
+            } else {
+                Err(TimingsError(error))
+            }
         };
-        let (shortest, longest) = match is_restricted {
-            true => (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS),
-            false => (SHORT_LEASE_MS, MAX_LEASE_INTERVAL_MS),
+        let (shortest, longest) = if is_restricted {
+            (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS)
+        } else {
+            (SHORT_LEASE_MS, MAX_LEASE_INTERVAL_MS)
         };
         let given = format!("lease-interval = {}", text(interval));
         check(
@@ -253,7 +261,8 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// Those of these timings.
+    /// The waits that these timings need.
+    #[inline]
     pub(crate) const fn of(timings: Timings) -> Self {
         Self {
             lease_interval_ms: timings.lease_interval_ms,
@@ -264,6 +273,7 @@ impl Waits {
 
     /// The larger value of each.
     #[must_use]
+    #[inline]
     pub(crate) fn max(self, other: Option<Self>) -> Self {
         let other = other.unwrap_or_default();
         Self {

@@ -20,9 +20,11 @@ use leasehold_metastorage::store::Revision;
 
 use crate::catalog::rules::Rules;
 use crate::catalog::timings::Timings;
-use crate::ledger::lost::{Environment, LostLeases};
+use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
 use crate::ledger::succession::{Changes, Draft};
-use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreContents, StoreReply};
+use crate::records::request::{
+    BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, WriteCause,
+};
 
 /// An epoch of this driver, and what the driver has written in it.
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +32,15 @@ pub(crate) struct OwnEpoch {
     pub epoch: Epoch,
     /// Time of the newest committed batch, or of the takeover.
     pub batch_time: HybridTimestamp,
-    /// Revision and time of the last batch, according to the store's last reply to a write.
-    pub last_stored: Option<(Revision, HybridTimestamp)>,
+    /// The last batch, according to the store's last reply to a write.
+    pub last_stored: Option<LastBatch>,
+}
+
+/// The last batch in the store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastBatch {
+    pub revision: Revision,
+    pub time: HybridTimestamp,
 }
 
 /// The committed leases of the active driver, and what decides about their successors.
@@ -84,7 +93,8 @@ impl Ledger {
         env: &mut Environment<'_>,
     ) -> HybridTimestamp {
         debug_assert_eq!(stored.epoch, self.own.epoch);
-        (self.revision, self.delta_log) = (stored.revision, stored.delta_log.clone());
+        self.revision = stored.revision;
+        self.delta_log = stored.delta_log.clone();
         let rows = || stored.delta_log.batch().rows().iter();
         let unprolongable = rows().filter(|row| is_unprolongable(row));
         self.unprolongable = unprolongable.map(Row::group).collect();
@@ -92,13 +102,15 @@ impl Ledger {
             env.clock.restore(latest);
         }
         let time = env.clock.now(env.physical);
-        if !bug_enabled(Bug::no_wait_after(self.revision)) {
-            self.lost.begin_term(env);
+        if bug_enabled(Bug::no_wait_after(self.revision)) {
+            return time;
         }
+        self.lost.begin_term(env);
         time
     }
 
-    /// Returns the time of a tick. It is drawn last: new leases must start after the begin and the end of a wait.
+    /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick. That time is drawn last,
+    /// because new leases must start after the start and the end of a wait.
     pub(crate) fn tick(&mut self, env: &mut Environment<'_>) -> HybridTimestamp {
         self.check_epoch(env);
         self.lost.end_wait_if_safe(env);
@@ -112,9 +124,12 @@ impl Ledger {
 
     /// Records the success of a request that had the epoch as its condition.
     pub(crate) fn confirm_epoch(&mut self, sent_at: u64, env: &mut Environment<'_>) {
-        let (previous, _) = self.lost.confirmation;
+        let previous = self.lost.confirmation.sent_at;
         self.lost.check_epoch(sent_at.saturating_sub(previous), env);
-        self.lost.confirmation = (previous.max(sent_at), env.now);
+        self.lost.confirmation = EpochConfirmation {
+            sent_at: previous.max(sent_at),
+            answered_at: env.now,
+        };
     }
 
     /// Records the leases that a node reports. Returns whether it is the node's first confirmation, which may end the wait.
@@ -124,7 +139,9 @@ impl Ledger {
         leases: &AppliedLeases,
         env: &mut Environment<'_>,
     ) -> bool {
-        let is_first = (self.lost).record_report(node, leases, env.timings.max_skew_ms);
+        let is_first = self
+            .lost
+            .record_report(node, leases, env.timings.max_skew_ms);
         if is_first {
             self.lost.end_wait_if_safe(env);
         }
@@ -134,7 +151,9 @@ impl Ledger {
     /// Records a node's Done. Returns whether it is new.
     pub(crate) fn record_done(&mut self, node: NodeId, until: HybridTimestamp) -> bool {
         let is_new = self.done_until.get(&node) < Some(&until);
-        self.done_until.extend(is_new.then_some((node, until)));
+        if is_new {
+            self.done_until.insert(node, until);
+        }
         is_new
     }
 
@@ -142,15 +161,17 @@ impl Ledger {
     pub(crate) fn forget_done(&mut self) {
         if !self.done_until.is_empty() {
             let holders = self.delta_log.batch().lease_counts();
-            let kept = holders.filter_map(|(it, _)| Some((it.id, *self.done_until.get(&it.id)?)));
+            let kept =
+                holders.filter_map(|(node, _)| Some((node.id, *self.done_until.get(&node.id)?)));
             self.done_until = kept.collect();
         }
     }
 
-    /// Begins the batch of this time. Its leases last from the last tick.
+    /// Starts to plan the batch of `time`. Its renewed leases expire one lease interval after `last_tick`.
     pub(crate) fn draft<'a>(
         &'a self,
-        (time, last_tick): (HybridTimestamp, HybridTimestamp),
+        time: HybridTimestamp,
+        last_tick: HybridTimestamp,
         timings: &'a Timings,
         rules: Rules,
     ) -> Draft<'a> {
@@ -178,11 +199,14 @@ impl Ledger {
         if let Some(wait) = &mut self.lost.wait {
             wait.batches.push(time);
         }
-        let previous = self.own.last_stored.filter(|it| it.0 == self.revision);
+        let previous = self
+            .own
+            .last_stored
+            .filter(|stored| stored.revision == self.revision);
         BatchWrite {
             epoch: self.own.epoch,
             previous_revision: self.revision,
-            previous_time: previous.map(|(_, time)| time),
+            previous_time: previous.map(|stored| stored.time),
             delta_log: self.delta_log.clone(),
             batch,
             changed: changes.leases.keys().copied().collect(),
@@ -192,7 +216,7 @@ impl Ledger {
             record_kind: RecordKind::Full,
             format: Format::Naive,
             substitute: Format::Naive,
-            cause: Cause::default(),
+            cause: WriteCause::default(),
             naive_bytes: 0,
         }
     }
@@ -210,21 +234,29 @@ impl Ledger {
         env: &mut Environment<'_>,
     ) -> bool {
         debug_assert_eq!(write.previous_revision, self.revision, "two pending writes");
-        (self.revision, self.delta_log) = match reply {
+        match reply {
             StoreReply::Written {
                 revision,
                 delta_log,
             } => {
-                self.own.last_stored = Some((*revision, write.time));
-                (*revision, delta_log.clone())
+                self.own.last_stored = Some(LastBatch {
+                    revision: *revision,
+                    time: write.time,
+                });
+                self.revision = *revision;
+                self.delta_log = delta_log.clone();
             }
             StoreReply::Conflict(stored) => {
-                self.own.last_stored = stored.batch_time.map(|time| (stored.revision, time));
+                self.own.last_stored = stored.batch_time.map(|time| LastBatch {
+                    revision: stored.revision,
+                    time,
+                });
                 let is_later = stored.epoch == write.epoch && stored.revision > self.revision;
                 if !is_later || *stored.delta_log.batch() != write.batch {
                     return false;
                 }
-                (stored.revision, stored.delta_log.clone())
+                self.revision = stored.revision;
+                self.delta_log = stored.delta_log.clone();
             }
             // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
             StoreReply::Unavailable(_) if is_repeated => {
@@ -232,11 +264,12 @@ impl Ledger {
                 return false;
             }
             _ => return false,
-        };
+        }
         self.own.batch_time = write.time;
         for group in &write.changed {
             let row = write.batch.get(*group);
-            (self.unprolongable).set(*group, row.is_some_and(is_unprolongable));
+            self.unprolongable
+                .set(*group, row.is_some_and(is_unprolongable));
         }
         self.check_epoch(env);
         true
@@ -274,11 +307,13 @@ mod tests {
 
     /// Two accepted leases on the common expiration of 5 s. The second one is denied.
     fn ledger() -> Ledger {
-        let lease = |it| Lease {
-            prolongable: it == 0,
-            ..Lease::new(group(it), &node(), at(1), at(5_000))
+        let lease = |partition| Lease {
+            prolongable: partition == 0,
+            ..Lease::new(group(partition), &node(), at(1), at(5_000))
         };
-        let leases: GroupMap<_> = (0..2).map(|it| (group(it), Some(lease(it)))).collect();
+        let leases: GroupMap<_> = (0..2)
+            .map(|partition| (group(partition), Some(lease(partition))))
+            .collect();
         let mut batch = LeaseBatch::default();
         batch.set_common_expiration(at(5_000));
         batch.edit(leases.iter());
@@ -309,7 +344,7 @@ mod tests {
         let (ledger, timings) = (ledger(), Timings::default());
         let row = ledger.stored().batch().get(group(0)).unwrap();
         for (ms, is_allowed) in [(4_000, false), (5_499, false), (5_501, true)] {
-            let mut draft = ledger.draft((at(ms), at(ms)), &timings, Rules::default());
+            let mut draft = ledger.draft(at(ms), at(ms), &timings, Rules::default());
             assert_eq!(draft.grant(group(0), &node()).is_some(), is_allowed);
             assert_eq!(draft.hand_over(row, &node()), is_allowed);
             assert_eq!(draft.remove(row), is_allowed);
@@ -321,12 +356,13 @@ mod tests {
     fn denied_and_expired_leases_are_not_prolonged_even_on_request() {
         let (mut ledger, timings) = (ledger(), Timings::default());
         for (ms, expected) in [(4_000, [9_000, 5_000]), (5_000, [5_000, 5_000])] {
-            let mut draft = ledger.draft((at(ms), at(ms)), &timings, Rules::default());
+            let mut draft = ledger.draft(at(ms), at(ms), &timings, Rules::default());
             let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();
             draft.prolong(&rows, &GroupSet::default());
             let changes = draft.finish();
             let batch = ledger.write(&changes, at(ms)).batch;
-            let expiration = |it| batch.lease(batch.get(group(it)).unwrap()).expiration;
+            let expiration =
+                |partition| batch.lease(batch.get(group(partition)).unwrap()).expiration;
             assert_eq!([0, 1].map(expiration), expected.map(at));
         }
     }

@@ -25,7 +25,7 @@ use crate::ledger::lost::LostLeases;
 /// The changes that a [`Draft`] has allowed.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// `None` removes a lease.
+    /// The new lease of each changed group. `None` removes the lease.
     pub(super) leases: GroupMap<Option<Lease>>,
     pub(super) common_expiration: Option<HybridTimestamp>,
     /// The Done of each node whose leases are replaced before they have expired on every clock.
@@ -76,20 +76,22 @@ impl Draft<'_> {
         Some([start, expiration])
     }
 
-    /// Start of the lease after this one. `None` if this one is accepted, and may be valid on some clock.
+    /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some clock.
     pub(crate) fn next_start(&self, row: &Row) -> Option<HybridTimestamp> {
         if !row.is_accepted() {
             return Some(self.time.max(row.start().tick()));
         }
-        let mut start = (self.expiration(row)).plus_millis(self.timings.max_skew_ms + 1);
+        let mut start = self
+            .expiration(row)
+            .plus_millis(self.timings.max_skew_ms + 1);
         if bug_enabled(Bug::NoSkewWait) {
             start = self.expiration(row);
         }
-        // Ticks often fall 1 ms before that time. The next lease is then granted now, and starts 1 ms later.
+        // Ticks often fall 1 ms before the earliest start. The next lease is then granted now, and starts 1 ms later.
         (start <= self.time.plus_millis(1)).then_some(self.time.max(start))
     }
 
-    /// Whether a granted lease can still be published, now or after the wait.
+    /// Whether a granted lease can still be published, now or after the wait for lost leases.
     pub(crate) fn is_publishable(&self, row: &Row) -> bool {
         // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
         !row.is_accepted()
@@ -98,36 +100,47 @@ impl Draft<'_> {
             && !self.lost.is_too_early(row.start())
     }
 
-    /// Stores a granted lease as accepted, which lets its holder serve.
+    /// Stores a granted lease as accepted, which lets its holder serve. Returns false if that is not allowed.
     pub(crate) fn publish(&mut self, row: &Row) -> bool {
         if !self.is_publishable(row) || self.lost.wait.is_some() {
             return false;
         }
         let mut lease = self.batch.lease(row);
-        (lease.accepted, lease.expiration) = (true, self.renewed);
-        self.set(row.group(), Some(lease))
+        lease.accepted = true;
+        lease.expiration = self.renewed;
+        self.set(row.group(), Some(lease));
+        true
     }
 
     /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by at most the maximum skew.
     /// That clock is not moved: other leases would then expire on it before they are renewed.
     pub(crate) fn handover_start(&self, row: &Row) -> Option<HybridTimestamp> {
-        let after_done = || {
-            if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
-                return Some(self.time);
-            }
-            let expiration = self.expiration(row);
-            let done_until = self.done_until.get(&self.batch.holder_id(row))?;
-            let is_done = *done_until >= expiration || bug_enabled(Bug::DoneNotCompared);
-            let start = match bug_enabled(Bug::StartBeforeDone) {
-                true => self.time,
-                false => self.time.max(expiration.tick()),
-            };
-            (is_done && !expiration.after(self.time, self.timings.max_skew_ms)).then_some(start)
-        };
-        (self.next_start(row).or_else(after_done)).filter(|_| self.lost.wait.is_none())
+        if self.lost.wait.is_some() {
+            return None;
+        }
+        self.next_start(row).or_else(|| self.start_after_done(row))
     }
 
-    /// Replaces a lease by an accepted one of its successor.
+    /// Start of the next lease if the holder of `row` is done with it, and its expiration is at most the skew ahead.
+    fn start_after_done(&self, row: &Row) -> Option<HybridTimestamp> {
+        if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
+            return Some(self.time);
+        }
+        let expiration = self.expiration(row);
+        let mut done_until = *self.done_until.get(&self.batch.holder_id(row))?;
+        if bug_enabled(Bug::DoneNotCompared) {
+            done_until = expiration;
+        }
+        if done_until < expiration || expiration.after(self.time, self.timings.max_skew_ms) {
+            return None;
+        }
+        if bug_enabled(Bug::StartBeforeDone) {
+            return Some(self.time);
+        }
+        Some(self.time.max(expiration.tick()))
+    }
+
+    /// Replaces a lease by an accepted one of its successor. Returns false if that is not allowed yet.
     pub(crate) fn hand_over(&mut self, row: &Row, successor: &Incarnation) -> bool {
         let Some(start) = self.handover_start(row) else {
             return false;
@@ -137,26 +150,43 @@ impl Draft<'_> {
             self.changes.done_until.extend(done);
         }
         let lease = Lease::new(row.group(), successor, start, self.renewed);
-        self.set(row.group(), Some(lease))
+        self.set(row.group(), Some(lease));
+        true
     }
 
+    /// Whether a lease may be prolonged: it is accepted, not denied, and has not expired.
     pub(crate) fn may_prolong(&self, row: &Row) -> bool {
-        (row.is_accepted() || bug_enabled(Bug::ProlongUnaccepted))
-            && (row.is_prolongable() || bug_enabled(Bug::ProlongDenied))
-            && (!self.has_lapsed(self.expiration(row)) || bug_enabled(Bug::ProlongExpired))
+        let is_accepted = row.is_accepted();
+        let is_denied = !row.is_prolongable();
+        let has_expired = self.has_lapsed(self.expiration(row));
+        if bug_enabled(Bug::ProlongUnaccepted) {
+            return !is_denied && !has_expired;
+        }
+        if bug_enabled(Bug::ProlongDenied) {
+            return is_accepted && !has_expired;
+        }
+        if bug_enabled(Bug::ProlongExpired) {
+            return is_accepted && !is_denied;
+        }
+        is_accepted && !is_denied && !has_expired
     }
 
     /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed leases stay as they are.
     pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
         let (batch, old) = (self.batch, self.batch.common_expiration());
-        let others = (self.unprolongable.iter()).filter(|group| !excepted.contains(group));
+        let others = self
+            .unprolongable
+            .iter()
+            .filter(|group| !excepted.contains(group));
         let kept = excepted.iter().chain(others);
         let kept: Vec<_> = kept.filter_map(|group| batch.get(*group)).collect();
-        let common = match kept.len() == batch.len() {
+        let common = if kept.len() == batch.len() {
             // No lease depends on the common expiration, which may be far in the future.
-            true => self.renewed,
-            false if self.has_lapsed(old) => return,
-            false => self.renewed.max(old),
+            self.renewed
+        } else if self.has_lapsed(old) {
+            return;
+        } else {
+            self.renewed.max(old)
         };
         self.changes.common_expiration = Some(common);
         for row in rows {
@@ -166,6 +196,7 @@ impl Draft<'_> {
                 self.set(row.group(), Some(lease));
             }
         }
+        // A lease that is not prolonged gets the old common expiration as its own.
         for row in kept {
             if row.own_expiration().is_none_or(|own| own == common) && !self.is_changed(row) {
                 self.set(row.group(), Some(batch.lease(row)));
@@ -174,43 +205,56 @@ impl Draft<'_> {
     }
 
     /// Stops the prolongation of a lease. An accepted lease keeps its expiration, an unaccepted one ends at once.
+    /// Returns false if the lease has expired, or this draft has changed it.
     pub(crate) fn deny(&mut self, row: &Row, successor: Option<NodeName>) -> bool {
         if self.has_lapsed(self.expiration(row)) || self.is_changed(row) {
             return false;
         }
         let mut lease = self.batch.lease(row);
-        (lease.prolongable, lease.proposed_candidate) = (false, successor);
+        lease.prolongable = false;
+        lease.proposed_candidate = successor;
         if !lease.accepted {
             lease.expiration = lease.start.tick();
         }
-        self.set(row.group(), Some(lease))
+        self.set(row.group(), Some(lease));
+        true
     }
 
-    /// Removes a lease. The group's next one can then start at the time of any later batch.
+    /// Removes a lease. The group's next one can then start at the time of any later batch. Returns false if
+    /// the lease may still be valid on some clock.
     pub(crate) fn remove(&mut self, row: &Row) -> bool {
-        (self.next_start(row) == Some(self.time) || bug_enabled(Bug::RemovedTooEarly))
-            && self.set(row.group(), None)
+        let mut has_ended = self.next_start(row) == Some(self.time);
+        if bug_enabled(Bug::RemovedTooEarly) {
+            has_ended = true;
+        }
+        if has_ended {
+            self.set(row.group(), None);
+        }
+        has_ended
     }
 
     fn expiration(&self, row: &Row) -> HybridTimestamp {
         row.expiration(self.batch.common_expiration())
     }
 
+    /// Whether it is too late to prolong a lease with this expiration.
     fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
-        (self.rules).prolongable_until(expiration, self.timings.max_skew_ms) <= self.time
+        self.rules
+            .prolongable_until(expiration, self.timings.max_skew_ms)
+            <= self.time
     }
 
     fn is_changed(&self, row: &Row) -> bool {
         self.changes.leases.contains_key(&row.group())
     }
 
-    /// Records a change, and returns true.
-    fn set(&mut self, group: GroupId, new: Option<Lease>) -> bool {
+    /// Records a change. `None` removes the lease.
+    fn set(&mut self, group: GroupId, new: Option<Lease>) {
         debug_assert!(self.keeps_rules(group, new.as_ref()) || any_bug_enabled());
         self.changes.leases.insert(group, new);
-        true
     }
 
+    /// Whether a change keeps the rules at the top of this file. Debug builds assert it.
     fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
         let old = self.batch.get(group).filter(|row| row.is_accepted());
         let end = old.map(|row| self.expiration(row));

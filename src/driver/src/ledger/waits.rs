@@ -9,17 +9,25 @@ use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::catalog::timings::{Timings, Waits};
 
-/// `now` is the monotonic clock, milliseconds.
+/// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct TimingsInForce {
     current: Timings,
-    /// The settings, while they differ from `current`.
+    /// The timings of the settings, while they differ from `current`.
     next: Option<Timings>,
+    /// The waits in the store, as far as this driver knows.
     stored: Option<Waits>,
-    /// The waits of leases that may still be valid, and when these have expired.
-    earlier: Option<(Waits, u64)>,
+    earlier: Option<EarlierWaits>,
     /// The lease interval of the last batch that this driver has stored with its waits.
     renewed_for_ms: u64,
+}
+
+/// The waits of replaced timings, whose leases may still be valid.
+#[derive(Clone, Copy, Debug, Default)]
+struct EarlierWaits {
+    waits: Waits,
+    /// When those leases have expired on every clock.
+    until: u64,
 }
 
 impl TimingsInForce {
@@ -30,8 +38,9 @@ impl TimingsInForce {
         }
     }
 
+    /// Records the timings of new settings. They take effect when stored waits cover them.
     pub(crate) fn request(&mut self, timings: Timings) {
-        self.next = Some(timings).filter(|it| *it != self.current);
+        self.next = Some(timings).filter(|requested| *requested != self.current);
     }
 
     /// The timings to work with. The active driver doubts its epoch no later than any standby takes over.
@@ -49,13 +58,16 @@ impl TimingsInForce {
         }
     }
 
+    /// The waits that this driver must keep.
     pub(crate) fn waits(&self) -> Waits {
         self.to_store().max(self.stored)
     }
 
+    /// The waits for the next batch. They cover the current, the next and the earlier timings.
     pub(crate) fn to_store(&self) -> Waits {
-        (Waits::of(self.current).max(self.next_stage().map(Waits::of)))
-            .max(self.earlier.map(|it| it.0))
+        Waits::of(self.current)
+            .max(self.next_stage().map(Waits::of))
+            .max(self.earlier.map(|earlier| earlier.waits))
     }
 
     /// The timings that the active driver takes next.
@@ -71,50 +83,62 @@ impl TimingsInForce {
 
     /// Whether the active driver must write a batch, in order to store its waits.
     pub(crate) fn is_write_due(&self) -> bool {
-        self.next.is_some() || self.stored.is_some_and(|it| it != self.to_store())
+        self.next.is_some() || self.stored.is_some_and(|stored| stored != self.to_store())
     }
 
-    /// Call it before each input. A driver that `stores_waits` takes new timings only at a commit, which confirms its epoch.
+    /// Forgets earlier waits whose leases have expired. Call it before each input. A driver that `stores_waits` takes new timings only at a commit, which confirms its epoch.
     pub(crate) fn advance(&mut self, now: u64, stores_waits: bool) {
-        self.earlier.take_if(|(_, until)| now >= *until);
+        self.earlier.take_if(|earlier| now >= earlier.until);
         if !stores_waits {
             self.switch(self.next, now);
         }
     }
 
-    /// This driver has stored these waits.
+    /// Records that this driver has stored these waits.
     pub(crate) fn on_committed(&mut self, waits: Waits, now: u64) {
-        (self.stored, self.renewed_for_ms) = (Some(waits), self.current.lease_interval_ms);
+        self.stored = Some(waits);
+        self.renewed_for_ms = self.current.lease_interval_ms;
         self.switch(self.next_stage(), now);
     }
 
-    /// The active driver, which is another one, has stored these waits.
+    /// Records that another driver, the active one, has stored these waits.
     pub(crate) fn on_watched(&mut self, waits: Waits) {
         self.stored = Some(waits);
     }
 
-    /// The store has these waits. It may have lost those that were known before.
+    /// Records the waits that were read from the store. The store may have lost longer ones that this driver knows.
     pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: u64) {
         self.keep(self.stored.unwrap_or_default().max(waits), now);
         self.stored = waits.or(self.stored);
     }
 
+    /// Takes the `next` timings, if the stored waits cover them.
     fn switch(&mut self, next: Option<Timings>, now: u64) {
-        let is_covered = |next| (self.stored).is_none_or(|it| it.max(Some(next)) == it);
-        if let Some(next) = next.filter(|it| is_covered(Waits::of(*it))) {
-            self.next.take_if(|it| *it == next);
+        let is_covered = |next| {
+            self.stored
+                .is_none_or(|stored| stored.max(Some(next)) == stored)
+        };
+        if let Some(next) = next.filter(|next| is_covered(Waits::of(*next))) {
+            self.next.take_if(|requested| *requested == next);
             let old = std::mem::replace(&mut self.current, next);
             self.keep(Waits::of(old), now);
         }
     }
 
+    /// Keeps waits that are longer than the current ones in force until their leases have expired.
     fn keep(&mut self, mut waits: Waits, now: u64) {
-        // No lease depends on it, and short leases would not outlast a long takeover.
+        // No lease depends on the takeover time, and short leases would not outlast a long takeover.
         waits.takeover_ms = 0;
         let current = Waits::of(self.current);
-        if current.max(Some(waits)) != current && !bug_enabled(Bug::EarlierWaitsIgnored) {
-            let (kept, until) = self.earlier.unwrap_or_default();
-            self.earlier = Some((waits.max(Some(kept)), until.max(now + waits.expiry_ms())));
+        if bug_enabled(Bug::EarlierWaitsIgnored) {
+            return;
+        }
+        if current.max(Some(waits)) != current {
+            let kept = self.earlier.unwrap_or_default();
+            self.earlier = Some(EarlierWaits {
+                waits: waits.max(Some(kept.waits)),
+                until: kept.until.max(now + waits.expiry_ms()),
+            });
         }
     }
 }

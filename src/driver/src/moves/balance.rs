@@ -78,7 +78,10 @@ impl Balancer {
         if !self.reports.get(&report.node.name).is_none_or(is_newer) {
             return;
         }
-        if (self.newest_window()).is_none_or(|newest| report.window > newest) {
+        if self
+            .newest_window()
+            .is_none_or(|newest| report.window > newest)
+        {
             self.first_report_at = Some(now);
         }
         self.reports.insert(report.node.name.clone(), report);
@@ -97,7 +100,10 @@ impl Balancer {
         leases: &LeaseTable,
         roster: &Roster,
     ) -> Vec<Move> {
-        if (self.first_report_at).is_some_and(|at| self.is_ready_to_plan(at, now, roster)) {
+        if self
+            .first_report_at
+            .is_some_and(|at| self.is_ready_to_plan(at, now, roster))
+        {
             self.first_report_at = None;
             self.update_costs(leases.batch());
             let ticks_per_window = (WINDOW_MS / tick_ms.max(1)).max(1);
@@ -127,7 +133,8 @@ impl Balancer {
 
     fn update_costs(&mut self, batch: &LeaseBatch) {
         let newest = self.newest_window().unwrap_or(0);
-        (self.reports).retain(|_, report| report.window + MAX_REPORT_AGE > newest);
+        self.reports
+            .retain(|_, report| report.window + MAX_REPORT_AGE > newest);
         let reports = self.reports.values();
         let reports: Vec<_> = reports.filter(|report| report.window == newest).collect();
         self.costs.update(newest, &reports, batch);
@@ -153,9 +160,10 @@ impl Balancer {
             u128::from(load) * count * 100 > total * (100 + u128::from(percent))
         };
         let max_load = nodes.values().map(|node| node.load).max().unwrap_or(0);
-        let threshold = match self.is_balancing {
-            true => config.end_percent,
-            false => config.begin_percent,
+        let threshold = if self.is_balancing {
+            config.end_percent
+        } else {
+            config.begin_percent
         };
         if !is_above(max_load, threshold) {
             return None;
@@ -170,7 +178,8 @@ impl Balancer {
         let mut moves = VecDeque::new();
         while moves.len() < max_moves {
             let movable = nodes.iter().filter(|(_, node)| !node.is_stuck);
-            let Some((from, node)) = (movable.max_by_key(|(_, node)| node.load))
+            let Some((from, node)) = movable
+                .max_by_key(|(_, node)| node.load)
                 .filter(|(_, node)| is_above(node.load, config.end_percent))
             else {
                 break;
@@ -322,7 +331,10 @@ impl GroupCosts {
         let average = total / (reports.len().max(1) as u128);
         let max_averaged = average * u128::from(MAX_AVERAGED_PERMILLE) / 1_000;
         let max_averaged = u64::try_from(max_averaged).unwrap_or(u64::MAX);
-        let has_reported: Vec<bool> = (batch.dictionary().nodes().iter())
+        let has_reported: Vec<bool> = batch
+            .dictionary()
+            .nodes()
+            .iter()
             .map(|node| reports.iter().any(|report| report.node.id == node.id))
             .collect();
 

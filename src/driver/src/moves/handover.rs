@@ -35,7 +35,7 @@ use crate::catalog::rules::Rules;
 use crate::catalog::timings::Timings;
 use crate::leases::LeaseTable;
 use crate::messages::Output;
-use crate::offers::negotiation::{Preference, Proposal, Shares, choose_holder};
+use crate::offers::negotiation::{Preference, Proposal, Shares, TableShares, choose_holder};
 use crate::roster::{Roster, is_candidate};
 use crate::store_link::ResendTimer;
 
@@ -47,8 +47,17 @@ pub(crate) struct Handovers {
     timer: Option<ResendTimer>,
     /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
     has_moves: bool,
-    /// At its last call: [`LeaseTable::rechecks`], and the nodes that could take leases.
-    checked: Option<(u64, Vec<NodeId>)>,
+    /// The state at the last check.
+    checked: Option<CheckedState>,
+}
+
+/// The state for which all handovers were checked.
+#[derive(PartialEq, Debug)]
+struct CheckedState {
+    /// The value of [`LeaseTable::rechecks`].
+    rechecks: u64,
+    /// The nodes that could take leases.
+    nodes: Vec<NodeId>,
 }
 
 /// The handover of one lease.
@@ -97,12 +106,16 @@ impl Handovers {
     ) -> BTreeSet<NodeName> {
         let mut late = BTreeSet::new();
         if self.by_group.is_empty() {
-            (self.has_moves, self.checked) = (false, None);
+            self.has_moves = false;
+            self.checked = None;
             return late;
         }
         let ids = roster.topology.nodes().map(|node| node.id);
         let ids = ids.filter(|id| roster.health.can_serve(*id));
-        let last = self.checked.replace((leases.rechecks, ids.collect()));
+        let last = self.checked.replace(CheckedState {
+            rechecks: leases.rechecks,
+            nodes: ids.collect(),
+        });
         // Only a move depends on the time.
         if last == self.checked && !self.has_moves {
             return late;
@@ -129,13 +142,18 @@ impl Handovers {
                 }
             }
         });
-        self.has_moves = self.has_moves && self.by_group.values().any(|it| it.ready_by.is_some());
+        self.has_moves = self.has_moves
+            && self
+                .by_group
+                .values()
+                .any(|handover| handover.ready_by.is_some());
         late
     }
 
     /// Forgets the handovers to the nodes that match, so that other successors are chosen.
     pub(crate) fn remove_successors(&mut self, matches: impl Fn(&NodeName) -> bool) {
-        (self.by_group).retain(|_, it| !matches(&it.successor.name));
+        self.by_group
+            .retain(|_, handover| !matches(&handover.successor.name));
     }
 
     /// Chooses a successor for each lease that ends and has none. Call
@@ -177,8 +195,10 @@ impl Handovers {
                 shares: shares.as_ref(),
             };
             let successor = choose_holder(*group, assignment, roster, preference, rules);
-            if let Some(successor) = successor.filter(|it| roster.health.can_serve(it.id)) {
-                (shares.iter_mut()).for_each(|shares| shares.transfer(None, Some(successor.id)));
+            if let Some(successor) = successor.filter(|node| roster.health.can_serve(node.id)) {
+                for shares in shares.iter_mut() {
+                    shares.transfer(None, Some(successor.id));
+                }
                 self.begin(row.id(), successor, None);
             }
         }
@@ -202,9 +222,16 @@ impl Handovers {
             }
         }
         let mut lists = BTreeMap::<_, Vec<_>>::new();
-        for (&group, handover) in self.by_group.iter().filter(|(_, it)| !it.is_ready) {
+        for (&group, handover) in self
+            .by_group
+            .iter()
+            .filter(|(_, handover)| !handover.is_ready)
+        {
             let start = handover.start;
-            (lists.entry(handover.successor.id).or_default()).push(LeaseId { group, start });
+            lists
+                .entry(handover.successor.id)
+                .or_default()
+                .push(LeaseId { group, start });
         }
         for (node, leases) in lists {
             let (leases, sent) = (leases.into(), time);
@@ -220,7 +247,8 @@ impl Handovers {
                 && (handover.start, handover.successor.id) == (lease.start, ready.node)
                 && !handover.is_ready
             {
-                (handover.is_ready, is_new) = (true, true);
+                handover.is_ready = true;
+                is_new = true;
                 handover.is_denial_due = handover.ready_by.is_some();
             }
         }
@@ -229,23 +257,25 @@ impl Handovers {
 
     /// The node that is ready for the lease after this one, and can still take it.
     pub(crate) fn ready_successor(&self, row: &Row, roster: &Roster) -> Option<&Incarnation> {
-        let successor = &self.of(row).filter(|it| it.is_ready)?.successor;
+        let successor = &self.of(row).filter(|handover| handover.is_ready)?.successor;
         can_succeed(successor, row.group(), roster).then_some(successor)
     }
 
     /// The moving leases that are to be denied, each with its successor.
     pub(crate) fn due_denials(&self) -> impl Iterator<Item = (LeaseId, &Incarnation)> {
         let all = self.has_moves.then(|| self.by_group.iter()).into_iter();
-        let due = all.flatten().filter(|(_, it)| it.is_denial_due);
-        due.map(|(&group, it)| {
-            let start = it.start;
-            (LeaseId { group, start }, &it.successor)
+        let due = all.flatten().filter(|(_, handover)| handover.is_denial_due);
+        due.map(|(&group, handover)| {
+            let start = handover.start;
+            (LeaseId { group, start }, &handover.successor)
         })
     }
 
     /// The handover of a lease.
     pub(crate) fn of(&self, row: &Row) -> Option<&Handover> {
-        (self.by_group.get(&row.group())).filter(|it| it.start == row.start())
+        self.by_group
+            .get(&row.group())
+            .filter(|handover| handover.start == row.start())
     }
 
     /// The node in whose share a lease counts.
@@ -277,8 +307,16 @@ impl Handovers {
         for (node, count) in batch.lease_counts() {
             *shares.counts.entry(node.id).or_default() += count;
         }
-        let moving = (self.by_group.keys()).filter(|group| !leases.dirty.contains(group));
-        for row in (leases.dirty.iter().chain(moving)).filter_map(|group| batch.get(*group)) {
+        let moving = self
+            .by_group
+            .keys()
+            .filter(|group| !leases.dirty.contains(group));
+        for row in leases
+            .dirty
+            .iter()
+            .chain(moving)
+            .filter_map(|group| batch.get(*group))
+        {
             shares.transfer(
                 Some(leases.holder(row)),
                 self.counted_for(row, leases, roster),
@@ -313,9 +351,12 @@ impl Handovers {
         if shares
             .table
             .as_ref()
-            .is_none_or(|(known, _)| *known != table)
+            .is_none_or(|known| known.table != table)
         {
-            shares.table = Some((table, self.count_table(table, leases, roster).into()));
+            shares.table = Some(TableShares {
+                table,
+                shares: self.count_table(table, leases, roster).into(),
+            });
         }
     }
 

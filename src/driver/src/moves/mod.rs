@@ -20,7 +20,7 @@ use crate::step::Step;
 /// Time after which it is reported that a slow store prevents balancing, milliseconds.
 const REPORT_AFTER_MS: u64 = 60_000;
 
-/// The moves of one term.
+/// The moves of an active driver.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
     pub handovers: Handovers,
@@ -65,12 +65,15 @@ impl Moves {
         {
             step.emit(DriverEvent::BalancingPaused);
         }
-        let mut moves = match now >= self.balances_from {
-            true => (self.by_load).next_moves(now, time, timings.tick_ms, leases, roster),
-            false => Vec::new(),
+        let mut moves = if now >= self.balances_from {
+            self.by_load
+                .next_moves(now, time, timings.tick_ms, leases, roster)
+        } else {
+            Vec::new()
         };
         if rules.hands_over_leases {
-            (self.handovers).choose_successors(leases, roster, step.has_even_shares, rules);
+            self.handovers
+                .choose_successors(leases, roster, step.has_even_shares, rules);
             if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
                 moves.extend(self.next_wave(time, leases, roster, step));
             }
@@ -84,15 +87,17 @@ impl Moves {
                 let ready_by = now + timings.unreachable_after_ms();
                 self.handovers.begin_move(lease, successor, ready_by);
             } else if let Some(row) = leases.batch().get(lease.group) {
-                (self.stops).get_or_insert_with(lease.group, || StopProlongation {
-                    group: lease.group,
-                    start: Some(lease.start),
-                    holder: leases.holder(row),
-                    candidate: Some(successor.name),
-                });
+                self.stops
+                    .get_or_insert_with(lease.group, || StopProlongation {
+                        group: lease.group,
+                        start: Some(lease.start),
+                        holder: leases.holder(row),
+                        candidate: Some(successor.name),
+                    });
             }
         }
-        (self.handovers).send_prepares(now, time, &timings, step.outputs);
+        self.handovers
+            .send_prepares(now, time, &timings, step.outputs);
     }
 
     /// The next moves for drains and even shares.

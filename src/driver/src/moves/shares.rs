@@ -36,12 +36,25 @@ pub(crate) type Move = (LeaseId, Incarnation);
 /// Plans the waves.
 #[derive(Debug, Default)]
 pub(crate) struct ShareBalancer {
-    /// The leases, the nodes that could take leases, and the trusted ones, for which nothing was left to move.
-    settled: Option<(LeaseBatch, [Vec<NodeId>; 2])>,
+    settled: Option<SettledState>,
     /// For each draining node, the groups whose lease no other node could take then.
     kept: BTreeMap<NodeName, Vec<GroupId>>,
-    /// The leases and the trusted nodes for which each table was last found even.
-    even_tables: (LeaseBatch, Vec<NodeId>),
+    even_tables: EvenTables,
+}
+
+/// The leases and the trusted nodes for which each table was last found even.
+#[derive(Debug, Default)]
+struct EvenTables {
+    batch: LeaseBatch,
+    trusted: Vec<NodeId>,
+}
+
+/// A state in which no lease was left to move.
+#[derive(Debug)]
+struct SettledState {
+    batch: LeaseBatch,
+    /// The nodes that could take leases, and the trusted ones.
+    nodes: [Vec<NodeId>; 2],
 }
 
 /// What a wave is planned from.
@@ -74,7 +87,7 @@ impl ShareBalancer {
         let healthy = up.filter(|node| roster.health.can_serve(*node));
         let nodes = [healthy.collect(), input.trusted.to_vec()];
         let is_settled =
-            |known: &(LeaseBatch, _)| known.0.shares_rows_with(batch) && known.1 == nodes;
+            |known: &SettledState| known.batch.shares_rows_with(batch) && known.nodes == nodes;
         if self.settled.as_ref().is_some_and(is_settled) {
             return Vec::new();
         }
@@ -92,20 +105,31 @@ impl ShareBalancer {
                 moves = wave.moves.values().cloned().collect();
             }
         }
-        self.settled = (moves.is_empty()).then(|| (batch.clone(), nodes));
+        self.settled = moves.is_empty().then(|| SettledState {
+            batch: batch.clone(),
+            nodes,
+        });
         moves
     }
 
     /// Reads only the tables that have changed, unless the trusted nodes have.
     fn even_tables(&mut self, wave: &mut Wave<'_>) {
         let (batch, trusted) = (wave.input.leases.batch(), wave.input.trusted);
-        if self.even_tables.1 != trusted {
-            self.even_tables = (LeaseBatch::default(), trusted.to_vec());
+        if self.even_tables.trusted != trusted {
+            self.even_tables = EvenTables {
+                batch: LeaseBatch::default(),
+                trusted: trusted.to_vec(),
+            };
         }
         let is_same =
             |old: &Row, new: &Row| old.id() == new.id() && old.is_accepted() == new.is_accepted();
         let (mut last, mut rows) = (None, Vec::new());
-        for (_, row) in self.even_tables.0.rows().differences(batch.rows(), is_same) {
+        for (_, row) in self
+            .even_tables
+            .batch
+            .rows()
+            .differences(batch.rows(), is_same)
+        {
             if let Some(table) = row.map(table_of)
                 && last.replace(table) != Some(table)
             {
@@ -115,7 +139,7 @@ impl ShareBalancer {
             }
         }
         if wave.moves.is_empty() {
-            self.even_tables.0 = batch.clone();
+            self.even_tables.batch = batch.clone();
         }
     }
 
@@ -130,14 +154,28 @@ impl ShareBalancer {
             if !roster.draining.contains(name) || !input.is_movable(row) {
                 continue;
             }
-            (input.handovers).select_table(shares, row.group(), input.leases, roster);
+            input
+                .handovers
+                .select_table(shares, row.group(), input.leases, roster);
             let preference = Preference {
                 shares: Some(shares),
                 ..Preference::default()
             };
-            let successor = (roster.assignments.get(&row.group()))
-                .and_then(|it| choose_holder(row.group(), it, roster, preference, Rules::default()))
-                .filter(|it| !roster.draining.contains(&it.name) && roster.health.can_serve(it.id));
+            let successor = roster
+                .assignments
+                .get(&row.group())
+                .and_then(|assignment| {
+                    choose_holder(
+                        row.group(),
+                        assignment,
+                        roster,
+                        preference,
+                        Rules::default(),
+                    )
+                })
+                .filter(|node| {
+                    !roster.draining.contains(&node.name) && roster.health.can_serve(node.id)
+                });
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),
                 Some(_) if moves.len() == MAX_WAVE => {}
@@ -159,8 +197,11 @@ impl WaveInput<'_> {
     /// The trusted candidates of a group.
     fn successors(&self, group: GroupId) -> impl Iterator<Item = (&NodeName, NodeId)> {
         let topology = &self.roster.topology;
-        (self.roster.assignments.get(&group).into_iter())
-            .flat_map(|it| candidates(it, topology))
+        self.roster
+            .assignments
+            .get(&group)
+            .into_iter()
+            .flat_map(|assignment| candidates(assignment, topology))
             .filter_map(|name| Some((name, topology.id_of(name)?)))
             .filter(|(_, id)| self.trusted.binary_search(id).is_ok())
     }
@@ -200,7 +241,7 @@ impl PlannedShares {
     fn extremes(&self, successors: &[NodeId]) -> Option<(usize, usize)> {
         let min = successors
             .iter()
-            .map(|it| self.of_successors.of(*it))
+            .map(|node| self.of_successors.of(*node))
             .min()?;
         Some((*self.of_holders.counts.values().max()?, min))
     }
@@ -233,12 +274,13 @@ impl<'a> Wave<'a> {
         };
         // A node that is not trusted gets no leases, but gives up those above the average.
         let (mut sum, mut nodes) = (
-            trusted.iter().map(|it| shares.of(*it)).sum::<usize>(),
+            trusted.iter().map(|node| shares.of(*node)).sum::<usize>(),
             trusted.len(),
         );
         for (node, count) in &shares.counts {
             if trusted.binary_search(node).is_err() && count * nodes > sum {
-                (sum, nodes) = (sum + count, nodes + 1);
+                sum += count;
+                nodes += 1;
             }
         }
         let tolerance = (sum / nodes * TOLERANCE_PERCENT / 100).max(1);
@@ -288,7 +330,7 @@ impl<'a> Wave<'a> {
             .of_holders
             .counts
             .values()
-            .any(|it| is_uneven(*it, 0))
+            .any(|count| is_uneven(*count, 0))
             && shares
                 .extremes(self.input.trusted)
                 .is_some_and(|(max, min)| is_uneven(max, min))
@@ -332,7 +374,9 @@ impl<'a> Wave<'a> {
                 continue;
             };
             self.totals.record_move(from, id);
-            table.iter_mut().for_each(|it| it.record_move(from, id));
+            for table_shares in table.iter_mut() {
+                table_shares.record_move(from, id);
+            }
             self.moves.insert(
                 group,
                 (
@@ -349,10 +393,10 @@ impl<'a> Wave<'a> {
     /// The shares of one table.
     fn count(&self, rows: &[Row]) -> PlannedShares {
         let (input, leases) = (self.input, self.input.leases);
-        let shares = rows.first().map(|it| {
+        let shares = rows.first().map(|row| {
             input
                 .handovers
-                .count_table(table_of(it), leases, input.roster)
+                .count_table(table_of(row), leases, input.roster)
         });
         let mut shares = PlannedShares::new(shares.unwrap_or_default());
         for row in rows {

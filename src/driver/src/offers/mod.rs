@@ -79,9 +79,12 @@ impl Offers {
         for row in batch.rows().iter().filter(|row| !row.is_accepted()) {
             let new = || Negotiation::of_stored(&batch.lease(row));
             let negotiation = self.negotiations.get_or_insert_with(row.group(), new);
-            unanswered.extend(negotiation.answer.is_none().then_some(row.group()));
+            if negotiation.answer.is_none() {
+                unanswered.push(row.group());
+            }
         }
-        (self.batches, self.in_flight) = (Vec::new(), 0);
+        self.batches = Vec::new();
+        self.in_flight = 0;
         self.offer(&unanswered, time, step);
     }
 
@@ -90,7 +93,9 @@ impl Offers {
         for (group, change) in changes.leases().iter() {
             // The negotiation continues if only the expiration of its lease has changed.
             let both = change.as_ref().zip(self.negotiations.get(group));
-            if both.is_none_or(|(lease, it)| lease.accepted || lease.start != it.offer.start) {
+            if both.is_none_or(|(lease, negotiation)| {
+                lease.accepted || lease.start != negotiation.offer.start
+            }) {
                 self.negotiations.remove(group);
             }
         }
@@ -104,7 +109,11 @@ impl Offers {
 
     /// Whether there are negotiations, and all have their answer.
     pub(crate) fn are_all_answered(&self) -> bool {
-        !self.negotiations.is_empty() && self.negotiations.values().all(|it| it.answer.is_some())
+        !self.negotiations.is_empty()
+            && self
+                .negotiations
+                .values()
+                .all(|negotiation| negotiation.answer.is_some())
     }
 
     /// Limits the offers in flight, and repeats unanswered offers.
@@ -120,7 +129,9 @@ impl Offers {
         self.batches.retain_mut(|batch| {
             batch.offers.retain(|(group, start)| {
                 let negotiation = self.negotiations.get(group);
-                negotiation.is_some_and(|it| it.offer.start == *start && it.answer.is_none())
+                negotiation.is_some_and(|negotiation| {
+                    negotiation.offer.start == *start && negotiation.answer.is_none()
+                })
             });
             !batch.offers.is_empty()
         });
@@ -160,7 +171,11 @@ impl Offers {
 
     /// Records an answer. Returns whether it was the last one and no group waits for a grant.
     pub(crate) fn on_answer(&mut self, answer: &LeaseGrantedResponse, step: &mut Step<'_>) -> bool {
-        if !(self.negotiations.get_mut(&answer.group)).is_some_and(|it| it.apply_answer(answer)) {
+        if !self
+            .negotiations
+            .get_mut(&answer.group)
+            .is_some_and(|negotiation| negotiation.apply_answer(answer))
+        {
             return false;
         }
         let time = step.time_ms();
@@ -181,9 +196,10 @@ impl Offers {
             return;
         }
         for batch in &mut self.batches {
-            let max_pause = match batch.offers.len() <= MIN_LIMIT {
-                true => timings.tick_ms,
-                false => timings.due_within_ms(),
+            let max_pause = if batch.offers.len() <= MIN_LIMIT {
+                timings.tick_ms
+            } else {
+                timings.due_within_ms()
             };
             if !batch.timer.restart_if_due(now, max_pause) {
                 continue;
@@ -209,5 +225,9 @@ fn send_offers(
         let list = lists.entry(negotiation.holder.id).or_default();
         list.push(negotiation.offer_at(time));
     }
-    out.extend((lists.into_iter()).map(|(holder, list)| Output::Offers(holder, list)));
+    out.extend(
+        lists
+            .into_iter()
+            .map(|(holder, list)| Output::Offers(holder, list)),
+    );
 }

@@ -87,7 +87,14 @@ pub(crate) struct Shares {
     /// The number that each node has if the shares are even, rounded up.
     pub even: usize,
     /// The shares within the table whose leases are being placed.
-    pub table: Option<(ObjectId, Box<Self>)>,
+    pub table: Option<TableShares>,
+}
+
+/// The shares of the nodes within one table.
+#[derive(Clone, Debug)]
+pub(crate) struct TableShares {
+    pub table: ObjectId,
+    pub shares: Box<Shares>,
 }
 
 impl Shares {
@@ -97,8 +104,8 @@ impl Shares {
 
     /// Counts a lease for one node instead of another.
     pub(crate) fn transfer(&mut self, from: Option<NodeId>, to: Option<NodeId>) {
-        if let Some((_, table)) = &mut self.table {
-            table.transfer(from, to);
+        if let Some(table) = &mut self.table {
+            table.shares.transfer(from, to);
         }
         if let Some(count) = from.and_then(|from| self.counts.get_mut(&from)) {
             *count = count.saturating_sub(1);
@@ -121,9 +128,10 @@ pub(crate) struct Proposal {
 impl Proposal {
     /// The node proposed after an accepted lease: its holder, or the successor that its denial names.
     pub(crate) fn after(lease: &Lease) -> Option<Self> {
-        let name = match lease.prolongable {
-            true => lease.holder_name.clone(),
-            false => lease.proposed_candidate.clone()?,
+        let name = if lease.prolongable {
+            lease.holder_name.clone()
+        } else {
+            lease.proposed_candidate.clone()?
         };
         Some(Self {
             name,
@@ -162,9 +170,11 @@ pub(crate) fn choose_holder(
     rules: Rules,
 ) -> Option<Incarnation> {
     let health = &roster.health;
-    let table = preference.shares.and_then(|it| it.table.as_ref());
+    let table = preference.shares.and_then(|shares| shares.table.as_ref());
     let (name, id) = eligible_holders(assignment, roster).min_by_key(|(name, id)| {
-        let proposal = preference.proposal.filter(|it| it.name == **name);
+        let proposal = preference
+            .proposal
+            .filter(|proposal| proposal.name == **name);
         let share = preference.shares.map_or(0, |shares| shares.of(*id));
         let has_room = preference.shares.is_none_or(|shares| share < shares.even);
         let (absences, order) = match proposal {
@@ -178,7 +188,7 @@ pub(crate) fn choose_holder(
             roster.draining.contains(*name),
             absences,
             order,
-            table.map(|(_, it)| it.of(*id)),
+            table.map(|table| table.shares.of(*id)),
             share,
             rules.spreads_offers.then(|| hash(name, group)),
             *name,
@@ -198,7 +208,7 @@ pub fn hash(name: &str, group: GroupId) -> u64 {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::ids::GroupKind;
-    use leasehold_format::model::topology::{Replica, Topology};
+    use leasehold_format::model::topology::{AssignedReplica, Topology};
 
     use super::*;
 
@@ -239,7 +249,7 @@ mod tests {
     #[test]
     fn pending_replica_is_candidate_only_without_stable_ones() {
         let mut assignment = Assignment::stable(["a".into(), "b".into()]);
-        assignment.pending = [Replica {
+        assignment.pending = [AssignedReplica {
             name: "c".into(),
             is_voter: true,
         }]
@@ -255,7 +265,7 @@ mod tests {
     #[test]
     fn learner_is_no_candidate() {
         let mut assignment = Assignment::stable([]);
-        assignment.stable = [Replica {
+        assignment.stable = [AssignedReplica {
             name: "a".into(),
             is_voter: false,
         }]

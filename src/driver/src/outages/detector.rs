@@ -19,7 +19,9 @@ use leasehold_format::model::topology::{Assignments, Topology};
 
 use crate::catalog::rules::{Model, Rules};
 use crate::catalog::timings::Timings;
-use crate::outages::evidence::{Diagnosis, DriverState, Evidence, Lapse, Setting};
+use crate::outages::evidence::{
+    Diagnosis, DriverState, Evidence, Lapse, ServiceDowntime, StepSetting,
+};
 use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, StepKind};
 
 /// A planned move of leases is an outage only if it takes longer than this, milliseconds.
@@ -74,11 +76,17 @@ struct OpenOutage {
     holders: BTreeSet<NodeId>,
     /// When the last of its groups lost its server.
     last_lapse: u64,
-    /// What keeps waiting groups from a new lease, and since when.
-    obstacle: Option<(OutageCause, u64)>,
+    obstacle: Option<Obstacle>,
     /// Whether nothing can change until the leases or the assignments do.
     is_idle: bool,
     is_changed: bool,
+}
+
+/// What keeps waiting groups from a new lease.
+#[derive(Clone, Copy, Debug)]
+struct Obstacle {
+    cause: OutageCause,
+    since: u64,
 }
 
 /// Finds outages in stored batches and in the observations of a driver.
@@ -90,9 +98,8 @@ pub struct OutageDetector {
     batch: LeaseBatch,
     /// They were written at this time, or before.
     written_at: u64,
-    /// Of the accepted leases that are in no outage: whether any has the common expiration, and the first own expiration.
-    /// `None` if that must be found again.
-    expirations: Option<(bool, Option<u64>)>,
+    /// `None` if they must be found again.
+    expirations: Option<ServedExpirations>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<u64>,
     /// The start of each lease that its holder has reported as stale, and the time of that report.
@@ -106,6 +113,15 @@ pub struct OutageDetector {
     unstored: BTreeMap<u64, Arc<OutageRecord>>,
     /// Outages that have begun or changed since [`take_open_changes`](Self::take_open_changes).
     open_changes: Vec<Arc<OutageRecord>>,
+}
+
+/// The expirations of the accepted leases that are in no outage.
+#[derive(Clone, Copy, Debug)]
+struct ServedExpirations {
+    /// Whether any of these leases has the common expiration.
+    has_common: bool,
+    /// The earliest of their own expirations.
+    first_own: Option<u64>,
 }
 
 impl OutageDetector {
@@ -172,11 +188,14 @@ impl OutageDetector {
     /// Records that the service of a node is down, or healthy again.
     pub(crate) fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
         let period = &mut self.evidence.node_mut(node).service_down;
-        *period = if is_down {
-            Some((now, u64::MAX))
-        } else {
-            period.map(|(from, _)| (from, now))
-        };
+        if is_down {
+            *period = Some(ServiceDowntime {
+                from: now,
+                to: None,
+            });
+        } else if let Some(period) = period {
+            period.to = Some(now);
+        }
     }
 
     /// Records that a node is stalled.
@@ -189,7 +208,8 @@ impl OutageDetector {
         for (holder, expiration) in self.latest_expirations() {
             if expiration <= now && self.evidence.node(holder).knows_terms {
                 let node = self.evidence.node_mut(holder);
-                (node.has_missed_renewal, node.stale_at) = (true, now);
+                node.has_missed_renewal = true;
+                node.stale_at = now;
             }
         }
     }
@@ -213,10 +233,13 @@ impl OutageDetector {
     /// Records that a node has accepted the new lease of a group.
     pub(crate) fn record_acceptance(&mut self, group: GroupId, now: u64) {
         let mut open = self.open.iter_mut();
-        if let Some(outage) = open.find(|it| it.waiting.contains(&group))
+        if let Some(outage) = open.find(|outage| outage.waiting.contains(&group))
             && outage.record.time_of(StepKind::Accepted).is_none()
         {
-            let (text, setting) = ("first node caught up and accepted", Some(Setting::CatchUp));
+            let (text, setting) = (
+                "first node caught up and accepted",
+                Some(StepSetting::CatchUp),
+            );
             let step = self.evidence.step(now, StepKind::Accepted, text, setting);
             outage.record.add_step(step);
         }
@@ -226,11 +249,11 @@ impl OutageDetector {
     pub(crate) fn record_wait_for_nodes(&mut self, now: u64) {
         let text = "new leases waited for the reports of all nodes";
         for outage in &mut self.open {
-            let step = (self.evidence).step(
+            let step = self.evidence.step(
                 now,
                 StepKind::WaitForNodes,
                 text,
-                Some(Setting::LeaseInterval),
+                Some(StepSetting::LeaseInterval),
             );
             outage.is_changed |= outage.record.add_step(step);
         }
@@ -238,7 +261,9 @@ impl OutageDetector {
 
     /// Checks all open outages at the next [`update`](Self::update), because assignments or nodes have changed.
     pub(crate) fn recheck(&mut self) {
-        self.open.iter_mut().for_each(|it| it.is_idle = false);
+        self.open
+            .iter_mut()
+            .for_each(|outage| outage.is_idle = false);
     }
 
     /// Records a node's report. `groups` is `None` unless the driver is active.
@@ -263,7 +288,8 @@ impl OutageDetector {
         let (time, early_stop) = (report.sent.physical(), self.early_stop_ms());
         let (stored, timings) = (self.batch.common_expiration(), &self.evidence.timings);
         let valid_until = report.leases.valid_until(stored, timings.lease_interval_ms);
-        let expired_for = valid_until.and_then(|it| (time + early_stop).checked_sub(it.physical()));
+        let expired_for =
+            valid_until.and_then(|until| (time + early_stop).checked_sub(until.physical()));
         // Leases that no batch has renewed expire first on the clock that is ahead. That is no fault of its node.
         let ahead_ms = u64::from(valid_until >= Some(stored)) * timings.max_skew_ms;
         let is_renewed = stored.physical() > now + early_stop + ahead_ms;
@@ -275,7 +301,7 @@ impl OutageDetector {
                 let from = sent
                     .saturating_sub(expired_for)
                     .max(previous.max(recorded_until));
-                let is_missed = |it| it == stored || Some(it) > valid_until;
+                let is_missed = |expiration| expiration == stored || Some(expiration) > valid_until;
                 let held = self.served_by(id, is_missed, groups);
                 self.record_missed_renewal(id, from, held);
             }
@@ -318,11 +344,12 @@ impl OutageDetector {
             return;
         };
         let text = format!("leases expired on {}", holder.name);
-        let setting = Some(Setting::LeaseInterval);
+        let setting = Some(StepSetting::LeaseInterval);
         let diagnosis = Diagnosis {
-            cause: match has_wrong_clock {
-                true => OutageCause::WrongClock,
-                false => OutageCause::NodeStalled,
+            cause: if has_wrong_clock {
+                OutageCause::WrongClock
+            } else {
+                OutageCause::NodeStalled
             },
             from,
             at_least: false,
@@ -352,14 +379,18 @@ impl OutageDetector {
     /// The driver has become active, and continues the outages that an earlier one has stored.
     pub(crate) fn activate(&mut self, stored: StoredOutages, now: u64) {
         self.evidence.activated_at = Some(now);
-        (self.last_number, self.last_end_ms) = (stored.progress.number, stored.progress.end_ms);
+        self.last_number = stored.progress.number;
+        self.last_end_ms = stored.progress.end_ms;
         self.recorded_until = stored.progress.end_ms;
         for mut record in stored.open {
             if std::mem::take(&mut record.is_preview) {
                 self.evidence.diagnose_preview(&mut record, now);
             }
-            let (text, setting) = ("a driver became active", Some(Setting::Takeover));
-            record.add_step((self.evidence).step(now, StepKind::DriverActive, text, setting));
+            let (text, setting) = ("a driver became active", Some(StepSetting::Takeover));
+            record.add_step(
+                self.evidence
+                    .step(now, StepKind::DriverActive, text, setting),
+            );
             self.last_number = self.last_number.max(record.outage.number);
             self.open_changes.push(Arc::new(record.clone()));
             self.open.push(OpenOutage::from_record(record));
@@ -374,14 +405,17 @@ impl OutageDetector {
 
     /// Takes leases that do not follow the previous ones: those that the driver has read from the store.
     pub fn load(&mut self, batch: &LeaseBatch, now: u64) {
-        (self.batch, self.expirations) = (batch.clone(), None);
+        self.batch = batch.clone();
+        self.expirations = None;
         let stored = self.latest_expirations().into_values().max();
         let timings = self.evidence.timings;
         self.written_at =
             (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
         // Nodes that know later expirations have received batches that the store has lost.
-        let is_known =
-            (self.evidence.writes_lost_at).is_some_and(|at| at + timings.lease_interval_ms > now);
+        let is_known = self
+            .evidence
+            .writes_lost_at
+            .is_some_and(|at| at + timings.lease_interval_ms > now);
         let is_lost = |reported: &u64| match stored {
             Some(stored) => stored < now.min(*reported),
             None => batch.is_empty() || is_known || *reported > now,
@@ -398,7 +432,9 @@ impl OutageDetector {
         self.find_expired(now, groups);
         if !self.batch.shares_rows_with(batch) {
             // A lease can be replaced before it is known to have expired, if the store has lost its renewals.
-            let pairs = (self.batch.rows())
+            let pairs = self
+                .batch
+                .rows()
                 .differences(batch.rows(), |old, new| old.start() == new.start());
             let replaced = pairs.filter_map(|(old, _)| {
                 old.filter(|old| old.is_accepted() && !self.is_waiting(old.group()))
@@ -408,7 +444,8 @@ impl OutageDetector {
             self.expirations = None;
             self.recheck();
         }
-        (self.batch, self.written_at) = (batch.clone(), written_at);
+        self.batch = batch.clone();
+        self.written_at = written_at;
         self.update_open(now, groups);
     }
 
@@ -431,10 +468,11 @@ impl OutageDetector {
     ) -> Option<OutageRecord> {
         let (assignments, state) = (&Assignments::new(), &|_| GroupState::Other);
         let mut detector = Self::new(timings);
-        (detector.rules, detector.batch) = (rules, batch.clone());
+        detector.rules = rules;
+        detector.batch = batch.clone();
         let time = now.saturating_sub(2 * timings.tick_ms);
         detector.find_expired(time, Groups { assignments, state });
-        let records = detector.open.into_iter().map(|it| it.record);
+        let records = detector.open.into_iter().map(|outage| outage.record);
         Some(OutageRecord {
             is_preview: true,
             ..records.max_by_key(|record| record.outage.partitions)?
@@ -446,12 +484,16 @@ impl OutageDetector {
     }
 
     fn is_waiting(&self, group: GroupId) -> bool {
-        self.open.iter().any(|it| it.waiting.contains(&group))
+        self.open
+            .iter()
+            .any(|outage| outage.waiting.contains(&group))
     }
 
     /// The accepted leases whose expiration matches, and whose groups are in no outage.
     fn served_rows(&self, matches: impl Fn(HybridTimestamp) -> bool) -> impl Iterator<Item = &Row> {
-        (self.batch.accepted_expiring(matches)).filter(|row| !self.is_waiting(row.group()))
+        self.batch
+            .accepted_expiring(matches)
+            .filter(|row| !self.is_waiting(row.group()))
     }
 
     /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
@@ -465,8 +507,8 @@ impl OutageDetector {
         let stored = row.expiration(self.batch.common_expiration()).physical();
         let applied = || self.evidence.node(self.batch.holder_id(row)).applied;
         match row.own_expiration().is_none().then(applied).flatten() {
-            Some((time, applied)) if time > self.written_at && time <= stored => {
-                stored.max(applied)
+            Some(batch) if batch.time > self.written_at && batch.time <= stored => {
+                stored.max(batch.expiration)
             }
             _ => stored,
         }
@@ -484,18 +526,31 @@ impl OutageDetector {
                 self.group_by_lapse(new.filter_map(|group| self.batch.get(*group)), now, groups);
             self.interrupt_lapsed(lapses, now);
         }
-        let (has_common, first_own) = self.expirations.unwrap_or_else(|| {
+        let ServedExpirations {
+            has_common,
+            first_own,
+        } = self.expirations.unwrap_or_else(|| {
             let common = self.batch.common_expiration();
             let own = self
-                .served_rows(|it| it != common)
+                .served_rows(|expiration| expiration != common)
                 .filter_map(Row::own_expiration);
-            let has_common = self.served_rows(|it| it == common).next().is_some();
-            (has_common, own.min().map(HybridTimestamp::physical))
+            let has_common = self
+                .served_rows(|expiration| expiration == common)
+                .next()
+                .is_some();
+            ServedExpirations {
+                has_common,
+                first_own: own.min().map(HybridTimestamp::physical),
+            }
         });
-        self.expirations = Some((has_common, first_own));
-        let first = match has_common {
-            true => earlier(first_own, self.batch.common_expiration().physical()),
-            false => first_own,
+        self.expirations = Some(ServedExpirations {
+            has_common,
+            first_own,
+        });
+        let first = if has_common {
+            earlier(first_own, self.batch.common_expiration().physical())
+        } else {
+            first_own
         };
         let horizon = now + self.early_stop_ms();
         if first.is_some_and(|first| first < horizon) {
@@ -525,8 +580,8 @@ impl OutageDetector {
         for row in rows {
             let (_, name) = self.batch.dictionary().node(row.holder());
             let assignment = groups.assignments.get(&row.group());
-            let is_given_up =
-                !row.is_prolongable() || assignment.is_some_and(|it| !it.has_replica_on(name));
+            let is_given_up = !row.is_prolongable()
+                || assignment.is_some_and(|assignment| !assignment.has_replica_on(name));
             let key = (row.holder(), row.own_expiration(), is_given_up);
             similar
                 .entry(key)
@@ -558,7 +613,9 @@ impl OutageDetector {
             .map(|(holder, _)| (holder, common.physical()));
         let own = batch.own_expirations();
         let mut latest = BTreeMap::<_, u64>::new();
-        for (holder, expiration) in on_common.chain(own.map(|(id, it, _)| (id, it.physical()))) {
+        for (holder, expiration) in
+            on_common.chain(own.map(|(id, expiration, _)| (id, expiration.physical())))
+        {
             let known = latest.entry(holder).or_default();
             *known = expiration.max(*known);
         }
@@ -574,7 +631,8 @@ impl OutageDetector {
 
     /// Opens an outage of all groups, because the store has lost their renewals.
     fn interrupt_lost(&mut self, from: u64, groups: Groups<'_>) {
-        (self.lost_until, self.expirations) = (None, None);
+        self.lost_until = None;
+        self.expirations = None;
         let text = "the nodes' leases ended, and the store had lost their last renewals";
         let diagnosis = Diagnosis {
             cause: OutageCause::StoreLostWrites,
@@ -585,8 +643,9 @@ impl OutageDetector {
         let mut outage = OpenOutage::new(&diagnosis, false);
         let all = groups.assignments.keys().copied();
         outage.add_groups(all.filter(|group| !self.is_waiting(*group)).collect());
-        self.open
-            .extend(Some(outage).filter(|it| !it.waiting.is_empty()));
+        if !outage.waiting.is_empty() {
+            self.open.push(outage);
+        }
     }
 
     /// Adds groups to the outage with their cause that has begun at about their time, or opens one.
@@ -602,8 +661,9 @@ impl OutageDetector {
             OutageCause::LeaseMoved => 0,
             _ => self.evidence.timings.lease_interval_ms,
         };
-        let is_same = |it: &OpenOutage| {
-            it.record.outage.cause == diagnosis.cause && it.last_lapse.abs_diff(at) <= max_distance
+        let is_same = |open: &OpenOutage| {
+            open.record.outage.cause == diagnosis.cause
+                && open.last_lapse.abs_diff(at) <= max_distance
         };
         let mut outage = match self.open.iter().position(is_same) {
             Some(index) => self.open.remove(index),
@@ -629,9 +689,10 @@ impl OutageDetector {
                 }
                 self.update_waiting(&mut outage, now, groups);
             }
-            match outage.waiting.is_empty() {
-                true => self.end(outage, now),
-                false => self.open.push(outage),
+            if outage.waiting.is_empty() {
+                self.end(outage, now);
+            } else {
+                self.open.push(outage);
             }
         }
         self.open.append(&mut split);
@@ -681,8 +742,8 @@ impl OutageDetector {
             std::mem::replace(&mut outage.record.outage.unserved, unserved) != unserved;
         outage.is_idle = is_idle;
         outage.obstacle = obstacle.map(|cause| match outage.obstacle {
-            Some((before, since)) if before == cause => (cause, since),
-            _ => (cause, now),
+            Some(before) if before.cause == cause => before,
+            _ => Obstacle { cause, since: now },
         });
         let mut steps = Vec::new();
         let mut add_step = |time, kind, text: &str, setting| {
@@ -708,19 +769,24 @@ impl OutageDetector {
                     (expiration + skew_ms).min(now),
                     "leases expired on every clock",
                 );
-                add_step(time, StepKind::SkewOver, text, Some(Setting::MaxSkew));
+                add_step(time, StepKind::SkewOver, text, Some(StepSetting::MaxSkew));
             }
         }
         match (offer, offered_at) {
             (Some(start), None) => {
                 let text = "new leases stored and offered";
-                add_step(start.max(now), StepKind::Offered, text, Some(Setting::Tick));
+                add_step(
+                    start.max(now),
+                    StepKind::Offered,
+                    text,
+                    Some(StepSetting::Tick),
+                );
             }
             (Some(start), Some(first))
                 if start > first + self.evidence.timings.lease_interval_ms =>
             {
                 let is_unanswered = record.outage.cause == OutageCause::OfferUnanswered;
-                let setting = is_unanswered.then_some(Setting::AcceptanceLimit);
+                let setting = is_unanswered.then_some(StepSetting::AcceptanceLimit);
                 add_step(now, StepKind::OfferedAgain, "leases offered again", setting);
             }
             _ => {}
@@ -750,7 +816,8 @@ impl OutageDetector {
         record.timeline.retain(|step| step.time_ms <= to);
         let text = "all partitions served again";
         record.add_step(self.evidence.step(to, StepKind::Served, text, None));
-        (record.outage.to_ms, record.outage.unserved) = (Some(to), 0);
+        record.outage.to_ms = Some(to);
+        record.outage.unserved = 0;
         self.last_end_ms = self.last_end_ms.max(to);
         self.enqueue(Arc::new(record));
     }
@@ -833,7 +900,9 @@ impl OpenOutage {
         Self {
             waiting: GroupSet::clone(&record.groups),
             holders: BTreeSet::new(),
-            last_lapse: (record.time_of(StepKind::LeaseExpired)).unwrap_or(record.outage.from_ms),
+            last_lapse: record
+                .time_of(StepKind::LeaseExpired)
+                .unwrap_or(record.outage.from_ms),
             obstacle: None,
             is_idle: false,
             is_changed: false,
@@ -862,7 +931,8 @@ impl OpenOutage {
         self.record.outage.partitions = self.record.groups.len() as u64;
         self.waiting.extend(groups);
         self.record.outage.unserved = self.waiting.len() as u64;
-        (self.is_idle, self.is_changed) = (false, true);
+        self.is_idle = false;
+        self.is_changed = true;
     }
 
     /// Moves the groups without a replica to an outage of their own, if the failed node also had groups that can fail over.
@@ -876,7 +946,7 @@ impl OpenOutage {
         }
         let waiting = self.waiting.iter().copied();
         let stranded: Vec<_> = waiting
-            .filter(|it| (groups.state)(*it) == GroupState::WithoutReplica)
+            .filter(|group| (groups.state)(*group) == GroupState::WithoutReplica)
             .collect();
         if stranded.is_empty() || stranded.len() == self.record.groups.len() {
             return None;
@@ -885,16 +955,18 @@ impl OpenOutage {
             self.waiting.remove(group);
             Arc::make_mut(&mut self.record.groups).remove(group);
         }
-        (self.record.outage.partitions, self.is_changed) = (self.record.groups.len() as u64, true);
+        self.record.outage.partitions = self.record.groups.len() as u64;
+        self.is_changed = true;
 
         let mut record = OutageRecord {
             groups: Arc::default(),
             ..self.record.clone()
         };
-        (record.outage.number, record.outage.cause) = (0, OutageCause::NoReplica);
-        record.timeline.retain(|it| {
+        record.outage.number = 0;
+        record.outage.cause = OutageCause::NoReplica;
+        record.timeline.retain(|step| {
             !matches!(
-                it.step,
+                step.step,
                 StepKind::Offered | StepKind::Accepted | StepKind::FirstServed
             )
         });
@@ -914,7 +986,7 @@ impl OpenOutage {
             (OutageCause::StoreSlow, _) if evidence.is_store_away(outage.from_ms, now) => {
                 OutageCause::StoreAway
             }
-            (_, Some((cause, since))) if is_long(since) => cause,
+            (_, Some(Obstacle { cause, since })) if is_long(since) => cause,
             (cause, _) => cause,
         };
         self.is_changed |= std::mem::replace(&mut outage.cause, cause) != cause;

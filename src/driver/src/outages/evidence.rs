@@ -11,7 +11,7 @@ use leasehold_format::model::topology::Topology;
 use crate::catalog::duration::millis_text;
 use crate::catalog::rules::Model;
 use crate::catalog::timings::Timings;
-use crate::outages::outage::{OutageCause, OutageRecord, Step, StepKind};
+use crate::outages::outage::{OutageCause, OutageRecord, OutageStep, StepKind};
 
 /// Maximum number of changes of the driver's state that are kept.
 const MAX_STATES: usize = 64;
@@ -45,7 +45,7 @@ impl DriverState {
 
 /// A setting that governs the time of a step.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Setting {
+pub(super) enum StepSetting {
     Detection,
     LeaseInterval,
     MaxSkew,
@@ -62,12 +62,12 @@ pub(super) struct NodeEvidence {
     reported_at: Option<u64>,
     /// Time between its last two reports.
     report_interval: u64,
-    /// Time and expiration of the newest batch that it has reported.
-    pub applied: Option<(u64, u64)>,
+    /// The newest batch that the node has reported.
+    pub applied: Option<AppliedBatch>,
     /// Whether it has announced its end.
     is_leaving: bool,
-    /// Begin and end of the last time in which its service was down.
-    pub service_down: Option<(u64, u64)>,
+    /// The last period in which the node's service was down.
+    pub service_down: Option<ServiceDowntime>,
     /// Whether it is in the topology.
     is_up: bool,
     left_at: Option<u64>,
@@ -89,6 +89,21 @@ pub(super) struct NodeEvidence {
     pub served_again_at: u64,
 }
 
+/// A period in which a node's service was down. Times are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServiceDowntime {
+    pub from: u64,
+    /// `None` while it lasts.
+    pub to: Option<u64>,
+}
+
+/// A batch that a node has applied. Times are in milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct AppliedBatch {
+    pub time: u64,
+    pub expiration: u64,
+}
+
 /// The cause of an outage, and the observations that show it.
 #[derive(Clone, Debug)]
 pub(super) struct Diagnosis {
@@ -96,7 +111,7 @@ pub(super) struct Diagnosis {
     pub from: u64,
     /// Whether the outage may have begun before `from`.
     pub at_least: bool,
-    pub steps: Vec<Step>,
+    pub steps: Vec<OutageStep>,
 }
 
 /// An accepted lease that is no longer served.
@@ -155,10 +170,10 @@ impl Evidence {
     /// The latest expiration that any node has reported.
     pub(crate) fn reported_expiration(&self) -> Option<u64> {
         let applied = self.nodes.values().filter_map(|node| node.applied);
-        // That of a batch without accepted leases is far in the future.
+        // The expiration of a batch without accepted leases is far in the future.
         let max_ms = 2 * self.timings.lease_interval_ms;
-        let renewals = applied.filter(|(time, expiration)| *expiration < time + max_ms);
-        renewals.map(|(_, expiration)| expiration).max()
+        let renewals = applied.filter(|batch| batch.expiration < batch.time + max_ms);
+        renewals.map(|batch| batch.expiration).max()
     }
 
     /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if this one is older.
@@ -170,7 +185,10 @@ impl Evidence {
         node.is_leaving |= report.is_leaving;
         node.knows_terms = true;
         let applied = report.leases.batch_time.zip(report.leases.expiration);
-        node.applied = applied.map(|(time, until)| (time.physical(), until.physical()));
+        node.applied = applied.map(|(time, until)| AppliedBatch {
+            time: time.physical(),
+            expiration: until.physical(),
+        });
         Some(previous)
     }
 
@@ -178,9 +196,13 @@ impl Evidence {
         for node in old.nodes().filter(|node| new.is_leaving(node)) {
             self.node_mut(node.id).is_leaving = true;
         }
-        for node in old.nodes().filter(|it| new.id_of(&it.name) != Some(it.id)) {
+        for node in old
+            .nodes()
+            .filter(|node| new.id_of(&node.name) != Some(node.id))
+        {
             let known = self.node_mut(node.id);
-            (known.is_up, known.left_at) = (false, Some(now));
+            known.is_up = false;
+            known.left_at = Some(now);
             known.replaced_at = None;
             self.absent.insert(node.name, node.id);
         }
@@ -191,8 +213,9 @@ impl Evidence {
             self.node_mut(node.id).is_up = true;
         }
         let oldest = Some(now.saturating_sub(FORGET_NODE_MS));
-        (self.nodes).retain(|_, it| it.is_up || it.left_at.max(it.reported_at) >= oldest);
-        (self.absent).retain(|_, id| self.nodes.contains_key(id));
+        self.nodes
+            .retain(|_, node| node.is_up || node.left_at.max(node.reported_at) >= oldest);
+        self.absent.retain(|_, id| self.nodes.contains_key(id));
     }
 
     /// Records the driver's state from a time on.
@@ -230,9 +253,9 @@ impl Evidence {
         time_ms: u64,
         step: StepKind,
         text: impl Into<String>,
-        setting: Option<Setting>,
-    ) -> Step {
-        Step {
+        setting: Option<StepSetting>,
+    ) -> OutageStep {
+        OutageStep {
             time_ms,
             step,
             text: text.into(),
@@ -241,19 +264,19 @@ impl Evidence {
     }
 
     /// Name and value of a setting; for a dump, its name in Ignite.
-    fn describe(&self, setting: Setting) -> Option<String> {
+    fn describe(&self, setting: StepSetting) -> Option<String> {
         let (timings, ignite) = (&self.timings, Model::Ignite3.configuration_keys());
         let (name, value, ignite) = match setting {
-            Setting::Detection => ("detection", self.detection_ms, ignite.detection),
-            Setting::LeaseInterval => {
+            StepSetting::Detection => ("detection", self.detection_ms, ignite.detection),
+            StepSetting::LeaseInterval => {
                 let value = Some(timings.lease_interval_ms);
                 ("lease-interval", value, ignite.rest_of_lease)
             }
-            Setting::MaxSkew => ("max-skew", Some(timings.max_skew_ms), ignite.skew),
-            Setting::Takeover => ("takeover", Some(timings.takeover_ms), &[][..]),
-            Setting::Tick => ("tick", Some(timings.tick_ms), ignite.negotiation),
-            Setting::CatchUp => ("catch-up", None, &[][..]),
-            Setting::AcceptanceLimit => {
+            StepSetting::MaxSkew => ("max-skew", Some(timings.max_skew_ms), ignite.skew),
+            StepSetting::Takeover => ("takeover", Some(timings.takeover_ms), &[][..]),
+            StepSetting::Tick => ("tick", Some(timings.tick_ms), ignite.negotiation),
+            StepSetting::CatchUp => ("catch-up", None, &[][..]),
+            StepSetting::AcceptanceLimit => {
                 let value = Some(timings.acceptance_limit_ms);
                 ("acceptance-limit", value, ignite.lost_offer)
             }
@@ -268,7 +291,9 @@ impl Evidence {
     /// **Decides why a lease has lapsed.** If no batch was stored when it was due, the cause is whatever has kept the
     /// driver from that for the longest time. Otherwise the cause is its holder.
     pub(crate) fn diagnose(&self, lapse: &Lapse, now: u64) -> Diagnosis {
-        let renewed_at = (lapse.expiration).saturating_sub(self.timings.lease_interval_ms);
+        let renewed_at = lapse
+            .expiration
+            .saturating_sub(self.timings.lease_interval_ms);
         let text = "last renewal";
         let mut diagnosis = Diagnosis {
             cause: OutageCause::Unknown,
@@ -277,7 +302,7 @@ impl Evidence {
             steps: vec![self.step(renewed_at, StepKind::LastRenewal, text, None)],
         };
         if lapse.expiration <= now || self.is_dump {
-            let (time, setting) = (lapse.expiration, Some(Setting::LeaseInterval));
+            let (time, setting) = (lapse.expiration, Some(StepSetting::LeaseInterval));
             let expired = self.step(time, StepKind::LeaseExpired, "leases expired", setting);
             diagnosis.steps.push(expired);
         }
@@ -290,8 +315,10 @@ impl Evidence {
             if diagnosis.cause.is_planned() && time > lapse.at {
                 diagnosis.cause = OutageCause::NoDriver;
             }
-            let (text, setting) = ("a driver became active", Some(Setting::Takeover));
-            (diagnosis.steps).push(self.step(time, StepKind::DriverActive, text, setting));
+            let (text, setting) = ("a driver became active", Some(StepSetting::Takeover));
+            diagnosis
+                .steps
+                .push(self.step(time, StepKind::DriverActive, text, setting));
         }
         diagnosis
     }
@@ -363,9 +390,9 @@ impl Evidence {
             let text = format!("{name} announced its end");
             add_step(time, StepKind::NodeLeft, text, None);
             OutageCause::NodeStopped
-        } else if let Some((from, _)) = node
+        } else if let Some(ServiceDowntime { from, .. }) = node
             .service_down
-            .filter(|(_, to)| *to >= renewed_at && left_at.is_none())
+            .filter(|down| down.to.is_none_or(|to| to >= renewed_at) && left_at.is_none())
         {
             diagnosis.from = from.max(renewed_at).min(lapse.at);
             diagnosis.at_least = true;
@@ -401,12 +428,14 @@ impl Evidence {
                 }
                 (None, Some(time)) => {
                     let text = format!("{name} left the cluster");
-                    add_step(time, StepKind::NodeLeft, text, Some(Setting::Detection));
+                    add_step(time, StepKind::NodeLeft, text, Some(StepSetting::Detection));
                 }
                 (None, None) => {
-                    let due = (lapse.expiration).saturating_sub(self.timings.due_within_ms());
+                    let due = lapse
+                        .expiration
+                        .saturating_sub(self.timings.due_within_ms());
                     let text = format!("leases of {name} not renewed: it had left");
-                    add_step(due, StepKind::NodeLeft, text, Some(Setting::Detection));
+                    add_step(due, StepKind::NodeLeft, text, Some(StepSetting::Detection));
                 }
             }
             match node.replaced_at {
@@ -415,7 +444,7 @@ impl Evidence {
             }
         } else if let Some(time) = recent(node.wrong_clock_at) {
             let text = format!("the clock of {name} was wrong");
-            add_step(time, StepKind::WrongClock, text, Some(Setting::MaxSkew));
+            add_step(time, StepKind::WrongClock, text, Some(StepSetting::MaxSkew));
             OutageCause::WrongClock
         } else if let Some(time) = recent(node.stalled_at) {
             let text = format!("{name} counted as stalled");

@@ -15,4 +15,4 @@ pub use crate::outages::detector::{
     GroupState, Groups, MAX_PLANNED_MOVE_MS, OutageDetector, StoredOutages,
 };
 pub use crate::outages::evidence::DriverState;
-pub use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, Step};
+pub use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, OutageStep};

@@ -138,8 +138,12 @@ pub enum StepKind {
 
 /// A step in the timeline of an outage.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct Step {
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Step")
+)]
+pub struct OutageStep {
     /// Cluster time, milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// What happened.
@@ -156,7 +160,7 @@ pub struct OutageRecord {
     /// Times and cause.
     pub outage: Outage,
     /// The steps, ascending by time. Each kind appears at most once.
-    pub timeline: Vec<Step>,
+    pub timeline: Vec<OutageStep>,
     /// Whether it was found in the batches of a dump, without the observations of a driver.
     pub is_imported: bool,
     /// Whether no driver has seen it yet. The next active driver finds its cause.
@@ -193,15 +197,17 @@ impl OutageRecord {
             }
             _ => "",
         };
-        let assumption = match self.is_imported {
-            true => {
-                "Ignite's nodes stop serving one maximum clock skew before their leases expire: that of the \
+        let assumption = if self.is_imported {
+            "Ignite's nodes stop serving one maximum clock skew before their leases expire: that of the \
                  cluster's configuration, or 500 ms if the import has found none."
-            }
-            false => "",
+        } else {
+            ""
         };
         let sentences = [cause.description(), limits, assumption];
-        let sentences: Vec<_> = sentences.into_iter().filter(|it| !it.is_empty()).collect();
+        let sentences: Vec<_> = sentences
+            .into_iter()
+            .filter(|sentence| !sentence.is_empty())
+            .collect();
         sentences.join(" ")
     }
 
@@ -212,10 +218,12 @@ impl OutageRecord {
     }
 
     /// Adds a step, unless the timeline has one of its kind. Returns whether it was added.
-    pub(super) fn add_step(&mut self, step: Step) -> bool {
+    pub(super) fn add_step(&mut self, step: OutageStep) -> bool {
         let is_new = self.time_of(step.step).is_none();
         if is_new {
-            let index = (self.timeline).partition_point(|it| it.time_ms <= step.time_ms);
+            let index = self
+                .timeline
+                .partition_point(|other| other.time_ms <= step.time_ms);
             self.timeline.insert(index, step);
         }
         is_new

@@ -41,8 +41,9 @@ pub fn swap_record(
         });
     }
     let mut outcome = store.invoke(transaction)?;
-    Ok(match outcome.succeeded {
-        true => StoreReply::Committed(outcome.revision),
-        false => StoreReply::Record(outcome.reads.pop().flatten().map(|it| it.value)),
+    Ok(if outcome.succeeded {
+        StoreReply::Committed(outcome.revision)
+    } else {
+        StoreReply::Record(outcome.reads.pop().flatten().map(|entry| entry.value))
     })
 }

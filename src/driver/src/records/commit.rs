@@ -12,59 +12,74 @@ use crate::records::request::{BatchWrite, Epoch, RecordKind};
 /// The conditions of a takeover: the standby has seen the last epoch and, if one is given, the last heartbeat.
 pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) -> Vec<Condition> {
     let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch)];
-    let heartbeat = heartbeat.filter(|_| !bug_enabled(Bug::HeartbeatIgnored));
-    conditions.extend(heartbeat.map(|it| Condition::ModRevision(HEARTBEAT_KEY.into(), it)));
+    if bug_enabled(Bug::HeartbeatIgnored) {
+        return conditions;
+    }
+    if let Some(heartbeat) = heartbeat {
+        conditions.push(Condition::ModRevision(HEARTBEAT_KEY.into(), heartbeat));
+    }
     conditions
 }
 
 /// The conditions that hold until another driver takes over.
 pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
     let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch.revision)];
-    conditions.extend(
-        epoch
-            .time
-            .map(|time| Condition::Value(EPOCH_KEY.into(), encode_time(time))),
-    );
+    // A restored store uses revisions again, but no other takeover has this time.
+    if let Some(time) = epoch.time {
+        conditions.push(Condition::Value(EPOCH_KEY.into(), encode_time(time)));
+    }
     conditions
 }
 
-/// The conditions of a batch.
+/// The conditions of a batch: the driver has the epoch, and the store has exactly the state that the batch continues.
 pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
-    let last_delta = write.delta_log.delta_index();
-    // Exactly the state that the batch continues: its snapshot, its last delta, and no later one.
     let mut conditions = epoch_conditions(write.epoch);
-    conditions.push(Condition::ModRevision(
-        BATCH_KEY.into(),
-        write.delta_log.snapshot_revision(),
-    ));
-    if last_delta > 0 && !bug_enabled(Bug::DeltaWithoutPredecessor) {
+    if bug_enabled(Bug::NoEpochCondition) {
+        conditions.clear();
+    }
+    if bug_enabled(Bug::CasWithoutRevision) {
+        return conditions;
+    }
+    conditions.extend(previous_batch_is_stored(write));
+    conditions.extend(no_later_batch_is_stored(write));
+    conditions
+}
+
+/// The conditions that the store has the batch which a write continues: its snapshot, its last delta and its size row.
+fn previous_batch_is_stored(write: &BatchWrite) -> Vec<Condition> {
+    let snapshot = write.delta_log.snapshot_revision();
+    let mut conditions = vec![Condition::ModRevision(BATCH_KEY.into(), snapshot)];
+    let mut last_delta = write.delta_log.delta_index();
+    if bug_enabled(Bug::DeltaWithoutPredecessor) {
+        last_delta = 0;
+    }
+    if last_delta > 0 {
         conditions.push(Condition::ModRevision(
             delta_key(last_delta),
             write.previous_revision,
         ));
     }
-    conditions.push(Condition::Absent(delta_key(last_delta + 1)));
     // A restored store uses revisions again, but the key of a size row belongs to one batch only.
     if let Some(time) = write.previous_time {
-        let row = Condition::ModRevision(size_key(time), write.previous_revision);
-        conditions.push(row);
+        conditions.push(Condition::ModRevision(
+            size_key(time),
+            write.previous_revision,
+        ));
     }
-    // A repeated request is not stored again, even if its delta was deleted meanwhile.
-    conditions.push(Condition::Absent(size_key(write.time)));
-    conditions.retain(|condition| !is_skipped_by_bug(condition, write.record_kind));
     conditions
 }
 
-/// Whether an injected bug leaves out a condition of [`batch_conditions`].
-fn is_skipped_by_bug(condition: &Condition, record_kind: RecordKind) -> bool {
-    match condition {
-        Condition::ModRevision(key, _) if **key == *EPOCH_KEY => bug_enabled(Bug::NoEpochCondition),
-        Condition::Value(..) => bug_enabled(Bug::NoEpochCondition),
-        Condition::ModRevision(..) => bug_enabled(Bug::CasWithoutRevision),
-        Condition::Absent(_) => {
-            bug_enabled(Bug::CasWithoutRevision)
-                || bug_enabled(Bug::DeltaOnWrongSnapshot)
-                || (record_kind != RecordKind::Delta && bug_enabled(Bug::SnapshotIgnoresDelta))
-        }
+/// The conditions that no delta follows the batch which a write continues, and that the write itself is not stored yet.
+fn no_later_batch_is_stored(write: &BatchWrite) -> Vec<Condition> {
+    if bug_enabled(Bug::DeltaOnWrongSnapshot) {
+        return Vec::new();
     }
+    if bug_enabled(Bug::SnapshotIgnoresDelta) && write.record_kind != RecordKind::Delta {
+        return Vec::new();
+    }
+    vec![
+        Condition::Absent(delta_key(write.delta_log.delta_index() + 1)),
+        // A repeated request is not stored again, even if its delta was deleted meanwhile.
+        Condition::Absent(size_key(write.time)),
+    ]
 }

@@ -57,10 +57,10 @@ pub fn copy_cluster(
     while let entries = target.range(&page)?
         && entries.len() > 1
     {
-        let keys = entries.into_iter().map(|it| it.key);
+        let keys = entries.into_iter().map(|entry| entry.key);
         write(
             Some(&id),
-            keys.filter(|it| **it != *COPY_KEY)
+            keys.filter(|key| **key != *COPY_KEY)
                 .map(Op::Delete)
                 .collect(),
         )?;
@@ -89,7 +89,7 @@ pub fn copy_cluster(
     // A driver replaces leases that can't be read.
     let time = source
         .get(HEARTBEAT_KEY, None)?
-        .and_then(|it| decode_time(&it).ok());
+        .and_then(|entry| decode_time(&entry).ok());
     if let (Ok(Some(state)), Some(time)) = (read(source, None), time) {
         let batch = BatchWrite::first(
             state.batch().clone(),

@@ -24,8 +24,15 @@ pub(crate) struct HistoryChecker {
 #[derive(Clone, Copy, Debug)]
 struct EndedLeases {
     latest_start: HybridTimestamp,
-    /// Latest expiration of an accepted lease, and its holder.
-    expiration: Option<(HybridTimestamp, NodeId)>,
+    /// The latest expiration of an accepted lease.
+    expiration: Option<HeldUntil>,
+}
+
+/// The expiration of an accepted lease, and its holder.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct HeldUntil {
+    until: HybridTimestamp,
+    holder: NodeId,
 }
 
 impl HistoryChecker {
@@ -73,7 +80,7 @@ impl HistoryChecker {
                 ));
             }
             let is_newly_accepted = row.is_accepted() && !same.is_some_and(Row::is_accepted);
-            if let Some((until, holder)) = ended.expiration
+            if let Some(HeldUntil { until, holder }) = ended.expiration
                 && is_newly_accepted
                 && !start.after(until, self.max_skew)
                 && !(start > until
@@ -95,14 +102,19 @@ impl HistoryChecker {
     /// Records a lease of `batch` that was replaced or removed.
     fn record_ended(&mut self, batch: &LeaseBatch, row: &Row) {
         let expiration = row.expiration(batch.common_expiration());
-        let ended = (self.ended_leases).get_or_insert_with(row.group(), || EndedLeases {
-            latest_start: row.start(),
-            expiration: None,
-        });
+        let ended = self
+            .ended_leases
+            .get_or_insert_with(row.group(), || EndedLeases {
+                latest_start: row.start(),
+                expiration: None,
+            });
         ended.latest_start = ended.latest_start.max(row.start());
         if row.is_accepted() {
             let (holder, _) = batch.dictionary().node(row.holder());
-            ended.expiration = ended.expiration.max(Some((expiration, holder)));
+            ended.expiration = ended.expiration.max(Some(HeldUntil {
+                until: expiration,
+                holder,
+            }));
         }
     }
 }

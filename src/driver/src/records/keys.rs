@@ -10,6 +10,7 @@ use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
 use leasehold_metastorage::store::{Bytes, Entry, Range, Revision};
 use thiserror::Error;
 
+use crate::catalog::error::InvalidRecord;
 use crate::catalog::timings::Waits;
 use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
 
@@ -79,7 +80,7 @@ pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
     timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
 }
 
-/// The same, with its logical part.
+/// Returns the time in the key of a size row or a bucket, with its logical part.
 pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimestamp> {
     let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
     HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
@@ -182,7 +183,8 @@ pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, R
     }
     let node = |words: &[[u8; 8]; 3]| {
         let [high, low, until] = words.map(u64::from_be_bytes);
-        let until = HybridTimestamp::from_packed(until).map_err(|it| invalid(it.to_string()))?;
+        let until =
+            HybridTimestamp::from_packed(until).map_err(|error| invalid(error.to_string()))?;
         Ok((NodeId::from_halves(high, low), until))
     };
     nodes.iter().map(node).collect()
@@ -250,7 +252,7 @@ pub enum RecordError {
     #[error(
         "the cluster record (key cluster/identity) is damaged or of another build ({0}): a running driver repairs damage. Without one, use the build that wrote it, `leasehold restore`, or `leasehold init --cluster-id`"
     )]
-    Cluster(String),
+    Cluster(InvalidRecord),
     /// The next delta is missing, but a later one exists.
     #[error(
         "delta {delta_index} after the snapshot of revision {snapshot_revision} is missing, but a \
@@ -281,7 +283,7 @@ impl RecordError {
 
     /// Turns the error of a lost value into `None`.
     pub(crate) fn skip_lost<T>(decoded: Result<T, Self>) -> Option<Result<T, Self>> {
-        Some(decoded).filter(|it| !it.as_ref().is_err_and(Self::is_loss))
+        Some(decoded).filter(|result| !result.as_ref().is_err_and(Self::is_loss))
     }
 
     pub(crate) fn unsupported(

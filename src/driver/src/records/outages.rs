@@ -59,7 +59,7 @@ fn encode(record: &OutageRecord) -> Bytes {
         let [.., last] = groups else { continue };
         let first = last.packed() & !0xFF;
         let mut bitmap = vec![0u8; (last.packed() - first) as usize / 8 + 1];
-        for bit in groups.iter().map(|it| (it.packed() - first) as usize) {
+        for bit in groups.iter().map(|group| (group.packed() - first) as usize) {
             bitmap[bit / 8] |= 1 << (bit % 8);
         }
         put(&mut bitmaps, first.wrapping_sub(previous).cast_signed());
@@ -85,7 +85,10 @@ fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError>
         let mut record: OutageRecord = serde_json::from_slice(reader.take(length, "document")?)
             .map_err(|error| invalid(offset, "document", error.to_string()))?;
         let times = record.timeline.iter().map(|step| step.time_ms);
-        if (times.chain([record.outage.from_ms])).any(|time| time > MAX_PHYSICAL) {
+        if times
+            .chain([record.outage.from_ms])
+            .any(|time| time > MAX_PHYSICAL)
+        {
             return Err(invalid(offset, "document", "a time is out of range"));
         }
         if with_groups {
@@ -142,9 +145,10 @@ fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
 
 /// Checks the value of a key with [`OUTAGE_PREFIX`].
 pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
-    match *entry.key == *LAST_KEY {
-        true => decode_progress(entry).map(drop),
-        false => decode(entry, true).map(drop),
+    if *entry.key == *LAST_KEY {
+        decode_progress(entry).map(drop)
+    } else {
+        decode(entry, true).map(drop)
     }
 }
 
@@ -155,7 +159,8 @@ fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> 
         with_checksum(&numbers.map(u64::to_be_bytes).concat()).into(),
     )];
     for record in records {
-        let [open, ended] = [OPEN_PREFIX, ENDED_PREFIX].map(|it| key(it, record.outage.number));
+        let [open, ended] =
+            [OPEN_PREFIX, ENDED_PREFIX].map(|prefix| key(prefix, record.outage.number));
         match record.outage.to_ms {
             None => operations.push(Op::Put(open, encode(record))),
             Some(_) => operations.extend([Op::Put(ended, encode(record)), Op::Delete(open)]),
@@ -202,7 +207,8 @@ pub fn write(
 pub(super) fn prune(store: &dyn Metastorage) -> Result<u64, StoreError> {
     let (mut count, mut bytes, mut surplus) = (0, 0, Vec::new());
     scan_ended::<StoreError>(store, |entry| {
-        (count, bytes) = (count + 1, bytes + entry.value.len());
+        count += 1;
+        bytes += entry.value.len();
         if count > MAX_OUTAGES || (count > 1 && bytes > MAX_BYTES) {
             surplus.push(Op::Delete(entry.key.clone()));
         }
@@ -223,7 +229,8 @@ fn scan_ended<E: From<StoreError>>(
     mut visit: impl FnMut(&Entry) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut range = Range::prefix(ENDED_PREFIX);
-    (range.reverse, range.limit) = (true, Some(PAGE_SIZE));
+    range.reverse = true;
+    range.limit = Some(PAGE_SIZE);
     loop {
         let entries = store.range(&range)?;
         entries.iter().try_for_each(&mut visit)?;
@@ -247,11 +254,10 @@ pub(super) fn decode_stored(
 ) -> Result<StoredOutages, StoreError> {
     let mut stored = StoredOutages::default();
     for entry in entries.iter().flatten() {
-        match *entry.key == *LAST_KEY {
-            true => {
-                stored.progress = decode_progress(entry).or_else(|_| rebuild_progress(store))?
-            }
-            false => stored.open.extend(decode(entry, true)),
+        if *entry.key == *LAST_KEY {
+            stored.progress = decode_progress(entry).or_else(|_| rebuild_progress(store))?;
+        } else {
+            stored.open.extend(decode(entry, true));
         }
     }
     Ok(stored)
@@ -260,13 +266,14 @@ pub(super) fn decode_stored(
 /// The progress according to the last ended outages. An outage with a number that is in use would not be stored.
 fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreError> {
     let mut range = Range::prefix(ENDED_PREFIX);
-    (range.reverse, range.limit) = (true, Some(PAGE_SIZE));
+    range.reverse = true;
+    range.limit = Some(PAGE_SIZE);
     let last = store
         .range(&range)?
         .iter()
-        .find_map(|it| decode(it, false).ok());
-    let (number, end_ms) = last.map_or((0, 0), |it| {
-        (it.outage.number, it.outage.to_ms.unwrap_or(0))
+        .find_map(|entry| decode(entry, false).ok());
+    let (number, end_ms) = last.map_or((0, 0), |record| {
+        (record.outage.number, record.outage.to_ms.unwrap_or(0))
     });
     Ok(OutageProgress {
         number,
@@ -304,13 +311,16 @@ impl OutageFilter {
     /// Whether it selects an outage.
     pub fn matches(&self, record: &OutageRecord) -> bool {
         let outage = &record.outage;
-        let has_group = |it: GroupSelection| {
-            let first = record.groups.iter_from(*it.range().start()).next();
-            first.is_some_and(|group| it.range().contains(&group))
+        let has_group = |selection: GroupSelection| {
+            let first = record.groups.iter_from(*selection.range().start()).next();
+            first.is_some_and(|group| selection.range().contains(&group))
         };
         outage.to_ms.is_none_or(|to| to >= self.since)
             && self.until.is_none_or(|until| outage.from_ms < until)
-            && (self.node.as_ref()).is_none_or(|node| outage.nodes.contains(node))
+            && self
+                .node
+                .as_ref()
+                .is_none_or(|node| outage.nodes.contains(node))
             && self.group.is_none_or(has_group)
     }
 }
@@ -350,7 +360,9 @@ pub fn list(
     for entry in store.range(&Range::prefix(OPEN_PREFIX))? {
         decode(&entry, with_groups).iter().for_each(&mut add);
     }
-    unstored.iter().for_each(|record| add(record));
+    for record in unstored.iter() {
+        add(record);
+    }
     scan_ended::<ReadError>(store, |entry| {
         decode(entry, with_groups).iter().for_each(&mut add);
         Ok(())
@@ -371,11 +383,8 @@ pub fn list(
 fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
     let catalog = read_catalog(store).ok()??;
     let record = catalog.record();
-    (record.kind == ClusterKind::Imported).then_some(match record.ignite.has_assumed_holders {
-        true => "Ignite's REST API shows no outages. To find them, import a dump too.",
-        false => "A dump shows no pause of a node that is shorter than the detection, and no wait for an election: \
-             the leases are renewed meanwhile. It shows a crash only after the detection and the rest of the lease.",
-    })
+    (record.kind == ClusterKind::Imported).then_some(if record.ignite.has_assumed_holders { "Ignite's REST API shows no outages. To find them, import a dump too." } else { "A dump shows no pause of a node that is shorter than the detection, and no wait for an election: \
+             the leases are renewed meanwhile. It shows a crash only after the detection and the rest of the lease." })
 }
 
 /// Reads one outage. `unstored` is as for [`list`]. May block.
@@ -387,7 +396,9 @@ pub fn get(
     number: u64,
     unstored: &[Arc<OutageRecord>],
 ) -> Result<Option<OutageRecord>, ReadError> {
-    let unstored = unstored.iter().find(|it| it.outage.number == number);
+    let unstored = unstored
+        .iter()
+        .find(|record| record.outage.number == number);
     if let Some(record) = unstored {
         return Ok(Some((**record).clone()));
     }
@@ -438,7 +449,8 @@ mod tests {
     fn group() -> impl Strategy<Value = GroupId> {
         let kind = prop_oneof![Just(GroupKind::Table), Just(GroupKind::Zone)];
         let object = prop_oneof![-3..5, any::<i32>()];
-        (kind, object, 0..300i64).prop_map(|(kind, id, it)| GroupId::new(kind, id, it).unwrap())
+        (kind, object, 0..300i64)
+            .prop_map(|(kind, id, partition)| GroupId::new(kind, id, partition).unwrap())
     }
 
     proptest! {
@@ -481,7 +493,8 @@ mod tests {
     #[test]
     fn only_the_newest_outages_are_kept() {
         let (store, count) = (MemoryStore::new(), MAX_OUTAGES as u64 + 200);
-        let records = (1..=count).map(|it| Arc::new(record(it, Some(2_000), GroupSet::default())));
+        let records =
+            (1..=count).map(|number| Arc::new(record(number, Some(2_000), GroupSet::default())));
         write_all(
             &store,
             &records.collect::<Vec<_>>(),

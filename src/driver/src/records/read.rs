@@ -90,15 +90,20 @@ impl StoredState {
             snapshot_revision: self.delta_log.snapshot_revision(),
             delta_index: last + 1,
         };
-        let before = (self.delta_log.before_renewal()).filter(|_| delta.key == delta_key(last));
+        let before = self
+            .delta_log
+            .before_renewal()
+            .filter(|_| delta.key == delta_key(last));
         if before.is_none() && delta.key != delta_key(last + 1) {
             return Err(missing_delta);
         }
-        let (delta_log, changes) = (before.as_ref().unwrap_or(&self.delta_log))
+        let (delta_log, changes) = before
+            .as_ref()
+            .unwrap_or(&self.delta_log)
             .apply(&delta.value)
             .map_err(|error| match error {
                 DeltaError::UnknownVersion(_)
-                    if !has_damaged_version(delta, |it| DeltaFrame::read(it).is_ok()) =>
+                    if !has_damaged_version(delta, |bytes| DeltaFrame::read(bytes).is_ok()) =>
                 {
                     RecordError::unsupported("delta", revision, error)
                 }
@@ -123,13 +128,15 @@ pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
     let revision = snapshot.mod_revision;
     let record = decode_record(&snapshot.value).map_err(|error| match error {
         RecordFormatError::UnknownVersion(_) | RecordFormatError::UnknownFormat(_)
-            if !has_damaged_version(snapshot, |it| decode_record(it).is_ok()) =>
+            if !has_damaged_version(snapshot, |bytes| decode_record(bytes).is_ok()) =>
         {
             RecordError::unsupported("batch", revision, error)
         }
         _ => RecordError::invalid("batch", revision, error),
     })?;
-    (record.decode()).map_err(|error| RecordError::unsupported("batch", revision, error))
+    record
+        .decode()
+        .map_err(|error| RecordError::unsupported("batch", revision, error))
 }
 
 /// Whether the unknown version in byte 4 of a snapshot or a delta is damage: the checksum is that of a known version.
@@ -232,9 +239,10 @@ pub fn read_last_record(
     let Some(Some(entry)) = entries.pop() else {
         return Ok(None);
     };
-    let previous_state = match entries.is_empty() {
-        true => None,
-        false => StoredState::from_entries(&entries)?,
+    let previous_state = if entries.is_empty() {
+        None
+    } else {
+        StoredState::from_entries(&entries)?
     };
     Ok(Some(LastRecord {
         entry,

@@ -7,7 +7,9 @@ use leasehold_format::model::workload::{RENEWAL_INTERVAL_MS, Workload};
 use leasehold_metastorage::store::{Metastorage, Revision};
 
 use crate::records;
-use crate::records::request::{BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest};
+use crate::records::request::{
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+};
 
 /// Why a renewal was not stored.
 #[derive(Debug, thiserror::Error)]
@@ -56,9 +58,10 @@ impl QuietRenewals {
     /// Its name in JSON, and in tables.
     pub fn id_and_name(&self) -> (String, String) {
         let format = self.format;
-        match self.has_deltas {
-            true => ("batch-delta".into(), "one batch, layout delta".into()),
-            false => (format!("batch-{format}"), format!("one batch, {format}")),
+        if self.has_deltas {
+            ("batch-delta".into(), "one batch, layout delta".into())
+        } else {
+            (format!("batch-{format}"), format!("one batch, {format}"))
         }
     }
 
@@ -113,18 +116,20 @@ impl QuietRenewals {
             changed: Vec::new(),
             done_until: Default::default(),
             waits: None,
-            record_kind: match self.has_deltas {
-                false => RecordKind::Full,
-                true if self.revision == 0 => RecordKind::Snapshot,
-                true => RecordKind::Delta,
+            record_kind: if !self.has_deltas {
+                RecordKind::Full
+            } else if self.revision == 0 {
+                RecordKind::Snapshot
+            } else {
+                RecordKind::Delta
             },
             format: self.format,
             substitute: self.format,
             // Advances with each renewal.
             time: self.batch.common_expiration(),
-            cause: Cause {
+            cause: WriteCause {
                 renewal: true,
-                ..Cause::default()
+                ..WriteCause::default()
             },
             naive_bytes: self.naive_bytes,
         };

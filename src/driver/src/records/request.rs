@@ -113,7 +113,7 @@ pub struct BatchWrite {
     /// Time of the write.
     pub time: HybridTimestamp,
     /// Reasons for the write.
-    pub cause: Cause,
+    pub cause: WriteCause,
     /// Size of the batch in the naive format, bytes.
     pub naive_bytes: u64,
 }
@@ -135,7 +135,7 @@ impl BatchWrite {
             format: storage.format,
             substitute: storage.substitute(),
             time,
-            cause: Cause::default(),
+            cause: WriteCause::default(),
         }
     }
 }
@@ -153,7 +153,7 @@ pub enum RecordKind {
 
 /// Reasons for writing a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Cause {
+pub struct WriteCause {
     /// Whether the leases are prolonged.
     pub renewal: bool,
     /// Number of new leases.
@@ -174,7 +174,7 @@ pub struct Cause {
     pub confirmation: bool,
 }
 
-impl Cause {
+impl WriteCause {
     /// Names of the reasons. Size rows store them as bits in this order.
     pub(crate) const NAMES: [&str; 7] = [
         "renewal",
@@ -194,15 +194,18 @@ impl Cause {
     /// Joins the [names](Self::NAMES) that apply.
     pub(crate) fn describe(applies: [bool; 7]) -> String {
         let names = Self::NAMES.into_iter().zip(applies);
-        let names: Vec<_> = (names.filter_map(|(name, applies)| applies.then_some(name))).collect();
-        match names.is_empty() {
-            true => "none".to_owned(),
-            false => names.join("+"),
+        let names: Vec<_> = names
+            .filter_map(|(name, applies)| applies.then_some(name))
+            .collect();
+        if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.join("+")
         }
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for WriteCause {
     /// The `cause` of a size row, such as `renewal+grant`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Self::describe([

@@ -210,9 +210,12 @@ impl Verifier<'_> {
         let revision = Some(event.revision);
         let mut size_row = None;
         let mut batch = None;
-        let entries = (event.changes.iter()).filter_map(|change| change.entry.as_ref());
+        let entries = event
+            .changes
+            .iter()
+            .filter_map(|change| change.entry.as_ref());
         // The batch is checked against the Done of the same revision.
-        let (done, others): (Vec<_>, Vec<_>) = entries.partition(|it| *it.key == *DONE_KEY);
+        let (done, others): (Vec<_>, Vec<_>) = entries.partition(|entry| *entry.key == *DONE_KEY);
         for entry in done.into_iter().chain(others) {
             if entry.key.starts_with(SIZE_PREFIX) {
                 size_row = size_row.or(Some(entry));

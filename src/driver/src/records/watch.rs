@@ -19,7 +19,7 @@ use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 
 /// The changes of one revision.
 #[derive(Clone, Debug, Default)]
-pub struct LeaseEvent {
+pub struct WatchedRevision {
     /// The revision.
     pub revision: Revision,
     /// Whether a driver has taken the epoch.
@@ -69,7 +69,7 @@ impl WatchDecoder {
         &mut self,
         store: &dyn Metastorage,
         event: &WatchEvent,
-    ) -> Result<LeaseEvent, ReadError> {
+    ) -> Result<WatchedRevision, ReadError> {
         let changed = |key: &[u8]| {
             let change = event.changes.iter().find(|change| *change.key == *key)?;
             change.entry.as_ref()
@@ -79,20 +79,20 @@ impl WatchDecoder {
         if let Some(Ok(waits)) = changed(WAITS_KEY).map(decode_waits) {
             self.waits = Some(waits);
         }
-        let mut decoded = LeaseEvent {
+        let mut decoded = WatchedRevision {
             revision: event.revision,
             waits: self.waits,
             is_new_epoch: epoch.is_some(),
-            heartbeat: heartbeat.and_then(|it| decode_time(it).ok()),
+            heartbeat: heartbeat.and_then(|entry| decode_time(entry).ok()),
             damage: event
                 .changes
                 .iter()
-                .find_map(|it| find_damage(it.entry.as_ref()?)),
+                .find_map(|change| find_damage(change.entry.as_ref()?)),
             is_snapshot: snapshot.is_some(),
             reached_nodes: changed(REACH_KEY).and_then(|entry| decode_reach(entry).ok()),
             has_deletions: snapshot.is_none()
                 && event.changes.iter().any(|change| change.entry.is_none()),
-            ..LeaseEvent::default()
+            ..WatchedRevision::default()
         };
         if decoded.is_new_epoch || decoded.heartbeat >= self.latest_heartbeat {
             self.latest_heartbeat = decoded.heartbeat;
@@ -123,15 +123,15 @@ impl WatchDecoder {
     ///
     /// # Errors
     /// If the leases or the heartbeat can't be read.
-    pub fn catch_up(&mut self, store: &dyn Metastorage) -> Result<LeaseEvent, ReadError> {
+    pub fn catch_up(&mut self, store: &dyn Metastorage) -> Result<WatchedRevision, ReadError> {
         let heartbeat = store.get(HEARTBEAT_KEY, None)?;
         let waits = store.get(WAITS_KEY, None)?;
-        self.waits = waits.and_then(|it| decode_waits(&it).ok());
-        let mut decoded = LeaseEvent {
+        self.waits = waits.and_then(|entry| decode_waits(&entry).ok());
+        let mut decoded = WatchedRevision {
             revision: self.state.revision,
             waits: self.waits,
-            heartbeat: heartbeat.and_then(|it| decode_time(&it).ok()),
-            ..LeaseEvent::default()
+            heartbeat: heartbeat.and_then(|entry| decode_time(&entry).ok()),
+            ..WatchedRevision::default()
         };
         self.read_again(store, &mut decoded)?;
         decoded.revision = self.state.revision;
@@ -142,7 +142,7 @@ impl WatchDecoder {
     fn read_again(
         &mut self,
         store: &dyn Metastorage,
-        event: &mut LeaseEvent,
+        event: &mut WatchedRevision,
     ) -> Result<(), ReadError> {
         match read_repeatedly(store) {
             Ok(Some(state)) => {
@@ -152,7 +152,8 @@ impl WatchDecoder {
             Err(ReadError::Record(error)) if !error.is_loss() => return Err(error.into()),
             Err(ReadError::Store(error)) => return Err(error.into()),
             Err(ReadError::Record(error @ RecordError::Invalid { .. })) => {
-                (event.damage, self.state.revision) = (Some(error), 0)
+                event.damage = Some(error);
+                self.state.revision = 0;
             }
             // After a restore, the next batch can have a lower revision than the last one.
             _ => self.state.revision = 0,
@@ -160,7 +161,7 @@ impl WatchDecoder {
         Ok(())
     }
 
-    fn advance(&mut self, event: &mut LeaseEvent, state: StoredState, changes: LeaseChanges) {
+    fn advance(&mut self, event: &mut WatchedRevision, state: StoredState, changes: LeaseChanges) {
         event.update = Some(Arc::new(LeaseUpdate {
             revision: state.revision,
             previous_revision: self.state.revision,

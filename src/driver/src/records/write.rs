@@ -50,11 +50,11 @@ pub fn execute_request(
                 .concat(),
                 ..Transaction::default()
             };
-            (store.invoke(transaction)).map(|mut outcome| {
+            store.invoke(transaction).map(|mut outcome| {
                 let record = outcome.reads.pop().flatten();
                 let mut reply = contents_reply(store, &outcome.reads, StoreReply::Read);
                 if let StoreReply::Read(contents) = &mut reply {
-                    contents.record = record.map(|it| it.value);
+                    contents.record = record.map(|entry| entry.value);
                 }
                 reply
             })
@@ -84,7 +84,7 @@ pub fn execute_request(
         }
         StoreRequest::ReadRecord => store
             .get(RECORD_KEY, None)
-            .map(|entry| StoreReply::Record(entry.map(|it| it.value))),
+            .map(|entry| StoreReply::Record(entry.map(|entry| entry.value))),
         StoreRequest::SwapRecord(expected, new) => swap_record(store, expected, &new),
         StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
@@ -98,9 +98,9 @@ pub fn execute_request(
             revision.map_or_else(refused, StoreReply::Committed)
         }),
         StoreRequest::PruneOutages => outages::prune(store).map(StoreReply::Committed),
-        StoreRequest::Compact(revision) => {
-            (store.compact(revision)).map(|()| StoreReply::Committed(revision))
-        }
+        StoreRequest::Compact(revision) => store
+            .compact(revision)
+            .map(|()| StoreReply::Committed(revision)),
         StoreRequest::FindExpired(before) => find_expired(store, before),
         StoreRequest::MergeSizes { epoch, before } => {
             merge_sizes(store, unchanged(EPOCH_KEY, epoch), before)
@@ -142,7 +142,9 @@ fn decode_contents(
     entries: &[Option<Entry>],
 ) -> Result<StoreContents, ReadError> {
     let is_outage = |entry: &Option<Entry>| {
-        (entry.as_ref()).is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
+        entry
+            .as_ref()
+            .is_some_and(|entry| entry.key.starts_with(OUTAGE_PREFIX))
     };
     let (outages, entries): (Vec<_>, Vec<_>) = entries.iter().cloned().partition(is_outage);
     let [epoch, heartbeat, waits, leases @ ..] = &entries[..] else {
@@ -167,23 +169,23 @@ fn decode_contents(
     Ok(StoreContents {
         epoch: Epoch {
             revision: revision(epoch),
-            time: epoch.as_ref().and_then(|it| decode_time(it).ok()),
+            time: epoch.as_ref().and_then(|entry| decode_time(entry).ok()),
         },
         loss,
         damage: entries
             .iter()
             .flatten()
             .find_map(find_damage)
-            .map(|it| it.to_string()),
+            .map(|error| error.to_string()),
         outages: outages::decode_stored(store, &outages)?,
         record: None,
         revision: state.as_ref().map_or(0, |state| state.revision),
         batch_time: None,
-        waits: waits.as_ref().and_then(|it| decode_waits(it).ok()),
+        waits: waits.as_ref().and_then(|entry| decode_waits(entry).ok()),
         snapshot_format: state.as_ref().and_then(|state| state.snapshot_format),
         delta_log: state.map(|state| state.delta_log).unwrap_or_default(),
         heartbeat: revision(heartbeat),
-        time: heartbeat.as_ref().and_then(|it| decode_time(it).ok()),
+        time: heartbeat.as_ref().and_then(|entry| decode_time(entry).ok()),
     })
 }
 
@@ -198,9 +200,10 @@ fn commit(
         success,
         failure: read_contents(),
     })?;
-    Ok(match outcome.succeeded {
-        true => StoreReply::Committed(outcome.revision),
-        false => contents_reply(store, &outcome.reads, StoreReply::Conflict),
+    Ok(if outcome.succeeded {
+        StoreReply::Committed(outcome.revision)
+    } else {
+        contents_reply(store, &outcome.reads, StoreReply::Conflict)
     })
 }
 
@@ -276,7 +279,11 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
         operations.push(Op::Put(DONE_KEY.into(), encode_done(&write.done_until)));
     }
-    operations.extend((write.waits).map(|it| Op::Put(WAITS_KEY.into(), encode_waits(it))));
+    operations.extend(
+        write
+            .waits
+            .map(|waits| Op::Put(WAITS_KEY.into(), encode_waits(waits))),
+    );
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
     Transaction {

@@ -68,12 +68,18 @@ pub(crate) struct NodeHealth {
 struct Progress {
     /// Number of ticks since the last report.
     silent_ticks: u64,
-    /// Times of the first and the last of the recent reports with expired leases.
-    expired: Option<(u64, u64)>,
+    expired: Option<ExpiredReports>,
     /// Whether the last report that could be judged had valid leases.
     is_valid: bool,
     is_service_down: bool,
     state: ProgressState,
+}
+
+/// The times of the recent reports in which a node had expired leases.
+#[derive(Clone, Copy, Debug)]
+struct ExpiredReports {
+    first: u64,
+    last: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -90,9 +96,10 @@ impl Progress {
     fn after_absence(self, absent_ms: u64) -> Self {
         Self {
             silent_ticks: 0,
-            expired: self
-                .expired
-                .map(|(first, last)| (first + absent_ms, last + absent_ms)),
+            expired: self.expired.map(|reports| ExpiredReports {
+                first: reports.first + absent_ms,
+                last: reports.last + absent_ms,
+            }),
             ..self
         }
     }
@@ -106,10 +113,12 @@ impl Progress {
                 ProgressState::Stalled => timings.max_skew_ms + 2 * timings.tick_ms,
                 _ => 0,
             };
-        self.expired = self.expired.filter(|(_, last)| now < last + remembered_ms);
-        let is_repeated = self
+        self.expired = self
             .expired
-            .is_some_and(|(first, last)| last >= first + timings.scaled(STALL_CONFIRMATION_MS));
+            .filter(|reports| now < reports.last + remembered_ms);
+        let is_repeated = self.expired.is_some_and(|reports| {
+            reports.last >= reports.first + timings.scaled(STALL_CONFIRMATION_MS)
+        });
         let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
         let has_recovered = self.is_valid && !is_suspected;
         match self.state {
@@ -203,7 +212,7 @@ pub(crate) fn has_valid_leases(
     timings: &Timings,
 ) -> Option<bool> {
     // The first of these batches has as long to arrive as each later one.
-    let is_due = |it: &Renewals| it.since.plus_millis(timings.due_within_ms()) <= time;
+    let is_due = |renewals: &Renewals| renewals.since.plus_millis(timings.due_within_ms()) <= time;
     let Some(stored) = renewals.filter(is_due) else {
         return (leases.expiration > Some(time)).then_some(true);
     };
@@ -238,7 +247,9 @@ impl NodeHealth {
     /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
     pub(crate) fn expire(&mut self, now: u64, timings: &Timings) -> Vec<NodeId> {
         self.absences.retain(|_, absences| absences.forget_at > now);
-        (self.interruptions).retain(|_, it| now < it.ended_at + it.delay_ms(timings) + ABSENCE_MS);
+        self.interruptions.retain(|_, interruption| {
+            now < interruption.ended_at + interruption.delay_ms(timings) + ABSENCE_MS
+        });
         let mut corrected = Vec::new();
         self.wrong_clocks.retain(|node, clock| {
             let is_wrong = clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
@@ -255,9 +266,9 @@ impl NodeHealth {
         let absent = self
             .progress
             .iter()
-            .filter(|(id, it)| it.expired.is_some() && !new.is_alive(**id));
+            .filter(|(id, progress)| progress.expired.is_some() && !new.is_alive(**id));
         self.absent_progress
-            .extend(absent.map(|(id, it)| (*id, (*it, now))));
+            .extend(absent.map(|(id, progress)| (*id, (*progress, now))));
         let mut known = |id| match self.absent_progress.remove(&id) {
             Some((progress, left_at)) => progress.after_absence(now - left_at),
             None => self.progress.get(&id).copied().unwrap_or_default(),
@@ -300,10 +311,17 @@ impl NodeHealth {
 
     /// When the absences and interruptions of a node that is up stop counting against it.
     pub(crate) fn trusted_at(&self, name: &str, timings: &Timings) -> u64 {
-        let absences = (self.absences.get(name)).filter(|_| self.absences(name, false) > 0);
+        let absences = self
+            .absences
+            .get(name)
+            .filter(|_| self.absences(name, false) > 0);
         let interruptions = self.interruptions.get(name);
-        let after_interruptions = interruptions.map(|it| it.ended_at + it.delay_ms(timings));
-        (absences.map(|it| it.forget_at).max(after_interruptions)).unwrap_or(0)
+        let after_interruptions = interruptions
+            .map(|interruptions| interruptions.ended_at + interruptions.delay_ms(timings));
+        absences
+            .map(|absences| absences.forget_at)
+            .max(after_interruptions)
+            .unwrap_or(0)
     }
 
     /// Whether a node's clock is wrong, so that the node gets no new lease.
@@ -314,8 +332,11 @@ impl NodeHealth {
     /// Removes the nodes whose leases must not be prolonged: those with a fast clock, unless most
     /// nodes have one.
     pub(crate) fn remove_fast_clocks(&self, topology: &mut Topology, timings: &Timings) {
-        let is_fast =
-            |id: NodeId| (self.wrong_clocks.get(&id)).is_some_and(|it| it.is_fast(timings));
+        let is_fast = |id: NodeId| {
+            self.wrong_clocks
+                .get(&id)
+                .is_some_and(|clock| clock.is_fast(timings))
+        };
         let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
         if 2 * fast <= topology.len() {
             topology.retain_nodes(|id| !is_fast(id));
@@ -345,7 +366,8 @@ impl NodeHealth {
         progress.silent_ticks = 0;
         progress.is_valid = has_valid_leases.unwrap_or(progress.is_valid);
         if has_valid_leases == Some(false) {
-            progress.expired = Some((progress.expired.map_or(now, |(first, _)| first), now));
+            let first = progress.expired.map_or(now, |reports| reports.first);
+            progress.expired = Some(ExpiredReports { first, last: now });
         }
     }
 
@@ -375,13 +397,13 @@ impl NodeHealth {
     pub(crate) fn is_service_down(&self, node: NodeId) -> bool {
         self.progress
             .get(&node)
-            .is_some_and(|it| it.is_service_down)
+            .is_some_and(|progress| progress.is_service_down)
     }
 
     pub(crate) fn set_service_down(&mut self, node: NodeId, is_down: bool) {
         self.progress
             .entry(node)
-            .and_modify(|it| it.is_service_down = is_down);
+            .and_modify(|progress| progress.is_service_down = is_down);
     }
 
     /// Whether any node is stalled.
@@ -406,7 +428,10 @@ impl NodeHealth {
 
     /// Begins to count again, because ticks have another length now.
     pub(crate) fn reset_ticks(&mut self) {
-        let serving = (self.progress.values_mut()).filter(|it| it.state == ProgressState::Serving);
-        serving.for_each(|it| it.silent_ticks = 0);
+        let serving = self
+            .progress
+            .values_mut()
+            .filter(|progress| progress.state == ProgressState::Serving);
+        serving.for_each(|progress| progress.silent_ticks = 0);
     }
 }

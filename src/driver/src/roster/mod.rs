@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::NodeReport;
-use leasehold_format::model::topology::{Assignment, Assignments, Replica, Topology};
+use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments, Topology};
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::messages::DriverEvent;
@@ -19,7 +19,7 @@ use crate::step::Step;
 pub(crate) struct Roster {
     /// The nodes that are up.
     pub up: Topology,
-    /// Those of them that may hold leases, because they have no fast clock.
+    /// The nodes that are up and may hold leases, because they have no fast clock.
     pub topology: Topology,
     /// The replicas of all groups.
     pub assignments: Arc<Assignments>,
@@ -33,9 +33,13 @@ impl Roster {
     /// Whether each group has a candidate that is not stalled.
     pub(crate) fn has_server_for_each_group(&self) -> bool {
         let serves = |name: &NodeName| {
-            (self.topology.id_of(name)).is_some_and(|id| !self.health.is_stalled(id))
+            self.topology
+                .id_of(name)
+                .is_some_and(|id| !self.health.is_stalled(id))
         };
-        (self.assignments.values()).all(|it| candidates(it, &self.topology).any(serves))
+        self.assignments
+            .values()
+            .all(|assignment| candidates(assignment, &self.topology).any(serves))
     }
 
     pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {
@@ -88,7 +92,7 @@ impl Roster {
         let Some(node) = self.up.name_of(id).filter(|_| is_tracked).cloned() else {
             return false;
         };
-        (step.recorder.outages).record_wrong_clock(id, step.time_ms());
+        step.recorder.outages.record_wrong_clock(id, step.time_ms());
         if self.health.record_wrong_clock(id, ahead_ms, step.now) {
             step.emit(DriverEvent::WrongClock { node, ahead_ms });
         }
@@ -101,7 +105,7 @@ impl Roster {
         if corrected.is_empty() {
             return false;
         }
-        for node in self.up.nodes().filter(|it| corrected.contains(&it.id)) {
+        for node in self.up.nodes().filter(|node| corrected.contains(&node.id)) {
             step.emit(DriverEvent::ClockCorrected(node.name));
         }
         self.update_eligible(step) || self.health.has_stalled_nodes()
@@ -145,28 +149,30 @@ pub(crate) fn candidates<'a>(
 ) -> impl Iterator<Item = &'a NodeName> {
     let replicas = candidate_replicas(assignment, topology);
     replicas
-        .filter(|it| is_voter_up(it, topology))
-        .map(|it| &it.name)
+        .filter(|replica| is_voter_up(replica, topology))
+        .map(|replica| &replica.name)
 }
 
 fn candidate_replicas<'a>(
     assignment: &'a Assignment,
     topology: &Topology,
-) -> std::slice::Iter<'a, Replica> {
+) -> std::slice::Iter<'a, AssignedReplica> {
     let Assignment { stable, pending } = assignment;
-    match pending.is_empty() || stable.iter().any(|it| is_voter_up(it, topology)) {
-        true => stable.iter(),
-        false => pending.iter(),
+    if pending.is_empty() || stable.iter().any(|replica| is_voter_up(replica, topology)) {
+        stable.iter()
+    } else {
+        pending.iter()
     }
 }
 
-fn is_voter_up(replica: &Replica, topology: &Topology) -> bool {
+fn is_voter_up(replica: &AssignedReplica, topology: &Topology) -> bool {
     replica.is_voter && topology.id_of(&replica.name).is_some()
 }
 
 /// Whether a node that is up is one of the [`candidates`].
 pub(crate) fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
-    candidate_replicas(assignment, topology).any(|it| it.is_voter && *it.name == *name)
+    candidate_replicas(assignment, topology)
+        .any(|replica| replica.is_voter && *replica.name == *name)
 }
 
 /// The [`candidates`] without a wrong clock.
@@ -174,7 +180,9 @@ pub(crate) fn eligible_holders<'a>(
     assignment: &'a Assignment,
     roster: &'a Roster,
 ) -> impl Iterator<Item = (&'a NodeName, NodeId)> {
-    let voters = candidate_replicas(assignment, &roster.topology).filter(|it| it.is_voter);
-    let up = voters.filter_map(|it| Some((&it.name, roster.topology.id_of(&it.name)?)));
+    let voters =
+        candidate_replicas(assignment, &roster.topology).filter(|replica| replica.is_voter);
+    let up =
+        voters.filter_map(|replica| Some((&replica.name, roster.topology.id_of(&replica.name)?)));
     up.filter(|(_, id)| !roster.health.has_wrong_clock(*id))
 }

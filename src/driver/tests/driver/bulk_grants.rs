@@ -27,9 +27,9 @@ fn with_new_groups(groups: u32) -> Harness {
 fn run_tick(harness: &mut Harness, offer_us: u64, silent: Option<NodeId>) -> usize {
     harness.input(Input::Tick);
     let running = (1..=3)
-        .map(|it| node(it).id)
-        .filter(|it| Some(*it) != silent);
-    running.for_each(|it| harness.report(it, None));
+        .map(|number| node(number).id)
+        .filter(|id| Some(*id) != silent);
+    running.for_each(|id| harness.report(id, None));
     let offers = std::mem::take(&mut harness.offers);
     let took = offers.len() as u64 * offer_us / 1_000;
     harness.time += took;

@@ -42,10 +42,11 @@ fn done_and_ready_give_the_successor_the_lease_in_one_write_in_either_order() {
         assert_ne!(successor, old.holder_id);
         for is_ready in [is_ready_first, !is_ready_first] {
             assert_eq!(harness.store.writes.len(), writes);
-            match is_ready {
-                true => harness.get_ready(),
+            if is_ready {
+                harness.get_ready();
+            } else {
                 // The holder's clock is ahead by the maximum skew.
-                false => harness.report(old.holder_id, Some(old.expiration)),
+                harness.report(old.holder_id, Some(old.expiration));
             }
         }
         let new = harness.lease(0);
@@ -84,7 +85,7 @@ fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
         if has_left {
             let successor = harness.prepares[0].0;
             harness.get_ready();
-            let others = (1..=3).map(node).filter(|it| it.id != successor);
+            let others = (1..=3).map(node).filter(|other| other.id != successor);
             harness.input(Input::Topology(Box::new(Topology::new(others))));
         }
         harness.report(old.holder_id, Some(old.expiration));
@@ -135,7 +136,9 @@ fn a_late_request_does_not_deny_the_next_lease_of_the_same_holder() {
 fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_none() {
     let mut harness = Harness::with_leases(1);
     let holder = harness.lease(0).holder_name;
-    harness.input(Input::Draining((1..=3).map(|it| node(it).name).collect()));
+    harness.input(Input::Draining(
+        (1..=3).map(|number| node(number).name).collect(),
+    ));
     advance(&mut harness, 10_000);
     assert_eq!(harness.driver.kept_by(&holder), [group(0)]);
     harness.input(Input::Draining([holder.clone()].into_iter().collect()));

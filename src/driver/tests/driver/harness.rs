@@ -147,9 +147,9 @@ impl Harness {
         self.driver.step(self.now(), input, &mut out);
         for output in out {
             match output {
-                Output::Offers(to, offers) => {
-                    self.offers.extend(offers.into_iter().map(|it| (to, it)))
-                }
+                Output::Offers(to, offers) => self
+                    .offers
+                    .extend(offers.into_iter().map(|offer| (to, offer))),
                 Output::Prepare(to, prepare) => self.prepares.push((to, prepare)),
                 Output::Event(event) => self.events.push(event),
                 Output::Store(id, request) => match &mut self.held_requests {
@@ -278,7 +278,7 @@ impl FakeStore {
                 time,
             } => (
                 *expected_epoch == self.stored.epoch.revision
-                    && heartbeat.is_none_or(|it| it == self.stored.heartbeat),
+                    && heartbeat.is_none_or(|revision| revision == self.stored.heartbeat),
                 *time,
             ),
             StoreRequest::Heartbeat { epoch, time, .. } => (*epoch == self.stored.epoch, *time),

@@ -40,7 +40,9 @@ fn run_seconds(harness: &mut Harness, seconds: u64, ahead_ms: i64) {
 
 fn lease_count(harness: &Harness, number: u64) -> usize {
     let leases = harness.leases();
-    let held = leases.iter().filter(|it| it.holder_id == node(number).id);
+    let held = leases
+        .iter()
+        .filter(|lease| lease.holder_id == node(number).id);
     held.count()
 }
 
@@ -51,7 +53,7 @@ fn set_topology(harness: &mut Harness, numbers: &[u64]) {
 
 #[test]
 fn reports_that_cross_the_first_renewal_after_a_gap_stall_no_node() {
-    let is_stalled = |it: &DriverEvent| matches!(it, DriverEvent::Stalled(_));
+    let is_stalled = |event: &DriverEvent| matches!(event, DriverEvent::Stalled(_));
     let mut harness = Harness::with_leases(30);
     // The leases that were just published have 2.5 s to reach the nodes.
     for (milliseconds, expected) in [(2_000, false), (3_000, true)] {
@@ -119,13 +121,16 @@ fn node_with_a_fast_clock_has_no_leases_until_its_clock_is_correct() {
 #[test]
 fn single_report_of_a_fast_clock_costs_no_lease() {
     let mut harness = Harness::with_leases(30);
-    let before = harness.leases().iter().map(|it| it.start).max();
+    let before = harness.leases().iter().map(|lease| lease.start).max();
     for _ in 0..4 {
         // A report looks like this when the driver was busy and read its clock too early.
         run_seconds(&mut harness, 1, 3_000);
         run_seconds(&mut harness, 4, 0);
     }
-    assert_eq!(harness.leases().iter().map(|it| it.start).max(), before);
+    assert_eq!(
+        harness.leases().iter().map(|lease| lease.start).max(),
+        before
+    );
 }
 
 #[test]
@@ -156,17 +161,20 @@ fn group_whose_only_replica_has_a_fast_clock_has_no_lease() {
 #[test]
 fn no_lease_moves_if_all_clocks_are_ahead_of_the_driver() {
     let mut harness = Harness::with_leases(30);
-    let before = harness.leases().iter().map(|it| it.start).max();
+    let before = harness.leases().iter().map(|lease| lease.start).max();
     for _ in 0..20 {
         (1..=3).for_each(|number| report_clock(&mut harness, number, 2_000));
         harness.advance(1_000);
     }
-    assert_eq!(harness.leases().iter().map(|it| it.start).max(), before);
+    assert_eq!(
+        harness.leases().iter().map(|lease| lease.start).max(),
+        before
+    );
     assert!(
         harness
             .leases()
             .iter()
-            .all(|it| it.expiration > at(harness.time))
+            .all(|lease| lease.expiration > at(harness.time))
     );
 }
 
@@ -221,7 +229,7 @@ fn offer_to_an_unreachable_node_moves_to_another_after_5_seconds() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
     // Only the nodes of these offers send reports.
-    let other = (1..=3).map(node).find(|it| it.id != before.holder_id);
+    let other = (1..=3).map(node).find(|other| other.id != before.holder_id);
     harness.offers[0].0 = other.unwrap().id;
     let mut advance = |ticks| {
         for _ in 0..ticks {
@@ -274,7 +282,7 @@ fn unreachable_node_does_not_delay_other_leases() {
     let (holder, offer) = harness
         .offers
         .iter()
-        .find(|it| of_new(it))
+        .find(|offered| of_new(offered))
         .cloned()
         .unwrap();
     harness.answer(&offer, holder, GrantDecision::Accepted);

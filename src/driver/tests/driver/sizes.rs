@@ -3,7 +3,7 @@
 use std::sync::Barrier;
 
 use leasehold_driver::records::checksum::with_checksum;
-use leasehold_driver::records::request::{Cause, RecordKind, StoreReply, StoreRequest};
+use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_driver::records::sizes::{
     BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums, {self},
 };
@@ -26,15 +26,15 @@ fn ts(time: u64) -> HybridTimestamp {
     HybridTimestamp::new(time, 0).unwrap()
 }
 
-fn row(time: u64, cause: Cause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRow {
+fn row(time: u64, cause: WriteCause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRow {
     let record = (kind, Format::CompactV2);
     SizeRow::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
 }
 
 fn renewal(time: u64) -> SizeRow {
-    let cause = Cause {
+    let cause = WriteCause {
         renewal: true,
-        ..Cause::default()
+        ..WriteCause::default()
     };
     row(time, cause, RecordKind::Delta, 100, 23)
 }
@@ -87,12 +87,12 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRow>> {
         let mut time = START;
         let rows = values.into_iter().map(|(gap, cause, kind, leases, bytes)| {
             let (renewal, for_tables, denied) = cause;
-            let cause = Cause {
+            let cause = WriteCause {
                 renewal,
                 granted: for_tables,
                 for_tables,
                 denied,
-                ..Cause::default()
+                ..WriteCause::default()
             };
             time += gap;
             row(time, cause, kind, leases, bytes)
@@ -160,11 +160,11 @@ proptest! {
 
 #[test]
 fn stored_row_has_known_bytes() {
-    let cause = Cause {
+    let cause = WriteCause {
         renewal: true,
         granted: 3,
         for_tables: 2,
-        ..Cause::default()
+        ..WriteCause::default()
     };
     let written = row(START, cause, RecordKind::Snapshot, 200, 300);
     assert_eq!(
@@ -220,7 +220,9 @@ fn range_that_ends_inside_merged_rows_says_what_it_covers() {
         let width = BucketWidth::Millis(MINUTE);
         let report = SizeReport::read(&store, since, Some(until), width).unwrap();
         let minute = |time| (time - START) / MINUTE;
-        let merged = (report.merged).map(|it| (minute(it.first_time), minute(it.last_time)));
+        let merged = report
+            .merged
+            .map(|merged| (minute(merged.first_time), minute(merged.last_time)));
         (report.summary.rows, merged)
     };
     assert_eq!(covered(10, 20), (10, Some((10, 19))));
@@ -234,7 +236,7 @@ fn too_narrow_and_too_many_buckets_are_refused() {
     let store = MemoryStore::new();
     let value = renewal(START).encode();
     let times: Vec<_> = (0..=sizes::MAX_BUCKETS)
-        .map(|it| START + it * 1_000)
+        .map(|index| START + index * 1_000)
         .collect();
     for times in times.chunks(4_000) {
         let put = |time: &u64| Op::Put(size_key(ts(*time)), value.clone().into());

@@ -104,7 +104,9 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
     harness.held_requests = Some(Vec::new());
     let take_copies = |harness: &mut Harness| {
         let held = harness.held_requests.replace(Vec::new()).unwrap();
-        held.iter().filter(|(it, _)| *it == id).count()
+        held.iter()
+            .filter(|(request_id, _)| *request_id == id)
+            .count()
     };
     // The back-off has grown to 2 s.
     harness.advance(1500);

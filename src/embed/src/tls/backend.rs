@@ -86,17 +86,17 @@ impl Tls {
         self.configs.as_ref().map_or(0, Reloaded::reloads)
     }
 
-    /// Those of the certificates in use.
+    /// The validity periods of the certificates in use.
     #[doc(hidden)]
     pub fn validities(&self) -> Vec<CertificateValidity> {
         self.configs()
-            .map_or(Vec::new(), |it| it.validities.clone())
+            .map_or(Vec::new(), |configs| configs.validities.clone())
     }
 
     /// For a client of the server that has the same files. It works at any address, also at a loopback address
     /// that the certificate does not name.
     pub fn for_own_server(mut self) -> Self {
-        self.server_name = self.configs().and_then(|it| it.own_name.clone());
+        self.server_name = self.configs().and_then(|configs| configs.own_name.clone());
         self
     }
 
@@ -110,7 +110,7 @@ impl Tls {
         tcp.enforce_http(false);
         let config = self
             .configs()
-            .map(|it| it.client.clone())
+            .map(|configs| configs.client.clone())
             .unwrap_or_else(|| {
                 Arc::new(client_builder(Arc::new(RootCertStore::empty())).with_no_client_auth())
             });
@@ -129,7 +129,7 @@ impl Tls {
         &self,
         stream: impl Stream,
     ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
-        let Some(config) = self.configs().and_then(|it| it.server.clone()) else {
+        let Some(config) = self.configs().and_then(|configs| configs.server.clone()) else {
             return Ok((Box::new(stream), None));
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
@@ -162,8 +162,8 @@ impl Configs {
         // During a rotation the file also has the old authority.
         let newest = authorities
             .iter()
-            .filter_map(|it| validity(ca_file, it))
-            .max_by_key(|it| it.until);
+            .filter_map(|certificate| validity(ca_file, certificate))
+            .max_by_key(|validity| validity.until);
         let mut validities = Vec::from_iter(newest);
         for certificate in authorities {
             roots
@@ -184,8 +184,8 @@ impl Configs {
         validities.extend(
             chain
                 .iter()
-                .filter_map(|it| validity(cert_file, it))
-                .min_by_key(|it| it.until),
+                .filter_map(|certificate| validity(cert_file, certificate))
+                .min_by_key(|validity| validity.until),
         );
         ParsedCertificate::try_from(&chain[0]).map_err(|_| invalid_certificate(cert_file))?;
         let key: &PrivateKeyDer =
@@ -197,9 +197,10 @@ impl Configs {
             ),
             error => CredentialsError::new(key_file, error),
         };
-        let verifier = match client_cert_auth {
-            true => WebPkiClientVerifier::builder_with_provider(roots, provider()).build(),
-            false => Ok(WebPkiClientVerifier::no_client_auth()),
+        let verifier = if client_cert_auth {
+            WebPkiClientVerifier::builder_with_provider(roots, provider()).build()
+        } else {
+            Ok(WebPkiClientVerifier::no_client_auth())
         };
         let verifier = verifier.map_err(|error| CredentialsError::new(ca_file, error))?;
         let server = with_versions(ServerConfig::builder_with_provider(provider()));
@@ -242,7 +243,7 @@ impl ExpiryWarnings {
             {
                 Some(left) => warn!(%file, "a certificate expires in {left}: replace the file"),
                 None => {
-                    warn!(%file, "a certificate has expired: replace the file, or new connections fail")
+                    warn!(%file, "a certificate has expired: replace the file, or new connections fail");
                 }
             }
         }
@@ -253,7 +254,7 @@ fn validity(file: &Path, certificate: &CertificateDer) -> Option<CertificateVali
     let certificate = Certificate::from_der(certificate).ok()?;
     let validity = certificate.tbs_certificate().validity();
     let [from, until] =
-        [validity.not_before, validity.not_after].map(|it| it.to_unix_duration().as_secs());
+        [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
     Some(CertificateValidity {
         file: file.to_owned(),
         from,
@@ -289,7 +290,7 @@ fn parse_pem<T: PemObject>(
 ) -> Result<Vec<T>, CredentialsError> {
     let sections: Result<Vec<T>, _> = contents
         .into_iter()
-        .flat_map(|it| T::pem_slice_iter(it))
+        .flat_map(|pem| T::pem_slice_iter(pem))
         .collect();
     match sections {
         Ok(sections) if !sections.is_empty() => Ok(sections),
@@ -336,9 +337,9 @@ fn organizations(certificate: &CertificateDer) -> Option<Vec<String>> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let subject = certificate.tbs_certificate().subject().iter();
     let values = subject
-        .filter(|it| it.oid == ORGANIZATION)
-        .filter_map(|it| DirectoryString::try_from(&it.value).ok());
-    Some(values.map(|it| it.value().into_owned()).collect())
+        .filter(|attribute| attribute.oid == ORGANIZATION)
+        .filter_map(|attribute| DirectoryString::try_from(&attribute.value).ok());
+    Some(values.map(|text| text.value().into_owned()).collect())
 }
 
 /// A name for which a server with this certificate is valid.

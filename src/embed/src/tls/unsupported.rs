@@ -41,7 +41,8 @@ impl Tls {
         0
     }
 
-    pub(crate) const fn validities(&self) -> Vec<CertificateValidity> {
+    #[doc(hidden)]
+    pub const fn validities(&self) -> Vec<CertificateValidity> {
         Vec::new()
     }
 

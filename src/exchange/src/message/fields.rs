@@ -82,9 +82,10 @@ pub(crate) fn read_plain_name<'a>(
 ) -> Result<&'a str, DecodeError> {
     let offset = reader.offset();
     let name = read_text(reader, field)?;
-    match is_name(name) {
-        true => Ok(name),
-        false => Err(invalid(offset, field, NAME_RULES)),
+    if is_name(name) {
+        Ok(name)
+    } else {
+        Err(invalid(offset, field, NAME_RULES))
     }
 }
 
@@ -223,7 +224,9 @@ impl ColumnWriter {
             })
         };
         self.write(values.map(|name| name.map_or(0, &mut number)));
-        names.iter().for_each(|name| self.bits.write_text(name));
+        for name in names.iter() {
+            self.bits.write_text(name);
+        }
         self
     }
 
@@ -248,9 +251,10 @@ impl<'a> ColumnReader<'a> {
     /// Begins at `offset`, and reads the groups.
     pub(crate) fn new(bytes: &'a [u8], offset: usize) -> Result<(Self, Vec<GroupId>), DecodeError> {
         let mut bits = BitReader::at(bytes, offset);
-        let groups = match offset < bytes.len() {
-            true => groups::read(&mut bits, MAX_ROWS_PER_PACKET)?,
-            false => Vec::new(),
+        let groups = if offset < bytes.len() {
+            groups::read(&mut bits, MAX_ROWS_PER_PACKET)?
+        } else {
+            Vec::new()
         };
         let reader = Self {
             bits,

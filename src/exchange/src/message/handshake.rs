@@ -23,10 +23,10 @@ const MAX_REASON_CHARS: usize = 500;
 /// Stands for an offset between clocks that is not known.
 const NO_OFFSET: i64 = i64::MIN;
 
-/// Size of a [`NodeStatus`] up to its `done_until`.
+/// Size of a [`HeartbeatStatus`] up to its `done_until`.
 const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
 
-/// Flag of a [`NodeStatus`].
+/// Flag of a [`HeartbeatStatus`].
 const SERVICE_DOWN: u64 = 1;
 
 /// The first message of a node.
@@ -62,7 +62,7 @@ impl Hello {
         let texts = [&self.address, &self.service_address];
         let count = texts
             .iter()
-            .rposition(|it| it.is_some())
+            .rposition(|text| text.is_some())
             .map_or(0, |last| last + 1);
         for text in texts.into_iter().take(count) {
             put_text(out, text.as_deref().unwrap_or_default());
@@ -141,7 +141,8 @@ impl Welcome {
             heartbeat_ms: reader.u64("heartbeat interval")?,
             lease_interval_ms: reader.u64("lease interval")?,
             // A newer release may name a level that this one does not have.
-            compression: (CompressionLevel::ALL.get(usize::from(reader.u8("compression")?)))
+            compression: CompressionLevel::ALL
+                .get(usize::from(reader.u8("compression")?))
                 .copied()
                 .unwrap_or_default(),
             cluster: read_cluster(reader)?,
@@ -175,12 +176,12 @@ pub struct Heartbeat {
     /// Number of the cluster's nodes. A node returns the highest that it has received.
     pub node_count: u64,
     /// The state of the node. `None` from a driver.
-    pub status: Option<NodeStatus>,
+    pub status: Option<HeartbeatStatus>,
 }
 
 /// What a node sends to each driver with its heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct NodeStatus {
+pub struct HeartbeatStatus {
     /// Time of sending on the node's clock. `None` if the driver's replies take too long for the node to serve.
     pub sent: Option<HybridTimestamp>,
     /// As in [`NodeReport`].
@@ -193,7 +194,8 @@ pub struct NodeStatus {
     pub served: u64,
     /// The driver's clock minus that of the node's machine, milliseconds. Of all possible values, the nearest to 0.
     pub ahead_of_machine_ms: i64,
-    /// The same for the clock on which the node's leases expire. `None` if it has no valid batch.
+    /// The driver's clock minus the clock on which the node's leases expire, milliseconds. `None` if the node has no valid
+    /// batch.
     pub ahead_of_cluster_ms: Option<i64>,
     /// As in [`NodeReport`].
     pub pause: Option<Pause>,
@@ -203,7 +205,7 @@ pub struct NodeStatus {
     pub is_service_down: bool,
 }
 
-impl NodeStatus {
+impl HeartbeatStatus {
     /// The report of a node; `None` if the node has no time.
     pub fn to_report(self, node: NodeId) -> Option<NodeReport> {
         Some(NodeReport {
@@ -281,7 +283,9 @@ impl NodeStatus {
         };
         if has_done {
             status.done_until = read_optional_timestamp(reader, "done until")?;
-            status.is_service_down = reader.u64("flags").is_ok_and(|it| it & SERVICE_DOWN != 0);
+            status.is_service_down = reader
+                .u64("flags")
+                .is_ok_and(|flags| flags & SERVICE_DOWN != 0);
         }
         Ok(status)
     }
@@ -305,7 +309,7 @@ impl Heartbeat {
             node_count: reader.u64("number of nodes")?,
             status: match reader.rest() {
                 [] => None,
-                _ => Some(NodeStatus::read(reader)?),
+                _ => Some(HeartbeatStatus::read(reader)?),
             },
         })
     }
@@ -325,7 +329,7 @@ pub enum Dismissal {
 /// Appends the body of a `Close` message.
 pub(crate) fn write_close(reason: &str, dismissal: Option<Dismissal>, out: &mut Vec<u8>) {
     put_text(out, reason);
-    out.push(dismissal.map_or(0, |it| it as u8));
+    out.push(dismissal.map_or(0, |dismissal| dismissal as u8));
 }
 
 /// Reads the reason of a `Close` message. It appears in logs, so control characters become spaces.
@@ -343,7 +347,7 @@ pub(crate) fn read_close(bytes: &[u8]) -> Result<(String, Option<Dismissal>), De
     .into_iter();
     Ok((
         reason,
-        all.find(|it| reader.rest().first() == Some(&(*it as u8))),
+        all.find(|dismissal| reader.rest().first() == Some(&(*dismissal as u8))),
     ))
 }
 

@@ -18,7 +18,7 @@ use crate::compression::{Compression, CompressionLevel, Locality, compress_body,
 pub use crate::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
 use crate::message::handshake::read_close;
 pub(crate) use crate::message::handshake::write_close;
-pub use crate::message::handshake::{Dismissal, Heartbeat, Hello, NodeStatus, Welcome};
+pub use crate::message::handshake::{Dismissal, Heartbeat, HeartbeatStatus, Hello, Welcome};
 pub use crate::message::leases::LeasesMessage;
 pub use crate::message::negotiation::Offer;
 use crate::message::negotiation::{
@@ -68,7 +68,7 @@ pub enum NodeMessage {
 
 /// How messages to one receiver are encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Encoding {
+pub struct PacketEncoding {
     /// Protocol version. Version 0 has no compression.
     pub version: Version,
     /// Compression if the receiver is remote.
@@ -88,7 +88,7 @@ pub struct Encoded {
     pub stats: PacketStats,
 }
 
-impl Encoding {
+impl PacketEncoding {
     /// Makes a packet of an uncompressed body.
     ///
     /// # Errors

@@ -187,9 +187,10 @@ pub(crate) fn read_stop_prolongations(
     }
     let (mut columns, groups) = ColumnReader::new(bytes, 0)?;
     let candidates = columns.names("candidate")?;
-    let starts = match version >= HANDOVER_VERSION {
-        true => columns.optional_times("start")?,
-        false => vec![None; groups.len()],
+    let starts = if version >= HANDOVER_VERSION {
+        columns.optional_times("start")?
+    } else {
+        vec![None; groups.len()]
     };
     columns.finish()?;
     let rows = groups.into_iter().zip(starts).zip(candidates);

@@ -3,7 +3,7 @@
 use leasehold_exchange::compression::{Compression, CompressionLevel};
 use leasehold_exchange::config::ConnectionConfig;
 use leasehold_exchange::connection::CloseReason;
-use leasehold_exchange::message::{NodeMessage, NodeStatus};
+use leasehold_exchange::message::{HeartbeatStatus, NodeMessage};
 use leasehold_exchange::node_connection::NodeEvent;
 use leasehold_exchange::packet::{PacketKind, encode_packet};
 use leasehold_format::model::lease::{AppliedLeases, Pause};
@@ -14,8 +14,8 @@ use crate::harness::{CONNECTION, Harness, at, offer_answer};
 /// Bytes of a packet's header.
 const HEADER: usize = 16;
 
-fn status() -> NodeStatus {
-    NodeStatus {
+fn status() -> HeartbeatStatus {
+    HeartbeatStatus {
         done_until: None,
         is_service_down: false,
         sent: Some(at(7_000)),
@@ -117,7 +117,9 @@ fn pause_is_appended_to_the_status() {
         duration_ms,
         ended_ms_ago,
     });
-    harness.node.set_status(4, NodeStatus { pause, ..status() });
+    harness
+        .node
+        .set_status(4, HeartbeatStatus { pause, ..status() });
     harness.deliver_packets();
     let appended = &harness.packets[3].1[HEADER + 97..];
     assert_eq!(hex::encode(appended), "b0040000000000000300000000000000");
@@ -138,7 +140,8 @@ fn node_compresses_as_the_driver_does() {
     for (level, method) in CompressionLevel::ALL.into_iter().zip(Compression::ALL) {
         let mut harness = Harness::new(2);
         let mut config = harness.driver.config().clone();
-        (config.lease_interval_ms, config.batching.compression) = (5_000, level);
+        config.lease_interval_ms = 5_000;
+        config.batching.compression = level;
         harness.driver.reconfigure(harness.now, config);
         harness.deliver_packets();
         for row in 0..8_192 {

@@ -2,7 +2,7 @@
 
 use leasehold_exchange::chunk::Chunk;
 use leasehold_exchange::compression::{Compression, CompressionLevel, Locality};
-use leasehold_exchange::message::Encoding;
+use leasehold_exchange::message::PacketEncoding;
 use leasehold_exchange::packet::{PacketKind, SUPPORTED_VERSIONS, VersionRange};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Request;
@@ -12,8 +12,8 @@ use proptest::prelude::*;
 /// Bytes of the header and the compression method.
 const BEFORE_COLUMNS: usize = 17;
 
-pub(crate) fn remote(version: u8, level: CompressionLevel) -> Encoding {
-    Encoding {
+pub(crate) fn remote(version: u8, level: CompressionLevel) -> PacketEncoding {
+    PacketEncoding {
         version,
         level,
         locality: Locality::Remote,
@@ -58,7 +58,7 @@ fn only_chunks_to_other_hosts_are_compressed() {
             (Locality::Local, Compression::None),
         ] {
             let encoded = chunk
-                .encode(Encoding {
+                .encode(PacketEncoding {
                     version: 2,
                     level,
                     locality,

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use leasehold_exchange::message::{NodeMessage, NodeStatus};
+use leasehold_exchange::message::{HeartbeatStatus, NodeMessage};
 use leasehold_exchange::node_connection::NodeEvent;
 use leasehold_exchange::packet::PacketKind;
 use leasehold_exchange::stats::Direction;
@@ -30,13 +30,17 @@ fn transcript(version: u8) -> String {
     harness.publish(12, &LeaseBatch::from_leases(&after).unwrap());
     let now = harness.now;
     for partition in 0..3 {
-        (harness.driver).offer(now, incarnation(1).id, [offer(partition)]);
+        harness
+            .driver
+            .offer(now, incarnation(1).id, [offer(partition)]);
     }
     for partition in 0..2 {
         harness.node.answer_offer(now, offer_answer(partition));
     }
     for partition in 0..2 {
-        (harness.node).stop_prolongation(now, stop_prolongation(partition));
+        harness
+            .node
+            .stop_prolongation(now, stop_prolongation(partition));
     }
     if version >= 2 {
         let (group, start) = (offer(0).lease.group, offer(0).lease.start);
@@ -52,9 +56,9 @@ fn transcript(version: u8) -> String {
             ..stop_prolongation(2)
         };
         harness.node.stop_prolongation(now, stop.clone());
-        let status = NodeStatus {
+        let status = HeartbeatStatus {
             done_until: Some(at(10_000)),
-            ..NodeStatus::default()
+            ..HeartbeatStatus::default()
         };
         harness.node.set_status(3, status);
         harness.node.request_heartbeat(now);
@@ -63,22 +67,20 @@ fn transcript(version: u8) -> String {
         assert!(
             events
                 .iter()
-                .any(|it| matches!(it, NodeEvent::Prepare(it) if *it == prepare))
+                .any(|event| matches!(event, NodeEvent::Prepare(event) if *event == prepare))
+        );
+        assert!(messages.iter().any(
+            |message| matches!(message, NodeMessage::Ready(message) if *message.leases == leases)
+        ));
+        assert!(
+            messages
+                .iter()
+                .any(|message| matches!(message, NodeMessage::StopProlongations(message) if message.contains(&stop)))
         );
         assert!(
             messages
                 .iter()
-                .any(|it| matches!(it, NodeMessage::Ready(it) if *it.leases == leases))
-        );
-        assert!(
-            messages
-                .iter()
-                .any(|it| matches!(it, NodeMessage::StopProlongations(it) if it.contains(&stop)))
-        );
-        assert!(
-            messages
-                .iter()
-                .any(|it| matches!(it, NodeMessage::Heartbeat(it) if it.status == Some(status)))
+                .any(|message| matches!(message, NodeMessage::Heartbeat(message) if message.status == Some(status)))
         );
     }
     harness.run_for_ms(10);

@@ -167,7 +167,8 @@ impl Harness {
         loop {
             let mut idle = true;
             while let Some(bytes) = self.node.poll_transmit(now) {
-                (self.driver).receive(now, CONNECTION, &bytes, &mut self.node_messages);
+                self.driver
+                    .receive(now, CONNECTION, &bytes, &mut self.node_messages);
                 self.packets.push((Direction::Received, bytes));
                 idle = false;
             }

@@ -30,7 +30,10 @@ fn renewal_without_changes_is_one_packet_of_constant_size() {
         let update = harness.publish(11, &stored).unwrap();
         assert_eq!(update.batch.common_expiration(), at(7_500));
         assert_eq!(update.batch.len(), leases_held);
-        let sent = (harness.packets.iter()).filter(|(direction, _)| *direction == Direction::Sent);
+        let sent = harness
+            .packets
+            .iter()
+            .filter(|(direction, _)| *direction == Direction::Sent);
         sizes.extend(sent.map(|(_, bytes)| bytes.len()));
     }
     assert_eq!(sizes.len(), 2, "one packet each");
@@ -73,7 +76,9 @@ fn packet_larger_than_the_send_queue_is_delivered() {
     assert_eq!(harness.publish(10, &all).unwrap().batch, all);
     harness.run_for_ms(300);
     for _ in 0..60_000 {
-        (harness.driver).offer(harness.now, incarnation(1).id, [offer(1)]);
+        harness
+            .driver
+            .offer(harness.now, incarnation(1).id, [offer(1)]);
     }
     harness.run_for_ms(300);
     assert_eq!(

@@ -19,7 +19,9 @@ fn offers_answers_and_stop_requests_are_delivered() {
         assert_eq!(harness.node.version(), Some(version));
         let offers: Vec<_> = (0..3).map(offer).collect();
         for offer in &offers {
-            (harness.driver).offer(harness.now, incarnation(1).id, [offer.clone()]);
+            harness
+                .driver
+                .offer(harness.now, incarnation(1).id, [offer.clone()]);
         }
         let not_connected = incarnation(2).id;
         assert_eq!(
@@ -90,10 +92,14 @@ fn new_connection_replaces_the_earlier_one_of_the_node() {
         let mut harness = Harness::new(1);
         harness.deliver_packets();
         let mut second = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
-        (harness.driver).add_connection(harness.now, SECOND_CONNECTION);
+        harness
+            .driver
+            .add_connection(harness.now, SECOND_CONNECTION);
         while let Some(bytes) = second.node.poll_transmit(second.now) {
             let messages = &mut harness.node_messages;
-            (harness.driver).receive(harness.now, SECOND_CONNECTION, &bytes, messages);
+            harness
+                .driver
+                .receive(harness.now, SECOND_CONNECTION, &bytes, messages);
         }
         harness.deliver_packets();
         assert_eq!(
@@ -123,7 +129,9 @@ fn replaced_process_does_not_replace_its_successor() {
         let mut other = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
         harness.driver.add_connection(harness.now, id);
         while let Some(bytes) = other.node.poll_transmit(other.now) {
-            (harness.driver).receive(harness.now, id, &bytes, &mut Vec::new());
+            harness
+                .driver
+                .receive(harness.now, id, &bytes, &mut Vec::new());
         }
         while harness.driver.poll_transmit(harness.now, 0, id).is_some() {}
     };

@@ -29,8 +29,10 @@ fn is_protocol_error(reason: Option<&CloseReason>) -> bool {
 
 fn receive_on_both_sides(harness: &mut Harness, packet: &[u8]) {
     let now = harness.now;
-    (harness.node).receive(now, packet, &mut harness.node_events);
-    (harness.driver).receive(now, CONNECTION, packet, &mut harness.node_messages);
+    harness.node.receive(now, packet, &mut harness.node_events);
+    harness
+        .driver
+        .receive(now, CONNECTION, packet, &mut harness.node_messages);
 }
 
 #[test]
@@ -62,7 +64,9 @@ fn connection_without_hello_is_closed() {
     let mut packet = Vec::new();
     encode_packet(0, PacketKind::Leaving, &[], &mut packet).unwrap();
     let messages = &mut harness.node_messages;
-    (harness.driver).receive(harness.now, CONNECTION, &packet, messages);
+    harness
+        .driver
+        .receive(harness.now, CONNECTION, &packet, messages);
     harness.deliver_packets();
     assert!(!harness.node_messages.contains(&NodeMessage::Leaving));
     assert_eq!(
@@ -82,7 +86,9 @@ fn change_without_its_snapshot_closes_the_connection() {
     let mut other = Harness::new(1);
     other.deliver_packets();
     let (_, change) = first.packets.pop().unwrap();
-    (other.node).receive(other.now, &change, &mut other.node_events);
+    other
+        .node
+        .receive(other.now, &change, &mut other.node_events);
     other.discard_packets();
     assert!(
         is_protocol_error(other.node.close_reason()),
@@ -114,17 +120,16 @@ proptest! {
         let mut harness = Harness::new(version);
         harness.deliver_packets();
         let valid = connection_with_traffic(version).packets;
-        let (kind, body) = match random_body {
-            true => (PacketKind::ALL[kind], [vec![method], body].concat()),
-            false => {
-                let packet = &valid[packet_index.index(valid.len())].1;
-                let mut body = packet[16..].to_vec();
-                for (place, byte) in edits.iter().filter(|_| !body.is_empty()).collect::<Vec<_>>() {
-                    let place = place.index(body.len());
-                    body[place] = *byte;
-                }
-                (PacketKind::ALL[packet[3] as usize], body)
+        let (kind, body) = if random_body {
+            (PacketKind::ALL[kind], [vec![method], body].concat())
+        } else {
+            let packet = &valid[packet_index.index(valid.len())].1;
+            let mut body = packet[16..].to_vec();
+            for (place, byte) in edits.iter().filter(|_| !body.is_empty()).collect::<Vec<_>>() {
+                let place = place.index(body.len());
+                body[place] = *byte;
             }
+            (PacketKind::ALL[packet[3] as usize], body)
         };
         let mut packet = Vec::new();
         encode_packet(version, kind, &body, &mut packet).unwrap();

@@ -49,7 +49,7 @@ fn serve(writer: &mut PartitionWriter, now: u64, is_input_done: bool) -> Vec<usi
 fn partition_is_the_scaled_crc_of_the_key() {
     // The check value of CRC-32 is cbf43926.
     assert_eq!(
-        [1, 25, 1 << 16].map(|it| partition_of("123456789", it)),
+        [1, 25, 1 << 16].map(|partitions| partition_of("123456789", partitions)),
         [0, 19, 0xCBF4]
     );
 }
@@ -87,9 +87,10 @@ fn no_row_is_lost_or_counted_twice_under_faults() {
                     for (number, row) in chunk.rows().enumerate() {
                         assert_eq!(row.key, row.cost.to_string());
                         assert_eq!(row.group.partition(), partition_of(row.key, 7));
-                        match holders[row.group.partition() as usize] == Some(node) {
-                            true => assert!(counted.insert(row.cost), "seed {seed}: {row:?}"),
-                            false => refused.push(number),
+                        if holders[row.group.partition() as usize] == Some(node) {
+                            assert!(counted.insert(row.cost), "seed {seed}: {row:?}");
+                        } else {
+                            refused.push(number);
                         }
                     }
                     let mut delivery = Delivery::Replied(ChunkReply::new(chunk.len(), refused));

@@ -58,7 +58,8 @@ impl BitWriter {
             filled &= 7;
         }
         self.out.truncate(start + at);
-        (self.pending, self.filled) = (pending, filled);
+        self.pending = pending;
+        self.filled = filled;
     }
 
     /// Writes the lowest `width` bits of `value`, at most 64. All higher bits must be 0.
@@ -68,7 +69,8 @@ impl BitWriter {
         let (len, filled) = (self.out.len(), self.filled + width);
         self.out.extend_from_slice(&(bits as u64).to_le_bytes());
         self.out.truncate(len + filled as usize / 8);
-        (self.pending, self.filled) = ((bits >> (filled & !7)) as u64, filled & 7);
+        self.pending = (bits >> (filled & !7)) as u64;
+        self.filled = filled & 7;
     }
 
     /// Writes numbers of `width` bits each (at most 64).

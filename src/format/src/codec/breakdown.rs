@@ -229,7 +229,7 @@ fn lease_bits(rows: &[Row]) -> f64 {
     let starts = classes
         .clone()
         .map(|class| number_bits(class.iter().map(|(_, start)| *start).collect()));
-    // Steps between bases, with the sign as the lowest bit.
+    // The differences between successive bases, with the sign as the lowest bit.
     let steps = bases.iter().zip(bases.iter().skip(1));
     let steps = steps.map(|(a, b)| a.abs_diff(*b) << 1 | u64::from(a > b));
     let steps = number_bits(steps.collect());
@@ -244,8 +244,8 @@ fn entropy_bits(total: usize, counts: impl Iterator<Item = usize>) -> f64 {
     counts.map(bits).sum()
 }
 
-/// Bits of some numbers: either of a list of the distinct numbers and the entropy, or of the same
-/// width for all numbers, whichever is less. The second is less if most numbers are distinct.
+/// Estimates the bits that some numbers need. It is the smaller of two sizes: a list of the distinct numbers plus their
+/// entropy, or the same width for all numbers. The second is smaller if most numbers are distinct.
 fn number_bits(mut values: Vec<u64>) -> f64 {
     values.sort_unstable();
     let (Some(min), Some(max)) = (values.first(), values.last()) else {

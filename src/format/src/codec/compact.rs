@@ -23,19 +23,20 @@ use crate::model::row::Row;
 /// Bytes 1 to 3 of a batch. Byte 0 is the version.
 pub(crate) const MAGIC: [u8; 3] = [0xEF, 0xBE, 0x43];
 
-// Flags of an element. The first two have the same bits in `Row::raw_fields`, so they are copied.
+// Flag of an element: the holder has accepted the lease. This flag and `PROLONGABLE` have the same bits as in
+// `Row::raw_fields`, so they are copied from there.
 pub(crate) const ACCEPTED: u8 = 0x01;
 pub(crate) const PROLONGABLE: u8 = 0x02;
-/// A candidate follows.
+/// Flag of an element: the index of a candidate follows.
 pub(crate) const HAS_CANDIDATE: u8 = 0x04;
-/// The expiration differs from the common one and follows.
+/// Flag of an element: the expiration differs from the common one, and follows.
 pub(crate) const OWN_EXPIRATION: u8 = 0x08;
-/// The expiration has a logical part. It follows only if the lease has an own expiration.
+/// Flag of an element: the expiration has a logical part. That part follows only if the lease has an own expiration.
 pub(crate) const LOGICAL: u8 = 0x10;
-/// There is no lease for this partition. Nothing follows.
+/// Flag of an element: there is no lease for this partition. Nothing follows.
 pub(crate) const HOLE: u8 = 0x20;
 
-/// Position of the candidate's index in the shared number, in bits.
+/// If the indexes of holder and candidate share one number: the position of the candidate's index in it, in bits.
 pub(crate) const PACKED_SHIFT: u32 = 3;
 
 /// Maximum number of leases and holes in an encoded batch. Without it, one lease at the highest
@@ -54,7 +55,7 @@ const TYPICAL_LEASE_SIZE: usize = 8;
 const PHYSICAL_RANGE: RangeInclusive<i64> = 0..=MAX_PHYSICAL as i64;
 const LOGICAL_RANGE: RangeInclusive<i64> = 0..=u16::MAX as i64;
 
-/// Appends a batch in one of the variants.
+/// Appends a batch in a variant of the compact format: the header, the dictionary of nodes, the tables, and the zones.
 pub(crate) fn encode(
     batch: &LeaseBatch,
     format: Format,
@@ -81,7 +82,7 @@ pub(crate) fn encode(
     }
     let [tables, zones] = [tables, zones].map(split_objects);
     let objects = tables.iter().chain(&zones);
-    let elements: u64 = objects.map(|it| u64::from(partition_count(it))).sum();
+    let elements: u64 = objects.map(|rows| u64::from(partition_count(rows))).sum();
     if elements > MAX_ELEMENTS {
         return Err(EncodeError::TooLarge {
             what: "a number of leases and holes",
@@ -105,10 +106,12 @@ pub(crate) fn encode(
 fn split_objects(mut rows: &[Row]) -> Vec<&[Row]> {
     let mut objects: Vec<&[Row]> = Vec::new();
     while let Some(first) = rows.first() {
-        let is_same =
-            |index| (rows.get(index)).is_some_and(|it: &Row| it.group().same_object(first.group()));
-        // Most objects have as many leases as the one before.
-        let len = match objects.last().map(|it| it.len()) {
+        let is_same = |index| {
+            rows.get(index)
+                .is_some_and(|row: &Row| row.group().same_object(first.group()))
+        };
+        // Most tables have as many leases as the previous one.
+        let len = match objects.last().map(|object| object.len()) {
             Some(len) if is_same(len - 1) && !is_same(len) => len,
             _ => (1..).take_while(|index| is_same(*index)).count() + 1,
         };
@@ -117,7 +120,7 @@ fn split_objects(mut rows: &[Row]) -> Vec<&[Row]> {
     objects
 }
 
-/// The highest partition of an object plus one.
+/// The number of elements of a table or zone: its highest partition with a lease, plus one.
 fn partition_count(object: &[Row]) -> u32 {
     object.last().map_or(0, |row| row.group().partition() + 1)
 }
@@ -136,13 +139,13 @@ struct LeaseEncoder {
 }
 
 impl LeaseEncoder {
-    /// `used` are the dictionary entries that the rows use.
+    /// An encoder for the leases of a batch. `used` are the dictionary entries that its rows use.
     fn new(batch: &LeaseBatch, header: Header, used: &UsedEntries<'_>, packed: bool) -> Self {
         let (dictionary, common) = (batch.dictionary(), header.common);
         let shift = if packed { PACKED_SHIFT } else { 0 };
         let candidates =
-            (0..dictionary.names().len() as u32).map(|it| i64::from(used.name(it)) << shift);
-        let holders = (0..dictionary.nodes().len() as u32).map(|it| i64::from(used.node(it)));
+            (0..dictionary.names().len() as u32).map(|name| i64::from(used.name(name)) << shift);
+        let holders = (0..dictionary.nodes().len() as u32).map(|node| i64::from(used.node(node)));
         let mut short = ShortLeaseEncoder::default();
         if common == batch.common_expiration() {
             let flags = LOGICAL * u8::from(common.logical() != 0);
@@ -201,7 +204,8 @@ impl LeaseEncoder {
             room.put_bytes(HOLE, (row.group().partition() - partition) as usize - count);
             self.write_lease(row, &mut room);
             size += short_size + before - room.len();
-            (rows, partition) = (rest, row.group().partition() + 1);
+            rows = rest;
+            partition = row.group().partition() + 1;
         }
     }
 
@@ -239,15 +243,16 @@ impl LeaseEncoder {
     }
 }
 
-/// Writes leases with the common expiration that take at most 8 bytes, each with one store. Nearly all leases are short.
+/// The fast path of the encoder, for **short** leases: those with the common expiration that take at most 8 bytes. It
+/// writes each with one store instruction. Nearly all leases are short.
 #[derive(Default)]
 struct ShortLeaseEncoder {
     /// The physical part of the common expiration.
     common: u64,
     /// Flags and index of each holder as two bytes, for a lease without a candidate; 0 if the index takes more than one.
     holders: Vec<u16>,
-    /// What a candidate adds to these bytes, by its index plus 1. The first entry is for no candidate, and the only one if a
-    /// candidate takes a number of its own.
+    /// What a candidate adds to the two bytes of `holders`, by the candidate's index plus 1. The first entry is for no
+    /// candidate. It is the only entry if candidates take a number of their own.
     candidates: Vec<u16>,
 }
 
@@ -260,7 +265,7 @@ impl ShortLeaseEncoder {
         let (mut count, mut size) = (0, 0);
         for row in rows {
             let (holder, candidate, flags) = row.raw_fields();
-            // Numbers are stored with 1 added.
+            // A variable-length integer stores its value plus 1.
             let period = (self.common + 1).wrapping_sub(row.physical_start());
             let is_next = row.group().partition() == first_partition + count;
             let (true, 0, Some(holder @ 1..), Some(candidate), Some(bytes)) = (
@@ -268,13 +273,14 @@ impl ShortLeaseEncoder {
                 row.special_bits() | period >> 35,
                 holders.get(holder as usize),
                 candidates.get(candidate.wrapping_add(1) as usize),
-                out.get_mut(size..).and_then(|it| it.first_chunk_mut()),
+                out.get_mut(size..).and_then(|rest| rest.first_chunk_mut()),
             ) else {
                 break;
             };
             let (times, len) = reader::to_short_varint(period, LOGICAL_0);
             *bytes = (u64::from(holder + candidate + u16::from(flags)) | times << 16).to_le_bytes();
-            (count, size) = (count + 1, size + 3 + len);
+            count += 1;
+            size = size + 3 + len;
         }
         (count as usize, size)
     }
@@ -312,8 +318,8 @@ struct LeaseDecoder {
     names: i64,
     nodes: i64,
     packed: bool,
-    /// Holder and candidate that [`read_nodes`](Self::read_nodes) reads from single bytes: 128 without a candidate,
-    /// then 128 with one.
+    /// A table of what [`read_nodes`](Self::read_nodes) returns for each number of one byte: 128 entries for leases without
+    /// a candidate, then 128 for leases with one.
     one_byte_nodes: [Option<(u32, u32)>; 256],
     rows: Vec<Row>,
 }
@@ -363,7 +369,7 @@ impl LeaseDecoder {
             let partitions = reader.count("partition count", range, MIN_ELEMENT_SIZE)?;
             let first = GroupId::first_of(kind, id);
             if self.rows.capacity() - self.rows.len() < partitions {
-                // The other objects probably have as many leases.
+                // Reserves memory for the other tables, which probably have as many leases as this one.
                 let max = reader.rest().len() / MIN_LEASE_SIZE;
                 self.rows.reserve(partitions.saturating_mul(left).min(max));
             }
@@ -459,7 +465,7 @@ impl LeaseDecoder {
             let what = "the lease has no holder: the dictionary has no nodes";
             return Err(invalid(offset, "holder index", what));
         }
-        // Without a candidate, the number is the holder's index in both cases.
+        // Without a candidate, the number is the holder's index, whether or not the format packs the two indexes.
         if !has_candidate || !self.packed {
             let holder = reader.ranged("holder index", 0..=self.nodes - 1)?;
             if !has_candidate {
@@ -482,7 +488,7 @@ impl LeaseDecoder {
         Ok((holder as u32, Some(candidate as u32)))
     }
 
-    /// Number of leases whose shared number stands for several pairs of holder and candidate.
+    /// Number of leases whose packed number can be read as more than one pair of holder and candidate.
     fn count_ambiguous(&self) -> usize {
         let ambiguous = ambiguous_numbers(self.names as usize, self.nodes as usize);
         if !self.packed || ambiguous == 0 {
@@ -539,13 +545,13 @@ pub(super) struct Header {
     pub version: u8,
     /// Earliest expiration, physical part. Expirations are stored as differences to it.
     pub minimum: i64,
-    /// Expiration of all leases without an own one.
+    /// The expiration of all leases that do not store one of their own.
     pub common: HybridTimestamp,
 }
 
 impl Header {
-    /// The common expiration is the most frequent one, which a batch with many own expirations may
-    /// not have as its common one.
+    /// The header of a batch. Its common expiration is the most frequent one. If most leases have own expirations, that can
+    /// differ from `common`, the common expiration of the batch.
     pub(crate) fn of(rows: &[Row], mut common: HybridTimestamp, version: u8) -> Self {
         let (mut own_expirations, mut minimum) = (0, MAX_PHYSICAL);
         for own in rows.iter().filter_map(Row::own_expiration) {

@@ -7,7 +7,7 @@ use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::mutf8;
 use crate::codec::reader::{Reader, invalid, put};
 use crate::model::batch::LeaseBatch;
-use crate::model::dictionary::{Dictionary, Node};
+use crate::model::dictionary::{Dictionary, DictionaryNode};
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::row::Row;
 
@@ -15,7 +15,7 @@ const COUNT_RANGE: RangeInclusive<i64> = 0..=Row::INDEX_LIMIT as i64;
 const MIN_NAME_SIZE: usize = 1;
 const MIN_NODE_SIZE: usize = 17;
 
-/// Reads the names.
+/// Reads the first part of a dictionary: the names of the nodes.
 pub(crate) fn read_names(reader: &mut Reader<'_>) -> Result<Vec<NodeName>, DecodeError> {
     let count = reader.count("name count", COUNT_RANGE, MIN_NAME_SIZE)?;
     let mut names = Vec::new();
@@ -36,7 +36,7 @@ pub(crate) fn read_names(reader: &mut Reader<'_>) -> Result<Vec<NodeName>, Decod
     Ok(names)
 }
 
-/// Reads the incarnations, which follow the names.
+/// Reads the second part of a dictionary: the id of each incarnation, with the index of its name.
 pub(crate) fn read_nodes(
     reader: &mut Reader<'_>,
     names: Vec<NodeName>,
@@ -53,12 +53,12 @@ pub(crate) fn read_nodes(
         }
         let name = reader.ranged("name index of a node", 0..=names.len() as i64 - 1)?;
         let name = name as u32;
-        nodes.push(Node { id, name });
+        nodes.push(DictionaryNode { id, name });
     }
     Ok(Dictionary::from_parts(names, nodes))
 }
 
-/// Appends a dictionary.
+/// Appends the dictionary of nodes: all names, then the id of each incarnation with the index of its name.
 pub(crate) fn write(dictionary: &Dictionary, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     put(out, dictionary.names().len() as i64);
     for name in dictionary.names() {

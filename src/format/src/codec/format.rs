@@ -88,7 +88,7 @@ impl Format {
         )
     }
 
-    /// Its name on the command line and in reports.
+    /// The name of the format on the command line and in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Naive => "naive",
@@ -203,7 +203,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// Its name in reports.
+    /// The name of the purpose in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Header => "header",

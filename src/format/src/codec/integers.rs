@@ -8,16 +8,16 @@ use crate::codec::bits::{BitReader, BitWriter, bit_length, index_width, number_l
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
-// A column starts with the number of its encoding. 0 to 64 is a frame of reference: the differences to
-// the smallest value, with this number of bits each.
+// The highest number of a frame of reference. A column starts with the number of its encoding. The numbers 0 to 64 are
+// frames of reference: the differences to the smallest value, with that number of bits each.
 const MAX_FRAME: u64 = 64;
-/// The differences between neighbours, minus the smallest of these differences.
+/// The encoding that stores the differences between neighbours, minus the smallest of these differences.
 const DELTA: u64 = 65;
-/// A column of the distinct values, then an index into it for each value.
+/// The encoding that stores a column of the distinct values, then an index into that column for each value.
 const DICTIONARY: u64 = 66;
-/// Like a frame of reference, with the differences divided by their greatest common divisor.
+/// The encoding that is a frame of reference with the differences divided by their greatest common divisor.
 const SCALED: u64 = 67;
-/// Runs of equal values: a column of their lengths minus 1, then a column of their values.
+/// The encoding for runs of equal values: a column of their lengths minus 1, then a column of their values.
 const RUNS: u64 = 68;
 
 /// Maximum number of distinct values in a [`DICTIONARY`].
@@ -33,7 +33,7 @@ const MIN_SCALED_COUNT: usize = 8;
 pub trait Int: Copy + Eq {
     /// The value as a 64-bit integer.
     fn widen(self) -> i64;
-    /// Keeps the lowest bits.
+    /// Converts a 64-bit integer by keeping its lowest bits.
     fn narrow(wide: i64) -> Self;
 }
 
@@ -127,7 +127,8 @@ impl ColumnStatistics {
     }
 }
 
-/// Columns within a dictionary or runs have `nested_allowed` = false: they use neither of the two.
+/// Writes a column in the encoding with the smallest estimated size. A column within a dictionary or within runs has
+/// `nested_allowed` = false, and then uses neither of those two encodings.
 fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool) {
     let Some(first) = values.first() else {
         return;
@@ -148,9 +149,10 @@ fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool
     if nested_allowed && flat_width > 0 {
         let run_width = flat_width + bit_length(statistics.longest_run as u64);
         let runs_size = base_size + statistics.runs * run_width as usize + 32;
-        let distinct = match flat_width > MAX_PLAIN_WIDTH {
-            true => distinct_values(values),
-            false => None,
+        let distinct = if flat_width > MAX_PLAIN_WIDTH {
+            distinct_values(values)
+        } else {
+            None
         };
         let dictionary_size = distinct.as_ref().map_or(usize::MAX, |distinct| {
             let index = index_width(distinct.len() as u64);

@@ -97,7 +97,7 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     Ok(())
 }
 
-/// A text after its length.
+/// Encodes a text: its length, then its bytes.
 fn encode_text(text: &str) -> Result<Vec<u8>, EncodeError> {
     let len = encode_len("a node name", text.len())?;
     Ok([&len, text.as_bytes()].concat())
@@ -244,7 +244,7 @@ fn duplicate_error(bytes: &[u8], group: GroupId) -> DecodeError {
 #[derive(Default)]
 struct NodeInterner<'a> {
     dictionary: DictionaryBuilder,
-    /// By name and id, with their lengths.
+    /// The index of each holder, by the encoded bytes of its name and its id.
     holders: HashMap<&'a [u8], u32>,
     candidates: HashMap<&'a [u8], u32>,
 }

@@ -50,6 +50,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `len` bytes. `field` names them in the error if the input ends before.
+    #[inline]
     pub fn take(&mut self, len: usize, field: &'static str) -> Result<&'a [u8], DecodeError> {
         let rest = self.rest();
         let Some(taken) = rest.get(..len) else {
@@ -77,6 +78,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads 8 bytes, least significant first.
+    #[inline]
     pub fn u64(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         self.array(field).map(u64::from_le_bytes)
     }

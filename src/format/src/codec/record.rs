@@ -66,9 +66,10 @@ pub fn encode_record(format: Format, payload: &[u8]) -> Result<Vec<u8>, RecordFo
         return encode_record(decoded.format, payload);
     }
     if format == Format::Columnar {
-        return match payload.starts_with(&columnar::MAGIC) {
-            true => Ok(payload.to_vec()),
-            false => Err(RecordFormatError::NotARecord),
+        return if payload.starts_with(&columnar::MAGIC) {
+            Ok(payload.to_vec())
+        } else {
+            Err(RecordFormatError::NotARecord)
         };
     }
     let Ok(len) = u32::try_from(payload.len()) else {

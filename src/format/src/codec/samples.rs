@@ -52,7 +52,7 @@ impl Sample {
         live!("zones"),
     ];
 
-    /// Its name on the command line and in reports.
+    /// The name of the sample on the command line and in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Synthetic(workload) => workload.name(),

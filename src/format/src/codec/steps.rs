@@ -13,7 +13,7 @@ use crate::codec::format::{DecodeError, EncodeError, Format};
 use crate::codec::reader::{Reader, invalid, put};
 use crate::codec::{mutf8, naive};
 use crate::model::batch::LeaseBatch;
-use crate::model::dictionary::{Dictionary, Node, UsedEntries};
+use crate::model::dictionary::{Dictionary, DictionaryNode, UsedEntries};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use crate::model::lease::Lease;
@@ -21,7 +21,7 @@ use crate::model::row::Row;
 
 /// One change of the format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum LayoutStep {
     /// A group id is two numbers instead of a serialized Java object.
     PlainGroupIds,
     /// Numbers have a variable length.
@@ -46,8 +46,8 @@ pub enum Step {
     PackedNodes,
 }
 
-impl Step {
-    /// All steps, in the order of the ticket.
+impl LayoutStep {
+    /// All steps, in the order in which IGNITE-23496 lists them.
     pub const ALL: [Self; 11] = [
         Self::PlainGroupIds,
         Self::Varints,
@@ -62,7 +62,7 @@ impl Step {
         Self::PackedNodes,
     ];
 
-    /// Its number in the ticket, from 1. `None` if the ticket does not list it.
+    /// The number of the step in IGNITE-23496, from 1. `None` if that ticket does not list the step.
     pub const fn number(self) -> Option<u32> {
         match self {
             Self::PackedNodes => None,
@@ -70,7 +70,7 @@ impl Step {
         }
     }
 
-    /// Its name in reports.
+    /// The name of the step in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::PlainGroupIds => "no Java serialization",
@@ -90,19 +90,19 @@ impl Step {
 
 /// A set of steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Steps {
+pub struct LayoutSteps {
     bits: u16,
 }
 
-impl Steps {
+impl LayoutSteps {
     /// The layout of `naive`.
     pub const NONE: Self = Self { bits: 0 };
 
     /// The layout of `compact`.
-    pub const ALL: Self = Self::through(Step::PackedNodes);
+    pub const ALL: Self = Self::through(LayoutStep::PackedNodes);
 
     /// A step and all steps before it.
-    pub const fn through(last: Step) -> Self {
+    pub const fn through(last: LayoutStep) -> Self {
         Self {
             bits: (2 << last as u16) - 1,
         }
@@ -110,19 +110,19 @@ impl Steps {
 
     /// This set of steps without `step`.
     #[must_use]
-    pub const fn without(self, step: Step) -> Self {
+    pub const fn without(self, step: LayoutStep) -> Self {
         Self {
             bits: self.bits & !(1 << step as u16),
         }
     }
 
-    const fn has(self, step: Step) -> bool {
+    const fn has(self, step: LayoutStep) -> bool {
         self.bits & 1 << step as u16 != 0
     }
 
     /// Whether the leases of a table follow each other, after their number.
     const fn has_table_lists(self) -> bool {
-        self.has(Step::GroupByTable) || self.has(Step::PartitionsByPosition)
+        self.has(LayoutStep::GroupByTable) || self.has(LayoutStep::PartitionsByPosition)
     }
 }
 
@@ -133,7 +133,7 @@ impl Steps {
 ///
 /// # Errors
 /// If `compact` can't store the batch.
-pub fn encode(steps: Steps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> {
+pub fn encode(steps: LayoutSteps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> {
     crate::codec::encode(Format::Compact, batch)?;
     let variant = Format::Compact.variant_for(batch);
     let version = if variant == Format::CompactV2 { 2 } else { 1 };
@@ -153,11 +153,12 @@ pub fn encode(steps: Steps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> 
         out: Vec::new(),
     };
     writer.write_header();
-    if steps.has(Step::Dictionary) {
+    if steps.has(LayoutStep::Dictionary) {
         writer.write_dictionary(&dictionary);
     }
     writer.write_section(GroupKind::Table);
-    if batch.first_zone().is_some() || (steps != Steps::NONE && variant == Format::CompactV2) {
+    if batch.first_zone().is_some() || (steps != LayoutSteps::NONE && variant == Format::CompactV2)
+    {
         writer.write_section(GroupKind::Zone);
     }
     Ok(writer.out)
@@ -167,7 +168,7 @@ pub fn encode(steps: Steps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> 
 ///
 /// # Errors
 /// If the bytes do not have that layout.
-pub fn decode(steps: Steps, bytes: &[u8]) -> Result<LeaseBatch, DecodeError> {
+pub fn decode(steps: LayoutSteps, bytes: &[u8]) -> Result<LeaseBatch, DecodeError> {
     let mut reader = LayoutReader {
         steps,
         bytes: Reader::new(bytes),
@@ -178,7 +179,7 @@ pub fn decode(steps: Steps, bytes: &[u8]) -> Result<LeaseBatch, DecodeError> {
         leases: Vec::new(),
     };
     reader.read_header()?;
-    if steps.has(Step::Dictionary) {
+    if steps.has(LayoutStep::Dictionary) {
         reader.read_dictionary()?;
     }
     reader.read_section(GroupKind::Table)?;
@@ -190,22 +191,24 @@ pub fn decode(steps: Steps, bytes: &[u8]) -> Result<LeaseBatch, DecodeError> {
 }
 
 /// Whether the indexes of holder and candidate share one number.
-fn packs_nodes(steps: Steps, dictionary: &Dictionary) -> bool {
+fn packs_nodes(steps: LayoutSteps, dictionary: &Dictionary) -> bool {
     let (names, ids) = (dictionary.names().len(), dictionary.nodes().len());
-    steps.has(Step::Dictionary) && steps.has(Step::PackedNodes) && compact::is_packed(2, names, ids)
+    steps.has(LayoutStep::Dictionary)
+        && steps.has(LayoutStep::PackedNodes)
+        && compact::is_packed(2, names, ids)
 }
 
-/// Bytes of a length, a count, an index or an id without [`Step::Varints`].
+/// Bytes of a length, a count, an index or an id without [`LayoutStep::Varints`].
 const INTEGER_BYTES: usize = 4;
 
-/// Bytes of the physical part of a time without [`Step::Varints`].
+/// Bytes of the physical part of a time without [`LayoutStep::Varints`].
 const PHYSICAL_BYTES: usize = 6;
 
 /// Written in place of a candidate's index or the length of its name, if no flag says that there is none.
 const NO_CANDIDATE: i64 = -1;
 
 struct Writer<'a> {
-    steps: Steps,
+    steps: LayoutSteps,
     batch: &'a LeaseBatch,
     header: Header,
     used: UsedEntries<'a>,
@@ -216,14 +219,14 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn write_header(&mut self) {
-        if self.steps != Steps::NONE {
+        if self.steps != LayoutSteps::NONE {
             self.out.push(self.header.version);
             self.out.extend_from_slice(&compact::MAGIC);
         }
-        if self.steps.has(Step::TimeDifferences) {
+        if self.steps.has(LayoutStep::TimeDifferences) {
             self.write_number(self.header.minimum, PHYSICAL_BYTES);
         }
-        if self.steps.has(Step::CommonExpiration) {
+        if self.steps.has(LayoutStep::CommonExpiration) {
             self.write_expiration(self.header.common, true);
         }
     }
@@ -267,10 +270,10 @@ impl Writer<'_> {
         let Some(last) = rows.last().map(|row| row.group()) else {
             return;
         };
-        if self.steps.has(Step::GroupByTable) {
+        if self.steps.has(LayoutStep::GroupByTable) {
             self.write_table_id(last.object());
         }
-        let is_by_position = self.steps.has(Step::PartitionsByPosition);
+        let is_by_position = self.steps.has(LayoutStep::PartitionsByPosition);
         if is_by_position {
             self.write_integer(i64::from(last.partition()) + 1);
         } else {
@@ -290,10 +293,10 @@ impl Writer<'_> {
     fn write_lease(&mut self, row: &Row) {
         let expiration = row.expiration(self.batch.common_expiration());
         self.write_flags(row, expiration);
-        if self.steps.has(Step::Dictionary) {
+        if self.steps.has(LayoutStep::Dictionary) {
             self.write_node_indexes(row);
         }
-        if self.steps.has(Step::TimeDifferences) {
+        if self.steps.has(LayoutStep::TimeDifferences) {
             self.write_own_expiration(expiration);
             let period = expiration.physical() as i64 - row.start().physical() as i64;
             self.write_time(period, Some(row.start().logical()));
@@ -301,7 +304,7 @@ impl Writer<'_> {
             self.write_time(row.start().physical() as i64, Some(row.start().logical()));
             self.write_own_expiration(expiration);
         }
-        if !self.steps.has(Step::Dictionary) {
+        if !self.steps.has(LayoutStep::Dictionary) {
             self.write_node_texts(row);
         }
         self.write_group(row.group());
@@ -317,7 +320,7 @@ impl Writer<'_> {
         ];
         let set = all.into_iter().filter(|(_, is_set)| *is_set);
         let flags = set.fold(0, |flags, (flag, _)| flags | flag);
-        if self.steps.has(Step::FlagsByte) {
+        if self.steps.has(LayoutStep::FlagsByte) {
             self.out.push(flags);
             return;
         }
@@ -353,49 +356,50 @@ impl Writer<'_> {
     }
 
     fn write_no_candidate(&mut self) {
-        if !self.steps.has(Step::FlagsByte) {
+        if !self.steps.has(LayoutStep::FlagsByte) {
             self.write_integer(NO_CANDIDATE);
         }
     }
 
     fn write_group(&mut self, group: GroupId) {
-        if !self.steps.has(Step::PlainGroupIds) {
+        if !self.steps.has(LayoutStep::PlainGroupIds) {
             self.write_integer(naive::GROUP_SIZE as i64);
             self.out.extend_from_slice(naive::GROUP_PREFIX);
             self.out.extend_from_slice(&group.partition().to_be_bytes());
             self.out.extend_from_slice(&group.object().to_be_bytes());
             return;
         }
-        if !self.steps.has(Step::PartitionsByPosition) {
+        if !self.steps.has(LayoutStep::PartitionsByPosition) {
             self.write_integer(group.partition().into());
         }
-        if !self.steps.has(Step::GroupByTable) {
+        if !self.steps.has(LayoutStep::GroupByTable) {
             self.write_table_id(group.object());
         }
     }
 
     fn write_table_id(&mut self, id: i32) {
         self.write_integer(id.wrapping_sub(self.previous_table).into());
-        if self.steps.has(Step::TableIdDifferences) {
+        if self.steps.has(LayoutStep::TableIdDifferences) {
             self.previous_table = id;
         }
     }
 
-    /// Whether a lease with this expiration must contain it.
+    /// Whether a lease with this expiration must store it, because the layout has no common expiration or another one.
     fn has_own(&self, expiration: HybridTimestamp) -> bool {
-        !self.steps.has(Step::CommonExpiration) || expiration != self.header.common
+        !self.steps.has(LayoutStep::CommonExpiration) || expiration != self.header.common
     }
 
     fn write_own_expiration(&mut self, expiration: HybridTimestamp) {
         if self.has_own(expiration) {
-            let has_logical = !self.steps.has(Step::NoLogicalPart) || expiration.logical() != 0;
+            let has_logical =
+                !self.steps.has(LayoutStep::NoLogicalPart) || expiration.logical() != 0;
             self.write_expiration(expiration, has_logical);
         }
     }
 
     fn write_expiration(&mut self, expiration: HybridTimestamp, has_logical: bool) {
         let mut physical = expiration.physical() as i64;
-        if self.steps.has(Step::TimeDifferences) {
+        if self.steps.has(LayoutStep::TimeDifferences) {
             physical -= self.header.minimum;
         }
         self.write_time(physical, has_logical.then_some(expiration.logical()));
@@ -403,7 +407,7 @@ impl Writer<'_> {
 
     /// Without varints, both parts together are the little-endian number of a hybrid timestamp.
     fn write_time(&mut self, physical: i64, logical: Option<u16>) {
-        if self.steps.has(Step::Varints) {
+        if self.steps.has(LayoutStep::Varints) {
             put(&mut self.out, physical);
             if let Some(logical) = logical {
                 put(&mut self.out, logical.into());
@@ -427,7 +431,7 @@ impl Writer<'_> {
 
     /// Writes a varint, or a signed little-endian number of `fixed_bytes`.
     fn write_number(&mut self, value: i64, fixed_bytes: usize) {
-        if self.steps.has(Step::Varints) {
+        if self.steps.has(LayoutStep::Varints) {
             put(&mut self.out, value);
         } else {
             self.out
@@ -436,22 +440,22 @@ impl Writer<'_> {
     }
 }
 
-/// Whether a flag is written as a boolean in a layout without [`Step::FlagsByte`]. `flags` must
+/// Whether a flag is written as a boolean in a layout without [`LayoutStep::FlagsByte`]. `flags` must
 /// contain the flags that are written before it.
-fn has_own_byte(flag: u8, flags: u8, steps: Steps, packs_nodes: bool) -> bool {
+fn has_own_byte(flag: u8, flags: u8, steps: LayoutSteps, packs_nodes: bool) -> bool {
     match flag {
         HAS_CANDIDATE => packs_nodes,
-        OWN_EXPIRATION => steps.has(Step::CommonExpiration),
-        LOGICAL => steps.has(Step::NoLogicalPart) && flags & OWN_EXPIRATION != 0,
+        OWN_EXPIRATION => steps.has(LayoutStep::CommonExpiration),
+        LOGICAL => steps.has(LayoutStep::NoLogicalPart) && flags & OWN_EXPIRATION != 0,
         _ => true,
     }
 }
 
 /// The counterpart of [`Writer`], method by method.
 struct LayoutReader<'a> {
-    steps: Steps,
+    steps: LayoutSteps,
     bytes: Reader<'a>,
-    /// What expirations are relative to, milliseconds.
+    /// The time to which expirations are relative, milliseconds.
     minimum: i64,
     common: HybridTimestamp,
     dictionary: Dictionary,
@@ -468,13 +472,13 @@ struct LeaseNodes {
 
 impl LayoutReader<'_> {
     fn read_header(&mut self) -> Result<(), DecodeError> {
-        if self.steps != Steps::NONE {
+        if self.steps != LayoutSteps::NONE {
             self.bytes.array::<4>("magic")?;
         }
-        if self.steps.has(Step::TimeDifferences) {
+        if self.steps.has(LayoutStep::TimeDifferences) {
             self.minimum = self.read_number("minimum expiration", PHYSICAL_BYTES)?;
         }
-        if self.steps.has(Step::CommonExpiration) {
+        if self.steps.has(LayoutStep::CommonExpiration) {
             self.common = self.read_expiration(true)?;
         }
         Ok(())
@@ -494,7 +498,7 @@ impl LayoutReader<'_> {
             if name as usize >= names.len() {
                 return Err(self.error("name index of a node"));
             }
-            nodes.push(Node { id, name });
+            nodes.push(DictionaryNode { id, name });
         }
         self.dictionary = Dictionary::from_parts(names, nodes);
         Ok(())
@@ -514,11 +518,11 @@ impl LayoutReader<'_> {
 
     fn read_table(&mut self, kind: GroupKind) -> Result<(), DecodeError> {
         let mut table = None;
-        if self.steps.has(Step::GroupByTable) {
+        if self.steps.has(LayoutStep::GroupByTable) {
             table = Some(self.read_table_id()?);
         }
         for position in 0..self.read_integer("partition count")? {
-            if !self.steps.has(Step::PartitionsByPosition) {
+            if !self.steps.has(LayoutStep::PartitionsByPosition) {
                 self.read_lease(kind, table, None)?;
             } else if self.bytes.rest().first() == Some(&HOLE) {
                 self.bytes.u8("hole")?;
@@ -529,7 +533,7 @@ impl LayoutReader<'_> {
         Ok(())
     }
 
-    /// `table` and `partition` are given if the place of the lease determines them.
+    /// Reads one lease. `table` and `partition` are given if the position of the lease determines them.
     fn read_lease(
         &mut self,
         kind: GroupKind,
@@ -538,11 +542,11 @@ impl LayoutReader<'_> {
     ) -> Result<(), DecodeError> {
         let flags = self.read_flags()?;
         let mut indexed_nodes = None;
-        if self.steps.has(Step::Dictionary) {
+        if self.steps.has(LayoutStep::Dictionary) {
             indexed_nodes = Some(self.read_node_indexes(flags)?);
         }
         let (start, expiration);
-        if self.steps.has(Step::TimeDifferences) {
+        if self.steps.has(LayoutStep::TimeDifferences) {
             expiration = self.read_own_expiration(flags)?;
             let (period, logical) = self.read_time(true)?;
             let physical = (expiration.physical() as i64).saturating_sub(period);
@@ -573,7 +577,7 @@ impl LayoutReader<'_> {
     /// Returns the flags of a lease. A flag that is not written is set, except [`LOGICAL`] of a
     /// common expiration, which is not used.
     fn read_flags(&mut self) -> Result<u8, DecodeError> {
-        if self.steps.has(Step::FlagsByte) {
+        if self.steps.has(LayoutStep::FlagsByte) {
             return self.bytes.u8("flags");
         }
         let packs_nodes = packs_nodes(self.steps, &self.dictionary);
@@ -637,7 +641,7 @@ impl LayoutReader<'_> {
         table: Option<i32>,
         partition: Option<i64>,
     ) -> Result<GroupId, DecodeError> {
-        let group = if self.steps.has(Step::PlainGroupIds) {
+        let group = if self.steps.has(LayoutStep::PlainGroupIds) {
             let partition = match partition {
                 Some(partition) => partition,
                 None => self.read_integer("partition")?,
@@ -659,7 +663,7 @@ impl LayoutReader<'_> {
 
     fn read_table_id(&mut self) -> Result<i32, DecodeError> {
         let id = (self.read_integer("table id")? as i32).wrapping_add(self.previous_table);
-        if self.steps.has(Step::TableIdDifferences) {
+        if self.steps.has(LayoutStep::TableIdDifferences) {
             self.previous_table = id;
         }
         Ok(id)
@@ -669,7 +673,7 @@ impl LayoutReader<'_> {
         if flags & OWN_EXPIRATION == 0 {
             return Ok(self.common);
         }
-        self.read_expiration(!self.steps.has(Step::NoLogicalPart) || flags & LOGICAL != 0)
+        self.read_expiration(!self.steps.has(LayoutStep::NoLogicalPart) || flags & LOGICAL != 0)
     }
 
     fn read_expiration(&mut self, has_logical: bool) -> Result<HybridTimestamp, DecodeError> {
@@ -679,7 +683,7 @@ impl LayoutReader<'_> {
 
     /// Returns the physical and the logical part.
     fn read_time(&mut self, has_logical: bool) -> Result<(i64, u16), DecodeError> {
-        let has_varints = self.steps.has(Step::Varints);
+        let has_varints = self.steps.has(LayoutStep::Varints);
         let mut logical = 0;
         if has_logical && !has_varints {
             logical = u16::from_le_bytes(self.bytes.array("logical time")?);
@@ -710,7 +714,7 @@ impl LayoutReader<'_> {
     }
 
     fn read_number(&mut self, field: &'static str, fixed_bytes: usize) -> Result<i64, DecodeError> {
-        if self.steps.has(Step::Varints) {
+        if self.steps.has(LayoutStep::Varints) {
             return self.bytes.varint(field);
         }
         let mut bytes = self.bytes.take(fixed_bytes, field)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::model::dictionary::{Dictionary, DictionaryBuilder, Node, UsedEntries};
+use crate::model::dictionary::{Dictionary, DictionaryBuilder, DictionaryNode, UsedEntries};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId};
 use crate::model::lease::Lease;
@@ -62,7 +62,8 @@ impl LeaseBatch {
             for (position, arrival) in by_group.iter().enumerate() {
                 order[*arrival as usize] = position as u32;
             }
-            rows = (by_group.iter())
+            rows = by_group
+                .iter()
                 .map(|arrival| rows[*arrival as usize])
                 .collect();
             arrival_order = Some(order.into());
@@ -122,11 +123,13 @@ impl LeaseBatch {
     }
 
     /// Number of leases.
+    #[inline]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Whether there is no lease.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -151,6 +154,7 @@ impl LeaseBatch {
 
     /// Whether both batches share the same rows in memory, so that at most the common expiration
     /// differs. O(1).
+    #[inline]
     pub fn shares_rows_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.rows, &other.rows) && Arc::ptr_eq(&self.dictionary, &other.dictionary)
     }
@@ -181,10 +185,9 @@ impl LeaseBatch {
     /// The first lease of a zone. Zones come after all tables.
     #[doc(hidden)]
     pub fn first_zone(&self) -> Option<&Row> {
-        (self
-            .rows
-            .iter_from_group(GroupId::first_of(GroupKind::Zone, i32::MIN)))
-        .next()
+        self.rows
+            .iter_from_group(GroupId::first_of(GroupKind::Zone, i32::MIN))
+            .next()
     }
 
     /// Id of the holder of a row of this batch.
@@ -195,9 +198,18 @@ impl LeaseBatch {
 
     /// The nodes that hold leases, accepted or not, each with their number.
     #[doc(hidden)]
-    pub fn lease_counts(&self) -> impl Iterator<Item = (&Node, usize)> {
-        let counts = self.rows.summary().holders.iter().map(|it| it.leases);
-        (self.dictionary.nodes().iter().zip(counts)).filter(|(_, count)| *count > 0)
+    pub fn lease_counts(&self) -> impl Iterator<Item = (&DictionaryNode, usize)> {
+        let counts = self
+            .rows
+            .summary()
+            .holders
+            .iter()
+            .map(|holder| holder.leases);
+        self.dictionary
+            .nodes()
+            .iter()
+            .zip(counts)
+            .filter(|(_, count)| *count > 0)
     }
 
     /// The expirations of the accepted leases. They are in no order and can repeat.
@@ -273,7 +285,7 @@ impl LeaseBatch {
             .unwrap_or_default();
         let by_arrival = positions
             .iter()
-            .filter_map(|it| self.rows.get(*it as usize));
+            .filter_map(|position| self.rows.get(*position as usize));
         by_group.into_iter().flatten().chain(by_arrival)
     }
 
@@ -324,9 +336,8 @@ impl LeaseBatch {
         *self = self.edited(Arc::new(dictionary.finish()), &edits);
     }
 
-    /// The same leases in the form that a [delta log](crate::codec::delta) requires: in the order of
-    /// groups, with the most frequent expiration as the common one, and with the used dictionary
-    /// entries only, in order of first use.
+    /// This batch in the form that a [delta log](crate::codec::delta) requires: in the order of groups, with the most
+    /// frequent expiration as the common one, and with only the used dictionary entries, in order of first use.
     #[must_use]
     #[doc(hidden)]
     pub fn normalized(mut self) -> Self {
@@ -406,7 +417,8 @@ impl PartialEq for LeaseBatch {
     }
 }
 
-/// The expirations of a node's accepted leases. They stay right for all batches that share their rows.
+/// The expirations of a node's accepted leases in one batch. They stay valid for each batch that shares the rows of that
+/// batch.
 #[derive(Debug, Default)]
 pub struct HolderExpirations {
     has_common: bool,
@@ -414,7 +426,8 @@ pub struct HolderExpirations {
 }
 
 impl HolderExpirations {
-    /// The expirations in such a batch, in no order.
+    /// The expirations in a batch that shares the rows for which they were collected, in no order.
+    #[inline]
     pub fn in_batch(&self, batch: &LeaseBatch) -> impl Iterator<Item = HybridTimestamp> + use<'_> {
         let common = self.has_common.then_some(batch.common);
         common.into_iter().chain(self.own.iter().copied())

@@ -6,7 +6,7 @@ use crate::model::ids::{NodeId, NodeName};
 
 /// An incarnation of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Node {
+pub struct DictionaryNode {
     /// Id of the incarnation.
     pub id: NodeId,
     /// Index of its name.
@@ -20,13 +20,13 @@ pub struct Node {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Dictionary {
     names: Vec<NodeName>,
-    nodes: Vec<Node>,
+    nodes: Vec<DictionaryNode>,
 }
 
 impl Dictionary {
     /// The caller guarantees that names and nodes are unique and that all name indexes are in
     /// range.
-    pub(crate) fn from_parts(names: Vec<NodeName>, nodes: Vec<Node>) -> Self {
+    pub(crate) fn from_parts(names: Vec<NodeName>, nodes: Vec<DictionaryNode>) -> Self {
         debug_assert!(nodes.iter().all(|node| (node.name as usize) < names.len()));
         Self { names, nodes }
     }
@@ -37,16 +37,18 @@ impl Dictionary {
     }
 
     /// All incarnations.
-    pub fn nodes(&self) -> &[Node] {
+    pub fn nodes(&self) -> &[DictionaryNode] {
         &self.nodes
     }
 
     /// The name at an index, which must come from a row of the same batch.
+    #[inline]
     pub fn name(&self, index: u32) -> &NodeName {
         &self.names[index as usize]
     }
 
     /// Id and name at an index, which must come from a row of the same batch.
+    #[inline]
     pub fn node(&self, index: u32) -> (NodeId, &NodeName) {
         let node = self.nodes[index as usize];
         (node.id, self.name(node.name))
@@ -58,8 +60,9 @@ impl Dictionary {
 pub(crate) struct DictionaryBuilder {
     dictionary: Dictionary,
     names: BTreeMap<NodeName, u32>,
-    nodes: BTreeMap<Node, u32>,
-    /// The node returned last for each remainder of an id. It saves comparing names with those of other nodes.
+    nodes: BTreeMap<DictionaryNode, u32>,
+    /// A cache of the node index that was returned last, by the remainder of its id. It saves comparing names with those of
+    /// other nodes.
     recent: Vec<u32>,
 }
 
@@ -101,10 +104,13 @@ impl DictionaryBuilder {
         }
         let name = self.intern_name(name);
         let nodes = &mut self.dictionary.nodes;
-        self.recent[slot] = *self.nodes.entry(Node { id, name }).or_insert_with(|| {
-            nodes.push(Node { id, name });
-            nodes.len() as u32 - 1
-        });
+        self.recent[slot] = *self
+            .nodes
+            .entry(DictionaryNode { id, name })
+            .or_insert_with(|| {
+                nodes.push(DictionaryNode { id, name });
+                nodes.len() as u32 - 1
+            });
         self.recent[slot]
     }
 
@@ -151,7 +157,7 @@ impl<'a> UsedEntries<'a> {
         }
     }
 
-    /// The same entries with new indexes that follow the order of the dictionary.
+    /// These entries, with new indexes that follow the order of the dictionary.
     pub(crate) fn in_dictionary_order(mut self) -> Self {
         self.names.sort();
         self.nodes.sort();
@@ -164,11 +170,13 @@ impl<'a> UsedEntries<'a> {
     }
 
     /// New index of a used name.
+    #[inline]
     pub(crate) fn name(&self, old: u32) -> u32 {
         self.names.new[old as usize]
     }
 
     /// New index of a used node.
+    #[inline]
     pub(crate) fn node(&self, old: u32) -> u32 {
         self.nodes.new[old as usize]
     }
@@ -184,7 +192,7 @@ impl<'a> UsedEntries<'a> {
         let nodes = self.nodes.old.iter().map(|old| {
             let node = self.dictionary.nodes[*old as usize];
             let name = self.name(node.name);
-            Node { name, ..node }
+            DictionaryNode { name, ..node }
         });
         Dictionary::from_parts(names.cloned().collect(), nodes.collect())
     }

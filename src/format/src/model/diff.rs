@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use crate::model::batch::LeaseBatch;
-use crate::model::dictionary::{Dictionary, Node};
+use crate::model::dictionary::{Dictionary, DictionaryNode};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
@@ -65,9 +65,9 @@ struct SharedChanges {
 /// The accepted leases of one node among the changes, ascending by group.
 #[derive(PartialEq, Debug, Default)]
 pub struct HolderChanges {
-    /// Those before the changes.
+    /// The node's leases before the changes.
     pub old: Vec<HeldLease>,
-    /// Those after the changes.
+    /// The node's leases after the changes.
     pub new: Vec<HeldLease>,
 }
 
@@ -112,7 +112,10 @@ impl LeaseChanges {
 
     /// Number of changes.
     pub fn count(&self) -> usize {
-        (self.0.first_batch.as_ref()).map_or_else(|| self.len(), LeaseBatch::len)
+        self.0
+            .first_batch
+            .as_ref()
+            .map_or_else(|| self.len(), LeaseBatch::len)
     }
 
     /// The changes of a node's accepted leases.
@@ -135,11 +138,11 @@ impl LeaseChanges {
             return by_holder;
         }
         for LeaseChange { old, new } in self.iter() {
-            if let Some(lease) = old.as_ref().filter(|it| it.accepted) {
+            if let Some(lease) = old.as_ref().filter(|lease| lease.accepted) {
                 let changes = by_holder.entry(lease.holder_id).or_default();
                 changes.old.push(HeldLease::of(lease));
             }
-            if let Some(lease) = new.as_ref().filter(|it| it.accepted) {
+            if let Some(lease) = new.as_ref().filter(|lease| lease.accepted) {
                 let changes = by_holder.entry(lease.holder_id).or_default();
                 changes.new.push(HeldLease::of(lease));
             }
@@ -182,7 +185,8 @@ pub fn diff(old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
     to_changes(old, new, differing_rows(old, new))
 }
 
-/// The rows that differ between two batches, ascending by group. A lease that has the common expiration in both does not.
+/// The rows that differ between two batches, ascending by group. Two rows that both have their batch's common expiration do
+/// not differ in it.
 pub fn differing_rows<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
@@ -194,7 +198,7 @@ pub fn differing_rows<'a>(
     old.rows().differences(new.rows(), is_same)
 }
 
-/// The changes among [`differing_rows`].
+/// Converts the result of [`differing_rows`] to changes. Leases that were only prolonged are left out.
 pub fn to_changes<'a>(
     old: &LeaseBatch,
     new: &LeaseBatch,
@@ -230,7 +234,9 @@ pub fn earliest_prolonged_expiration(
 /// Number of leases that the new batch prolongs although they had expired at `time` (milliseconds).
 pub fn count_prolonged_after_expiry(old: &LeaseBatch, new: &LeaseBatch, time: u64) -> usize {
     let expired = old.accepted_expiring(|expiration| expiration.physical() <= time);
-    (expired.filter(|row| is_prolonged(row, old.common_expiration(), new))).count()
+    expired
+        .filter(|row| is_prolonged(row, old.common_expiration(), new))
+        .count()
 }
 
 /// Whether the new batch prolongs an accepted lease of a batch with this common expiration.
@@ -252,13 +258,15 @@ struct DictionaryMapping {
 impl DictionaryMapping {
     fn new(old: &Dictionary, new: &Dictionary) -> Self {
         let new_names: BTreeMap<_, u32> = new.names().iter().zip(0..).collect();
-        let names: Vec<_> = (old.names().iter())
+        let names: Vec<_> = old
+            .names()
+            .iter()
             .map(|name| new_names.get(name).copied())
             .collect();
         let new_nodes: BTreeMap<_, u32> = new.nodes().iter().copied().zip(0..).collect();
         let nodes = old.nodes().iter().map(|node| {
             let name = names.get(node.name as usize).copied().flatten()?;
-            new_nodes.get(&Node { name, ..*node }).copied()
+            new_nodes.get(&DictionaryNode { name, ..*node }).copied()
         });
         Self {
             nodes: nodes.collect(),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::model::batch::LeaseBatch;
-use crate::model::dictionary::{Dictionary, Node};
+use crate::model::dictionary::{Dictionary, DictionaryNode};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::row::Row;
 use crate::model::rows::RowPair;
@@ -34,7 +34,7 @@ impl Digest {
         Self(sum.wrapping_add(hash_common_expiration(batch.common_expiration())))
     }
 
-    /// The digest of a new batch, if this is that of an old one and `rows` are those that differ.
+    /// The digest of a new batch. `self` is the digest of an old batch, and `rows` are the rows in which the two differ.
     #[must_use]
     pub(crate) fn after<'a>(
         self,
@@ -42,7 +42,7 @@ impl Digest {
         new: &LeaseBatch,
         rows: impl Iterator<Item = RowPair<'a>>,
     ) -> Self {
-        let [old_hashes, new_hashes] = [old, new].map(|it| EntryHashes::of(it.dictionary()));
+        let [old_hashes, new_hashes] = [old, new].map(|batch| EntryHashes::of(batch.dictionary()));
         let digest =
             self.replace_common_expiration(old.common_expiration(), new.common_expiration());
         rows.fold(digest, |digest, (old, new)| {
@@ -108,7 +108,10 @@ fn hash_name(name: &str) -> u64 {
     let mut hash = mix(NAME_SEED ^ name.len() as u64);
     for chunk in name.as_bytes().chunks(8) {
         // Little-endian, padded with zeros.
-        let word = (chunk.iter().rev()).fold(0, |word, byte| word << 8 | u64::from(*byte));
+        let word = chunk
+            .iter()
+            .rev()
+            .fold(0, |word, byte| word << 8 | u64::from(*byte));
         hash = mix(hash ^ word);
     }
     hash
@@ -124,8 +127,12 @@ pub(crate) struct EntryHashes {
 
 impl EntryHashes {
     pub(crate) fn of(dictionary: &Dictionary) -> Self {
-        let names: Vec<_> = dictionary.names().iter().map(|it| hash_name(it)).collect();
-        let hash_node = |node: &Node| {
+        let names: Vec<_> = dictionary
+            .names()
+            .iter()
+            .map(|name| hash_name(name))
+            .collect();
+        let hash_node = |node: &DictionaryNode| {
             let (high, low) = node.id.halves();
             mix(mix(mix(NODE_SEED ^ high) ^ low) ^ names[node.name as usize])
         };

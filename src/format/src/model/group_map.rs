@@ -33,7 +33,7 @@ struct Page<V> {
     number: u64,
     /// A bit for each group that is present.
     present: u64,
-    /// Ascending.
+    /// The groups of the page and their values, ascending by group.
     entries: Vec<(GroupId, V)>,
 }
 
@@ -118,7 +118,8 @@ impl<V> GroupMap<V> {
                 entries: Vec::with_capacity(capacity.max(1)),
             });
             self.positions.insert(number, position);
-            (*self.recent.get_mut(), *self.missing.get_mut()) = (position, NO_PAGE);
+            *self.recent.get_mut() = position;
+            *self.missing.get_mut() = NO_PAGE;
             position
         })
     }
@@ -213,16 +214,24 @@ impl<V> GroupMap<V> {
                 }
                 is_kept
             });
-            emptied.extend((page.present == 0).then_some(*position));
+            if page.present == 0 {
+                emptied.push(*position);
+            }
         }
-        // A removal moves only a page that is further back.
+        // Removing a page moves only a page that is further back, so they are removed from the last to the first.
         emptied.sort_unstable();
-        (emptied.into_iter().rev()).for_each(|position| self.remove_page(position));
+        emptied
+            .into_iter()
+            .rev()
+            .for_each(|position| self.remove_page(position));
     }
 
     /// The groups and their values, ascending.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &V)> + Clone {
-        let pages = self.positions.values().map(|it| &self.pages[*it].entries);
+        let pages = self
+            .positions
+            .values()
+            .map(|page| &self.pages[*page].entries);
         pages.flatten().map(|(group, value)| (group, value))
     }
 
@@ -271,7 +280,9 @@ impl<V: fmt::Debug> fmt::Debug for GroupMap<V> {
 
 impl<V> Extend<(GroupId, V)> for GroupMap<V> {
     fn extend<I: IntoIterator<Item = (GroupId, V)>>(&mut self, entries: I) {
-        (entries.into_iter()).for_each(|(group, value)| drop(self.insert(group, value)));
+        entries
+            .into_iter()
+            .for_each(|(group, value)| drop(self.insert(group, value)));
     }
 }
 
@@ -317,9 +328,10 @@ impl GroupSet {
     /// Adds or removes a group.
     #[inline]
     pub fn set(&mut self, group: GroupId, is_member: bool) {
-        match is_member {
-            true => self.0.insert(group, ()),
-            false => self.0.remove(&group),
+        if is_member {
+            self.0.insert(group, ())
+        } else {
+            self.0.remove(&group)
         };
     }
 
@@ -336,8 +348,10 @@ impl GroupSet {
     /// The groups from `first` on, ascending.
     pub fn iter_from(&self, first: GroupId) -> impl Iterator<Item = GroupId> {
         let positions = self.0.positions.range(page_number(first)..);
-        let entries = positions.flat_map(|(_, it)| &self.0.pages[*it].entries);
-        (entries.map(|(group, ())| *group)).filter(move |group| *group >= first)
+        let entries = positions.flat_map(|(_, page)| &self.0.pages[*page].entries);
+        entries
+            .map(|(group, ())| *group)
+            .filter(move |group| *group >= first)
     }
 }
 
@@ -374,8 +388,8 @@ mod tests {
                     6..10 => prop_assert_eq!(map.remove(&group), model.remove(&group)),
                     10 => prop_assert_eq!(map.get_mut(&group), model.get_mut(&group)),
                     _ => {
-                        map.retain(|_, it| *it != value);
-                        model.retain(|_, it| *it != value);
+                        map.retain(|_, stored| *stored != value);
+                        model.retain(|_, stored| *stored != value);
                     }
                 }
                 prop_assert!(map.iter().eq(model.iter()));
@@ -383,7 +397,7 @@ mod tests {
                 prop_assert!(map.pages.iter().all(|page| page.present != 0));
                 prop_assert_eq!(map.len(), model.len());
                 let set: GroupSet = map.keys().copied().collect();
-                prop_assert!(set.iter_from(group).eq(model.range(group..).map(|(it, _)| *it)));
+                prop_assert!(set.iter_from(group).eq(model.range(group..).map(|(key, _)| *key)));
             }
         }
     }

@@ -25,7 +25,7 @@ impl HybridTimestamp {
     /// The smallest timestamp: physical 0, logical 1.
     pub const MIN: Self = Self(NonZeroU64::MIN);
 
-    /// `physical` is in milliseconds, at most 2^47 − 1. Fails if both parts are 0.
+    /// A timestamp from its parts. `physical` is in milliseconds, at most 2^47 − 1. Fails if both parts are 0.
     pub const fn new(physical: u64, logical: u16) -> Result<Self, TimestampError> {
         if physical > MAX_PHYSICAL {
             return Err(TimestampError::PhysicalOutOfRange(physical));
@@ -69,6 +69,7 @@ impl HybridTimestamp {
     }
 
     /// The first millisecond at which a clock shows at least this timestamp.
+    #[inline]
     pub const fn ceiling_ms(self) -> u64 {
         self.physical() + (self.logical() > 0) as u64
     }
@@ -90,17 +91,20 @@ impl HybridTimestamp {
 
     /// Adds to the physical part, at most up to 2^47 − 1, and sets the logical part to 0.
     #[must_use]
+    #[inline]
     pub const fn plus_millis(self, milliseconds: u64) -> Self {
         wall(self.physical().saturating_add(milliseconds))
     }
 
     /// Whether this is earlier than `other` on all clocks, if they differ by at most `max_skew`
     /// milliseconds.
+    #[inline]
     pub const fn before(self, other: Self, max_skew: u64) -> bool {
         self.physical().saturating_add(max_skew) < other.physical()
     }
 
     /// Whether this is later than `other` on all clocks; see [`before`](Self::before).
+    #[inline]
     pub const fn after(self, other: Self, max_skew: u64) -> bool {
         other.before(self, max_skew)
     }
@@ -169,8 +173,8 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// `max_skew` is the maximum difference between physical clocks of the cluster, in
-    /// milliseconds.
+    /// A clock that has issued no timestamp. `max_skew` is the maximum difference between physical clocks of the cluster,
+    /// in milliseconds.
     pub const fn new(max_skew: u64) -> Self {
         Self {
             last: None,
@@ -179,11 +183,13 @@ impl HybridClock {
     }
 
     /// Changes the maximum skew.
+    #[inline]
     pub fn set_max_skew(&mut self, max_skew: u64) {
         self.max_skew = max_skew;
     }
 
     /// Issues a timestamp: `max(physical, last + 1)`.
+    #[inline]
     pub fn now(&mut self, physical: u64) -> HybridTimestamp {
         let wall = wall(physical);
         let issued = match self.last {
@@ -195,6 +201,7 @@ impl HybridClock {
     }
 
     /// A lower bound of what [`now`](Self::now) would return. Issues no timestamp.
+    #[inline]
     pub fn peek(&self, physical: u64) -> HybridTimestamp {
         let wall = wall(physical);
         self.last.map_or(wall, |last| last.max(wall))
@@ -213,6 +220,7 @@ impl HybridClock {
 
     /// Moves the clock forward to a timestamp from the store, such as the start of a lease. The
     /// skew is not checked, as a process of this cluster issued it.
+    #[inline]
     pub fn restore(&mut self, stored: HybridTimestamp) {
         self.last = self.last.max(Some(stored));
     }

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 use uuid::Uuid;
 
 /// The id that `leasehold init` or `leasehold import` gives a cluster: a UUID. The default is that of a simulated cluster.
@@ -53,19 +54,37 @@ impl ClusterIdentity {
     }
 
     /// Checks that a node of this cluster may follow a driver. The error is for the logs of both.
-    pub fn check_driver(self, driver: Self) -> Result<(), String> {
+    pub fn check_driver(self, driver: Self) -> Result<(), IdentityMismatch> {
         if driver.id != self.id && !bug_enabled(Bug::OtherClusterFollowed) {
-            Err(format!(
-                "the driver is of cluster {}, the node of cluster {}: check the driver's --store, and the node's --driver and --cluster-id",
-                driver.id, self.id
-            ))
+            Err(IdentityMismatch::OtherCluster { node: self, driver })
         } else if driver.generation < self.generation {
-            Err(format!(
-                "the driver has generation {} of the cluster, but a node has the later generation {}: stop the driver, or begin a new generation on its store with `leasehold init --cluster-id {}`",
-                driver.generation, self.generation, self.id
-            ))
+            Err(IdentityMismatch::EarlierGeneration { node: self, driver })
         } else {
             Ok(())
         }
     }
+}
+
+/// Why a node must not follow a driver. Each variant has the identities of both.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[allow(missing_docs, reason = "fields have the same meaning in all variants")]
+pub enum IdentityMismatch {
+    /// The driver belongs to another cluster.
+    #[error(
+        "the driver is of cluster {}, the node of cluster {}: check the driver's --store, and the node's --driver and --cluster-id",
+        driver.id, node.id
+    )]
+    OtherCluster {
+        node: ClusterIdentity,
+        driver: ClusterIdentity,
+    },
+    /// The node has followed a later generation of the driver's cluster.
+    #[error(
+        "the driver has generation {} of the cluster, but a node has the later generation {}: stop the driver, or begin a new generation on its store with `leasehold init --cluster-id {}`",
+        driver.generation, node.generation, node.id
+    )]
+    EarlierGeneration {
+        node: ClusterIdentity,
+        driver: ClusterIdentity,
+    },
 }

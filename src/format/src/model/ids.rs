@@ -19,7 +19,8 @@ pub type NodeName = Arc<str>;
 pub struct NodeId(Uuid);
 
 impl NodeId {
-    /// From the most and the least significant 64 bits.
+    /// An id from its most and its least significant 64 bits.
+    #[inline]
     pub const fn from_halves(high: u64, low: u64) -> Self {
         Self(Uuid::from_u64_pair(high, low))
     }
@@ -107,7 +108,7 @@ impl GroupId {
     const OBJECT_BIT: u32 = 31;
     const SIGN: u32 = 1 << 31;
 
-    /// Fails if the partition is negative or above [`MAX_PARTITION`](Self::MAX_PARTITION).
+    /// The group of a partition. Fails if the partition is negative or above [`MAX_PARTITION`](Self::MAX_PARTITION).
     pub const fn new(kind: GroupKind, object: i32, partition: i64) -> Result<Self, IdError> {
         if partition < 0 || partition > Self::MAX_PARTITION as i64 {
             return Err(IdError::PartitionOutOfRange(partition));
@@ -268,6 +269,7 @@ impl ObjectId {
     }
 
     /// The group of partition 0.
+    #[inline]
     pub fn first_group(self) -> GroupId {
         GroupId::first_of(self.kind, self.id)
     }
@@ -383,6 +385,7 @@ pub enum IdError {
 }
 
 /// At most 64 characters of a text, for an error.
+#[inline]
 pub fn shorten(text: &str) -> String {
     text.chars().take(64).collect()
 }

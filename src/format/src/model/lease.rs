@@ -225,9 +225,9 @@ pub struct NodeReport {
 /// A time in which a node's process did not run, as part of a [`NodeReport`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Pause {
-    /// Its duration, milliseconds.
+    /// The duration of the pause, milliseconds.
     pub duration_ms: u64,
-    /// Time from its end until the report, milliseconds.
+    /// Time from the end of the pause until the report, milliseconds.
     pub ended_ms_ago: u64,
 }
 
@@ -236,10 +236,11 @@ pub struct Pause {
 pub struct AppliedLeases {
     /// Time of the newest batch. The node ignores batches with an earlier time.
     pub batch_time: Option<HybridTimestamp>,
-    /// Common expiration of that batch, or the latest expiration of the node's own leases if that is later. While most
-    /// leases end, theirs is the common one.
+    /// The common expiration of the newest batch, or the latest expiration of the node's own leases if that is later. The
+    /// second case occurs while most leases of the cluster are ending, because their earlier expiration is then the common
+    /// one.
     pub expiration: Option<HybridTimestamp>,
-    /// Until this time the node may have served under leases that are not in that batch: leases that the store has
+    /// Until this time the node may have served under leases that are not in the newest batch: leases that the store has
     /// lost, or those of an earlier incarnation.
     pub held_until: Option<HybridTimestamp>,
 }

@@ -11,7 +11,7 @@ pub struct Row {
     group: GroupId,
     /// The packed start.
     start: u64,
-    /// `None` if it is the common one.
+    /// The expiration. `None` if it is the common one of the batch.
     expiration: Option<HybridTimestamp>,
     /// Bits 0 to 29: index of the holder. Bit 30: accepted. Bit 31: prolongable. Bits 32 to 63:
     /// name index of the candidate, or [`NO_CANDIDATE`](Self::NO_CANDIDATE).
@@ -24,6 +24,7 @@ const PROLONGABLE: u64 = 2 << FLAGS_SHIFT;
 
 impl Row {
     /// Group and start of the lease.
+    #[inline]
     pub fn id(&self) -> LeaseId {
         let (group, start) = (self.group(), self.start());
         LeaseId { group, start }
@@ -35,7 +36,7 @@ impl Row {
     /// Stands for the index of a candidate if there is none.
     pub(crate) const NO_CANDIDATE: u32 = u32::MAX;
 
-    /// `expiration` is `None` if it is the common one of the batch.
+    /// A row from its fields. `expiration` is `None` if it is the common one of the batch.
     #[inline]
     pub(crate) fn new(
         group: GroupId,
@@ -117,7 +118,7 @@ impl Row {
         Self::unpack_assignment(self.assignment)
     }
 
-    /// The same lease with other indexes of its holder and its candidate, or
+    /// This row with other indexes of its holder and its candidate. `candidate` can be
     /// [`NO_CANDIDATE`](Self::NO_CANDIDATE).
     #[inline]
     pub(crate) fn reindexed(self, holder: u32, candidate: u32) -> Self {
@@ -129,7 +130,7 @@ impl Row {
         }
     }
 
-    /// The same lease with another expiration, in a batch with this common one.
+    /// This row with another expiration, in a batch with the expiration `common`.
     #[inline]
     #[doc(hidden)]
     pub fn with_expiration(self, expiration: HybridTimestamp, common: HybridTimestamp) -> Self {
@@ -139,7 +140,7 @@ impl Row {
         }
     }
 
-    /// The same lease with another group or start.
+    /// This row with another group or start.
     #[doc(hidden)]
     pub fn with_id(self, LeaseId { group, start }: LeaseId) -> Self {
         Self {
@@ -220,6 +221,7 @@ impl Row {
 
     /// The lease's state at a time, milliseconds since the Unix epoch, given the batch's common
     /// expiration.
+    #[inline]
     pub fn state_at(&self, common: HybridTimestamp, time: u64) -> LeaseState {
         let expiration = self.expiration(common);
         LeaseState::of(expiration, self.is_accepted(), self.is_prolongable(), time)

@@ -24,7 +24,7 @@ pub type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
 /// The rows of a [`LeaseBatch`](crate::LeaseBatch), ascending by group.
 #[derive(Debug, Default)]
 pub struct Rows {
-    /// Each has at least one row.
+    /// The chunks, ascending by group. Each has at least one row.
     chunks: Vec<Chunk>,
     len: usize,
     /// Whether the chunks are exactly the parts of one vector.
@@ -32,7 +32,7 @@ pub struct Rows {
     /// Where the last search has ended: index of the chunk × [`MAX_CHUNK`] + index in the chunk. Most searches are for
     /// ascending groups. It is only a hint.
     recent: AtomicUsize,
-    /// Computed on first use. An edit then updates it.
+    /// The summary of the rows. It is computed on first use, and an edit then updates it.
     summary: OnceLock<Summary>,
 }
 
@@ -42,7 +42,7 @@ struct Chunk {
     vector: Arc<Vec<Row>>,
     range: Range<usize>,
     first_group: GroupId,
-    /// Number of rows in the chunks before.
+    /// Number of rows in the previous chunks.
     position: usize,
 }
 
@@ -92,11 +92,13 @@ impl Rows {
     }
 
     /// Number of rows.
+    #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there is no row.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -112,9 +114,13 @@ impl Rows {
 
     /// The rows from a position on.
     pub fn iter_from(&self, position: usize) -> Iter<'_> {
-        let index = self.chunks.partition_point(|it| it.position <= position);
+        let index = self
+            .chunks
+            .partition_point(|chunk| chunk.position <= position);
         let (before, chunks) = self.chunks.split_at(index);
-        let rows = (before.last()).and_then(|chunk| chunk.rows().get(position - chunk.position..));
+        let rows = before
+            .last()
+            .and_then(|chunk| chunk.rows().get(position - chunk.position..));
         Iter {
             rows: rows.unwrap_or_default().iter(),
             chunks: chunks.iter(),
@@ -140,7 +146,7 @@ impl Rows {
     #[inline]
     fn as_slice(&self) -> Option<&[Row]> {
         self.is_undivided
-            .then(|| self.chunks.first().map_or(&[][..], |it| &it.vector))
+            .then(|| self.chunks.first().map_or(&[][..], |chunk| &chunk.vector))
     }
 
     /// The rows in one piece. They are copied if the batch was changed after it was built or decoded.
@@ -187,18 +193,24 @@ impl Rows {
         group: GroupId,
         (likely_chunk, likely_index): (usize, usize),
     ) -> Result<(usize, &Row), usize> {
-        let has_begun =
-            |index| (self.chunks.get(index)).is_some_and(|it: &Chunk| it.first_group <= group);
-        let number = match has_begun(likely_chunk) && !has_begun(likely_chunk + 1) {
-            true => likely_chunk,
-            false => (self.chunks.partition_point(|it| it.first_group <= group)).saturating_sub(1),
+        let has_begun = |index| {
+            self.chunks
+                .get(index)
+                .is_some_and(|chunk: &Chunk| chunk.first_group <= group)
+        };
+        let number = if has_begun(likely_chunk) && !has_begun(likely_chunk + 1) {
+            likely_chunk
+        } else {
+            self.chunks
+                .partition_point(|chunk| chunk.first_group <= group)
+                .saturating_sub(1)
         };
         let Some(chunk) = self.chunks.get(number) else {
             return Err(0);
         };
         let rows = chunk.rows();
         let is_before = |row: &Row| row.group() < group;
-        let start = Some(likely_index).filter(|it| rows.get(*it).is_some_and(is_before));
+        let start = Some(likely_index).filter(|index| rows.get(*index).is_some_and(is_before));
         let (before, after) = rows.split_at(start.unwrap_or(0));
         let index = before.len() + near_partition_point(after, is_before);
         self.recent
@@ -261,7 +273,10 @@ impl Rows {
                     .count()
                 {
                     0 => break,
-                    same => (old, new) = (old.split_at(same).1, new.split_at(same).1),
+                    same => {
+                        old = old.split_at(same).1;
+                        new = new.split_at(same).1;
+                    }
                 }
             }
             let group = old
@@ -286,8 +301,13 @@ impl Rows {
         };
         let mut others = other.chunks.iter().peekable();
         let unshared = chunks.iter().filter(move |chunk| {
-            while (others.next_if(|it| it.first_group < chunk.first_group)).is_some() {}
-            !others.peek().is_some_and(|it| it.is_shared_with(chunk))
+            while others
+                .next_if(|other| other.first_group < chunk.first_group)
+                .is_some()
+            {}
+            !others
+                .peek()
+                .is_some_and(|other| other.is_shared_with(chunk))
         });
         unshared.map(Chunk::rows)
     }
@@ -305,7 +325,9 @@ impl Rows {
                     _ => {
                         summary.count(row, 1);
                         steady.resize(summary.holders.len(), 0);
-                        listed.extend(Some(row).filter(|it| is_accepted_with_own_expiration(it)));
+                        if is_accepted_with_own_expiration(row) {
+                            listed.push(*row);
+                        }
                     }
                 }
             });
@@ -334,8 +356,10 @@ fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>)
     let replaced = rows.len().min(edits.len());
     out.reserve_exact(rows.len() + edits.len() - replaced);
     for (group, edit) in edits {
-        while let Some(row) = rows.first().filter(|it| it.group() <= *group) {
-            out.extend(Some(row).filter(|it| it.group() < *group));
+        while let Some(row) = rows.first().filter(|row| row.group() <= *group) {
+            if row.group() < *group {
+                out.push(*row);
+            }
             rows = &rows[1..];
         }
         out.extend(edit);
@@ -403,22 +427,22 @@ impl ExactSizeIterator for Iter<'_> {}
 /// What drivers, nodes and observers need to know of each new batch, so that they don't read all its rows.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Summary {
-    /// By index in the dictionary. Nodes without leases may be missing at the end.
+    /// The counts of each node, by its index in the dictionary. Nodes without leases may be missing at the end.
     pub holders: Vec<HolderCounts>,
     /// The accepted leases with an own expiration, ascending by group.
     pub with_own_expiration: Arc<Rows>,
-    /// Their number by the index of the holder and the expiration. No number is 0.
+    /// The number of accepted leases with an own expiration, by the index of the holder and the expiration. No number is 0.
     pub own_expirations: BTreeMap<(u32, HybridTimestamp), usize>,
 }
 
 /// The numbers of a node's leases.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct HolderCounts {
-    /// Number of leases.
+    /// Number of the node's leases, accepted or not.
     pub leases: usize,
-    /// Those that are accepted and have the common expiration.
+    /// Number of its accepted leases that have the common expiration.
     pub on_common: usize,
-    /// Those of them that are prolongable.
+    /// Number of its accepted, prolongable leases that have the common expiration.
     pub prolongable_on_common: usize,
 }
 
@@ -509,11 +533,11 @@ mod tests {
             first in btree_map(0..120_u8, 0..24_u8, 0..120),
             steps in vec(btree_map(0..120_u8, option::of(0..24_u8), 0..40), 1..8),
         ) {
-            let mut model: BTreeMap<_, _> = first.iter().map(|(it, kind)| (group(*it), row(*it, *kind))).collect();
+            let mut model: BTreeMap<_, _> = first.iter().map(|(number, kind)| (group(*number), row(*number, *kind))).collect();
             let mut rows = Rows::from(model.values().copied().collect::<Vec<_>>());
             rows.summary();
             for step in steps {
-                let edits: Vec<_> = step.iter().map(|(it, kind)| (group(*it), kind.map(|kind| row(*it, kind)))).collect();
+                let edits: Vec<_> = step.iter().map(|(number, kind)| (group(*number), kind.map(|kind| row(*number, kind)))).collect();
                 let differing: Vec<_> = edits.iter().filter_map(|(group, new)| {
                     let old = match new {
                         Some(row) => model.insert(*group, *row),
@@ -543,7 +567,7 @@ mod tests {
 
     #[test]
     fn an_edit_copies_one_chunk() {
-        let rows = Rows::from((0..200).map(|it| row(it, 0)).collect::<Vec<_>>());
+        let rows = Rows::from((0..200).map(|number| row(number, 0)).collect::<Vec<_>>());
         let edited = rows.edited(&[(group(77), Some(row(77, 1)))]);
         assert_eq!(rows.differences(&edited, |_, _| false).count(), MAX_CHUNK);
         assert!(matches!(rows.contiguous(), Cow::Borrowed(_)));

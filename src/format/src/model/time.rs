@@ -9,6 +9,7 @@ pub type Micros = u64;
 pub const MICROS_PER_MILLI: u64 = 1_000;
 
 /// Converts a duration to microseconds. The result is small enough to be added to any cluster time.
+#[inline]
 pub fn micros(duration: Duration) -> Micros {
     u64::try_from(duration.as_micros()).unwrap_or(Micros::MAX / 4)
 }
@@ -22,7 +23,9 @@ pub const MIN_LEASE_INTERVAL_MS: u64 = 500;
 /// Leases below this interval are **short**: the fixed times of the protocol shrink with them. Milliseconds.
 pub const SHORT_LEASE_MS: u64 = 2_000;
 
-/// A time that is fixed for leases of at least [`SHORT_LEASE_MS`], and shorter in proportion below. Any unit.
+/// Scales a time of the protocol to the lease interval. The time is unchanged for leases of at least [`SHORT_LEASE_MS`],
+/// and shorter in proportion below. It can have any unit.
+#[inline]
 pub fn scaled(time: u64, lease_interval_ms: u64) -> u64 {
     let interval_ms = lease_interval_ms.clamp(MIN_LEASE_INTERVAL_MS, SHORT_LEASE_MS);
     time.saturating_mul(interval_ms).div_ceil(SHORT_LEASE_MS)

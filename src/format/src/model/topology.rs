@@ -13,7 +13,7 @@ use crate::model::ids::{Incarnation, NodeId, NodeName};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     nodes: BTreeMap<NodeName, NodeId>,
-    /// The same nodes, for searches. A driver needs several for each lease that it decides about.
+    /// The ids of the nodes that are up, for fast searches. A driver needs several for each lease that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
     /// Nodes that are not up, because they have announced their end.
@@ -50,7 +50,7 @@ impl Topology {
         self.leaving.get(&node.name) == Some(&node.id)
     }
 
-    /// The names of these nodes.
+    /// The names of the nodes that are not up because they have announced their end.
     pub fn leaving(&self) -> impl Iterator<Item = &NodeName> {
         self.leaving.keys()
     }
@@ -75,13 +75,14 @@ impl Topology {
     }
 
     /// Whether an incarnation is up.
+    #[inline]
     pub fn is_alive(&self, id: NodeId) -> bool {
         self.names.contains_key(&id)
     }
 
     /// Removes the nodes for which `is_retained` is false.
     pub fn retain_nodes(&mut self, is_retained: impl Fn(NodeId) -> bool) {
-        (self.nodes).retain(|_, id| is_retained(*id));
+        self.nodes.retain(|_, id| is_retained(*id));
         if self.nodes.len() < self.ids.len() {
             self.ids.retain(|name, _| self.nodes.contains_key(name));
             self.names.retain(|_, name| self.nodes.contains_key(name));
@@ -109,7 +110,7 @@ impl Topology {
 
 /// A replica of a group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Replica {
+pub struct AssignedReplica {
     /// Name of its node.
     pub name: NodeName,
     /// Whether it votes. Learners, which do not, never get a lease.
@@ -121,15 +122,17 @@ pub struct Replica {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     /// Current replicas.
-    pub stable: Arc<[Replica]>,
+    pub stable: Arc<[AssignedReplica]>,
     /// Replicas after the rebalance that is in progress. Empty if there is none.
-    pub pending: Arc<[Replica]>,
+    pub pending: Arc<[AssignedReplica]>,
 }
 
 impl Assignment {
     /// Whether one of the current voters is up.
     pub fn has_voter(&self, is_up: impl Fn(&NodeName) -> bool) -> bool {
-        self.stable.iter().any(|it| it.is_voter && is_up(&it.name))
+        self.stable
+            .iter()
+            .any(|replica| replica.is_voter && is_up(&replica.name))
     }
 
     /// Whether some of the current voters are up, but not more than half.
@@ -147,7 +150,7 @@ impl Assignment {
 
     /// Voting replicas without a rebalance.
     pub fn stable(names: impl IntoIterator<Item = NodeName>) -> Self {
-        let voter = |name| Replica {
+        let voter = |name| AssignedReplica {
             name,
             is_voter: true,
         };

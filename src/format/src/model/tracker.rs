@@ -13,7 +13,7 @@ use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::Lease;
 use crate::model::time::DEFAULT_MAX_SKEW_MS;
 
-/// The begin or end of a lease that its holder has accepted.
+/// The start or the end of a lease that its holder has accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TrackerEvent {
     /// A lease has ended: it was removed or replaced.
@@ -155,7 +155,8 @@ mod tests {
                 new: pair[1].0.clone(),
             };
             let events = tracker_events(1, &[change]);
-            let events: Vec<_> = (events.iter())
+            let events: Vec<_> = events
+                .iter()
                 .map(|event| match event {
                     TrackerEvent::Expired { lease, .. } => ("expired", lease.start.physical()),
                     TrackerEvent::Elected { lease, .. } => ("elected", lease.start.physical()),

@@ -38,7 +38,7 @@ impl Workload {
         Self::Large,
     ];
 
-    /// Its name on the command line and in reports.
+    /// The name of the workload on the command line and in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Reference => "reference",
@@ -210,7 +210,7 @@ fn group(table: u32, partition: u32) -> GroupId {
     GroupId::first_of(GroupKind::Table, table as i32).with_partition(partition)
 }
 
-/// Generated times are in range.
+/// The timestamp of a generated time, which is always in range.
 fn timestamp(physical: u64, logical: u16) -> HybridTimestamp {
     HybridTimestamp::new(physical, logical).unwrap_or(HybridTimestamp::MIN)
 }
@@ -254,7 +254,9 @@ impl RenewalGenerator {
         let dictionary = self.batch.dictionary();
         let nodes = dictionary.nodes().len() as u64;
         let expiration = self.batch.common_expiration();
-        let now = (expiration.physical()).saturating_sub(2 * RENEWAL_INTERVAL_MS);
+        let now = expiration
+            .physical()
+            .saturating_sub(2 * RENEWAL_INTERVAL_MS);
         while granted.len() < self.changes_per_renewal {
             let position = self.random.below(self.batch.len() as u64) as usize;
             let row = self.batch.rows().get(position);
@@ -314,7 +316,8 @@ impl SplitMix64 {
 
     /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and leases go.
     pub fn hash(seed: u64, name: &str) -> u64 {
-        (name.bytes()).fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())
+        name.bytes()
+            .fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())
     }
 
     /// Returns a number below `bound`: the high half of a 128-bit product.

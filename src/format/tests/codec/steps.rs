@@ -2,7 +2,7 @@
 
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::steps::{
-    Step, Steps, {self},
+    LayoutStep, LayoutSteps, {self},
 };
 use leasehold_format::model::workload::Workload;
 use leasehold_format::{Format, LeaseBatch, encode};
@@ -14,21 +14,23 @@ use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;
 
-/// The steps whose bit is set, by their position in [`Step::ALL`].
-fn subset(bits: u16) -> Steps {
-    let left_out = (0..).zip(Step::ALL).filter(|(bit, _)| bits >> bit & 1 == 0);
-    left_out.fold(Steps::ALL, |steps, (_, step)| steps.without(step))
+/// The steps whose bit is set, by their position in [`LayoutStep::ALL`].
+fn subset(bits: u16) -> LayoutSteps {
+    let left_out = (0..)
+        .zip(LayoutStep::ALL)
+        .filter(|(bit, _)| bits >> bit & 1 == 0);
+    left_out.fold(LayoutSteps::ALL, |steps, (_, step)| steps.without(step))
 }
 
 /// The layouts that `compare --steps` shows.
-fn shown_layouts() -> impl Iterator<Item = Steps> {
-    let both = |step| [Steps::through(step), Steps::ALL.without(step)];
-    [Steps::NONE]
+fn shown_layouts() -> impl Iterator<Item = LayoutSteps> {
+    let both = |step| [LayoutSteps::through(step), LayoutSteps::ALL.without(step)];
+    [LayoutSteps::NONE]
         .into_iter()
-        .chain(Step::ALL.into_iter().flat_map(both))
+        .chain(LayoutStep::ALL.into_iter().flat_map(both))
 }
 
-fn assert_reads_back(layout: Steps, batch: &LeaseBatch) {
+fn assert_reads_back(layout: LayoutSteps, batch: &LeaseBatch) {
     let bytes = steps::encode(layout, batch).unwrap();
     assert!(
         steps::decode(layout, &bytes).unwrap() == *batch,
@@ -38,19 +40,26 @@ fn assert_reads_back(layout: Steps, batch: &LeaseBatch) {
 
 fn assert_ends_are_naive_and_compact(batch: &LeaseBatch) {
     if let Ok(naive) = encode(Format::Naive, batch) {
-        assert!(steps::encode(Steps::NONE, batch).unwrap() == naive);
+        assert!(steps::encode(LayoutSteps::NONE, batch).unwrap() == naive);
     }
-    assert!(steps::encode(Steps::ALL, batch) == encode(Format::Compact, batch));
+    assert!(steps::encode(LayoutSteps::ALL, batch) == encode(Format::Compact, batch));
 }
 
 fn sizes_after_each_step(batch: &LeaseBatch) -> [usize; 11] {
-    Step::ALL.map(|step| steps::encode(Steps::through(step), batch).unwrap().len())
+    LayoutStep::ALL.map(|step| {
+        steps::encode(LayoutSteps::through(step), batch)
+            .unwrap()
+            .len()
+    })
 }
 
 #[test]
 fn batch_of_the_ticket_has_the_published_sizes() {
     let batch = Workload::Reference.generate();
-    assert_eq!(steps::encode(Steps::NONE, &batch).unwrap().len(), 4_712_658);
+    assert_eq!(
+        steps::encode(LayoutSteps::NONE, &batch).unwrap().len(),
+        4_712_658
+    );
     assert_eq!(
         sizes_after_each_step(&batch),
         [
@@ -76,12 +85,13 @@ fn vectors_are_read_back_from_any_set_of_steps() {
     for vector in vectors() {
         let batch = LeaseBatch::from_leases(&vector.leases).unwrap();
         if encode(Format::Compact, &batch).is_err() {
-            assert!(steps::encode(Steps::NONE, &batch).is_err());
+            assert!(steps::encode(LayoutSteps::NONE, &batch).is_err());
             continue;
         }
         assert_ends_are_naive_and_compact(&batch);
         if batch.len() <= 20 {
-            (0..1 << Step::ALL.len()).for_each(|bits| assert_reads_back(subset(bits), &batch));
+            (0..1 << LayoutStep::ALL.len())
+                .for_each(|bits| assert_reads_back(subset(bits), &batch));
         } else {
             shown_layouts().for_each(|layout| assert_reads_back(layout, &batch));
         }
@@ -132,7 +142,7 @@ proptest! {
 
     #[test]
     fn any_batch_is_read_back_from_any_set_of_steps(batch in any_batch(), bits in any::<u16>()) {
-        assert_eq!(steps::encode(Steps::ALL, &batch), encode(Format::Compact, &batch));
+        assert_eq!(steps::encode(LayoutSteps::ALL, &batch), encode(Format::Compact, &batch));
         if encode(Format::Compact, &batch).is_ok() {
             assert_ends_are_naive_and_compact(&batch);
             assert_reads_back(subset(bits), &batch);
@@ -206,7 +216,10 @@ fn chart_of_the_readme_has_the_present_sizes() {
         saved: 0,
     };
     let mut bars = vec![format_bar("naive", Format::Naive)];
-    for (step, bytes) in Step::ALL.into_iter().zip(sizes_after_each_step(&batch)) {
+    for (step, bytes) in LayoutStep::ALL
+        .into_iter()
+        .zip(sizes_after_each_step(&batch))
+    {
         let number = step
             .number()
             .map_or("+".to_owned(), |number| format!("{number}."));

@@ -85,16 +85,16 @@ impl<'a> Parser<'a> {
         entries.sort_by_key(|(name, _)| name.span().start);
         for (written, item) in entries {
             let name = written.get_ref().replace('_', "-");
-            let is_section = section.is_empty() && sections().any(|it| it == name);
+            let is_section = section.is_empty() && sections().any(|known| known == name);
             let key = keys().find(|key| key.name_in(section) == Some(&name));
             let other = self
                 .other_names
                 .iter()
-                .find(|it| section.is_empty() && **it == name);
+                .find(|other| section.is_empty() && **other == name);
             match (item.get_ref().as_table().filter(|_| is_section), key, other) {
                 // An empty section also makes the scenario a swarm.
                 (Some(table), ..) if name == "swarm" && table.is_empty() => {
-                    self.set("swarm-settings", true.into(), item)?
+                    self.set("swarm-settings", true.into(), item)?;
                 }
                 (Some(table), ..) => self.read_section(&name, table)?,
                 (_, Some(key), _) => {
@@ -190,8 +190,12 @@ impl<'a> Parser<'a> {
     /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is not given.
     fn check_types(&self, item: &Item<'_>) -> Result<(), FileError> {
         let reason = match item.get_ref() {
-            DeValue::Array(items) => return items.iter().try_for_each(|it| self.check_types(it)),
-            DeValue::Table(items) => return items.values().try_for_each(|it| self.check_types(it)),
+            DeValue::Array(items) => {
+                return items.iter().try_for_each(|item| self.check_types(item));
+            }
+            DeValue::Table(items) => {
+                return items.values().try_for_each(|item| self.check_types(item));
+            }
             DeValue::Float(number) if !number.as_str().parse().is_ok_and(f64::is_finite) => {
                 format!("`{number}` is not a finite number")
             }
@@ -223,7 +227,9 @@ impl<'a> Parser<'a> {
 
 /// The names of the sections, with repetitions.
 fn sections<'a>() -> impl Iterator<Item = &'a str> {
-    keys().map(|key| key.section).filter(|it| !it.is_empty())
+    keys()
+        .map(|key| key.section)
+        .filter(|section| !section.is_empty())
 }
 
 impl Scenario {

@@ -49,7 +49,7 @@ impl Settings {
         let value = value.into();
         // This checks the type. Ranges are checked in the complete scenario.
         let mut alone = json!({});
-        key.write(&value, &mut alone).map_err(ScenarioError)?;
+        key.write(&value, &mut alone)?;
         serde_json::from_value::<Scenario>(alone)
             .map_err(|error| ScenarioError(error.to_string()))?;
         self.0.insert(key.name, (value, origin));
@@ -147,7 +147,7 @@ impl Settings {
         let mut scenario = json!(defaults);
         for key in keys() {
             if let Some((value, _)) = self.0.get(key.name) {
-                key.write(value, &mut scenario).map_err(ScenarioError)?;
+                key.write(value, &mut scenario)?;
             }
         }
         serde_json::from_value(scenario).map_err(|error| ScenarioError(error.to_string()))
@@ -156,6 +156,7 @@ impl Settings {
     /// Lowers the values that are too high for the nodes, the zones or the timings of a later layer.
     fn fit_to_later_layers(&self, scenario: &mut Scenario) {
         let rules = scenario.rules();
+        let world = scenario.world_rules();
         let Scenario {
             cluster,
             timings,
@@ -166,7 +167,7 @@ impl Settings {
         if self.origin("replicas") < self.origin("nodes") {
             cluster.replicas = cluster.replicas.min(cluster.nodes);
         }
-        if rules.shares_zone_leases
+        if world.shares_zone_leases
             && cluster.zones > 0
             && self.origin("tables") < self.origin("zones")
         {

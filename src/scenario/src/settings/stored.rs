@@ -167,8 +167,12 @@ pub fn describe_changes(
 /// The repeating operations, such as `resign count 5 every 1m`.
 pub fn describe_operations(scenario: &Scenario) -> String {
     let operations = scenario.operations.iter();
-    let texts =
-        operations.filter_map(|it| Some(format!("`{it} every {}`", duration_text(it.every?))));
+    let texts = operations.filter_map(|operation| {
+        Some(format!(
+            "`{operation} every {}`",
+            duration_text(operation.every?)
+        ))
+    });
     texts
         .reduce(|all, next| format!("{all}, {next}"))
         .unwrap_or_else(|| "none".to_owned())

@@ -1,9 +1,12 @@
 //! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no working driver, store and replica
-//! for it, plus the [budget](Budgets) of those faults.
+//! for it, plus the budget of those faults.
 //!
-//! Each begin and end of a fault opens an [`Allowance`], of one node or of the whole cluster. A fault that hits the store, the
-//! active driver or a partition's server may **interrupt** that partition. Any other fault may only **delay** a partition that
-//! is waiting for a lease anyway. What a process does or believes opens none.
+//! The check has three steps:
+//!
+//! 1. It turns each start and end of an injected fault into a [`FaultEvent`]. What a process does or believes is no event.
+//! 2. The table in `fault_table.rs` gives that event a budget, and says whether it may **interrupt** a served partition or
+//!    only **delay** one that is waiting for a lease anyway. This opens an allowance, of one node or of the whole cluster.
+//! 3. [`check_outage`](AvailabilityCheck::check_outage) compares each time without a server with the allowances.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -17,7 +20,9 @@ use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::{Action, Operation, Process};
 use serde::Serialize;
 
+use crate::check::allowances::{Allowance, Allowances, prolong_if_open};
 use crate::check::budgets::Budgets;
+use crate::check::fault_table::{Effect, FaultEvent};
 use crate::check::faults::Health::{Blocked, Down, Unreliable, Working};
 use crate::check::faults::{DriverFaults, Faults, NodeFaults};
 use crate::check::violation::{
@@ -31,71 +36,52 @@ use crate::cluster::serving::LastServer;
 /// Time of all partitions between the first fault and the end of all faults, milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct PartitionTime {
-    /// All of it.
+    /// The whole time.
     pub total_ms: u64,
     /// The part in which an interruption would have been a violation.
     pub demanded_ms: u64,
 }
 
-/// What the faults so far explain, in true time.
-#[derive(Clone, Copy, Debug, Default)]
-struct Allowance {
-    /// An outage may begin until this time.
-    interrupts_until: Micros,
-    /// An outage may last until this time.
-    delays_until: Micros,
-}
-
-impl Allowance {
-    fn extend(&mut self, until: Micros, interrupts: bool) {
-        self.delays_until = self.delays_until.max(until);
-        if interrupts {
-            self.interrupts_until = self.interrupts_until.max(until);
-        }
-    }
-}
-
+/// Checks the invariant `served-in-time`.
 #[derive(Debug, Default)]
 pub(crate) struct AvailabilityCheck {
+    /// The faults that are in effect.
     pub faults: Faults,
+    /// The budgets for the present timings and delays.
     pub budgets: Budgets,
     /// The longest timings that may be in force.
     pub timings: Timings,
-    /// `None` until they change.
-    scale: Option<Scale>,
-    /// The driver that has last written to the store. Faults of other drivers interrupt nothing.
+    /// Index of the driver that has last written to the store. Faults of other drivers interrupt nothing.
     pub active: usize,
     pub partition_time: PartitionTime,
-    cluster: Allowance,
-    nodes: Vec<Allowance>,
-    /// Until this time, the cluster may recover from faults and be vulnerable to further ones. With the node if all were its own.
-    recovering: (Micros, Option<usize>),
-    /// Until this time, a takeover may be using up the margin of the leases.
-    takeover_until: Micros,
-    /// The longest recent delays of the store and of a link, and until when they count.
-    delays: (Micros, Micros, Micros),
-    /// Whether the current event has changed the assignments.
-    have_replicas_moved: bool,
+    allowances: Allowances,
+    history: FaultHistory,
     /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
     unassigned: GroupMap<Micros>,
-    dropped_acks: u32,
-    /// Until this time, a takeover may be due to a connection that a link's fault has broken.
-    reconnected_at: Micros,
-    /// The paused nodes that may have such a connection. Its time-out begins only when they continue.
-    paused_while_cut_off: BTreeSet<usize>,
-    /// The highest rate at which a wall clock has run fast. A node can't tell that from many short freezes.
-    drift_ppm: u64,
-    has_begun_faults: bool,
-    /// Whether the current event may begin or end a fault, and whether it is the periodic one.
-    may_change: bool,
-    is_sample_due: bool,
-    /// The outages that the current event has ended.
-    ended: Vec<Outage>,
-    /// While a partial fault lasts, the outages of a group at successive renewals count as one. Its begin and its end so far.
-    repeated: GroupMap<(Micros, Micros)>,
+    /// While a partial fault lasts, the outages of a group at successive renewals count as one.
+    repeated: GroupMap<RepeatedOutage>,
+    pending: PendingWork,
 }
 
-/// What `scale-timings` has set.
+/// The effects of earlier faults that outlast those faults.
+#[derive(Debug, Default)]
+struct FaultHistory {
+    /// Whether any fault was injected.
+    has_faults: bool,
+    /// `None` until an operation changes the timings.
+    scale: Option<Scale>,
+    delays: RecentDelays,
+    /// The highest rate at which a wall clock has run fast. A node can't distinguish that from many short freezes.
+    drift_ppm: u64,
+    /// Number of acknowledgements that the store has yet to drop. When it falls, one was dropped.
+    acks_to_drop: u32,
+    /// Until this time, a takeover may be due to a connection that the fault of a link has broken.
+    reconnected_at: Micros,
+    /// The paused nodes that may have a broken connection. Its time-out starts only when the node continues.
+    paused_while_cut_off: BTreeSet<usize>,
+}
+
+/// The timings that `scale-timings` has set, as a percentage of those at the start.
 #[derive(Clone, Copy, Debug)]
 struct Scale {
     percent: u32,
@@ -104,61 +90,96 @@ struct Scale {
     highest: u32,
 }
 
-/// A group, since when it is unserved, and its last server.
-type Outage = (GroupId, Micros, Option<LastServer>);
+/// The longest delays that faults have recently added. Delayed requests can still be on their way after the fault.
+#[derive(Clone, Copy, Debug, Default)]
+struct RecentDelays {
+    store: Micros,
+    link: Micros,
+    /// The budgets include these delays until this time.
+    until: Micros,
+}
+
+/// What the check must do after the current event.
+#[derive(Debug, Default)]
+struct PendingWork {
+    /// Whether the event may have started or ended a fault.
+    may_faults_have_changed: bool,
+    /// Whether the event may have changed the replicas of a group.
+    may_replicas_have_moved: bool,
+    /// Whether it is the periodic event, at which all unserved groups are checked.
+    is_sample_due: bool,
+    /// The outages that the event has ended.
+    ended: Vec<GroupOutage>,
+}
+
+/// A time in which no node serves a group. It lasts until now.
+#[derive(Clone, Copy, Debug)]
+struct GroupOutage {
+    group: GroupId,
+    since: Micros,
+    /// `None` if the group has never been served.
+    last_server: Option<LastServer>,
+}
+
+/// Successive outages of one group that count as one.
+#[derive(Clone, Copy, Debug, Default)]
+struct RepeatedOutage {
+    /// The start of the first outage.
+    from: Micros,
+    /// The end of the last outage so far.
+    to: Micros,
+}
 
 impl AvailabilityCheck {
     pub(crate) fn new(cluster: &Cluster) -> Self {
-        let mut check = Self {
-            faults: Faults::of(cluster, &cluster.first_scenario().timings),
-            timings: cluster.first_scenario().timings,
-            budgets: Budgets::of(cluster.first_scenario()),
+        let scenario = cluster.first_scenario();
+        let budgets = Budgets::of(scenario);
+        Self {
+            faults: Faults::of(cluster, &scenario.timings),
+            timings: scenario.timings,
+            budgets,
+            allowances: Allowances::at_start(cluster.now(), cluster.nodes().len(), &budgets),
             ..Self::default()
-        };
-        check
-            .nodes
-            .resize(cluster.nodes().len(), Allowance::default());
-        check
-            .cluster
-            .extend(cluster.now() + check.budgets.recovery, false);
-        check.takeover_until = cluster.now() + 2 * check.budgets.grant;
-        check.recovering.0 = check.takeover_until;
-        check
+        }
     }
 
-    /// Since when no fault explains anything, apart from processes that are down. It can be in the future.
-    pub(crate) fn quiet_since(&self) -> Micros {
+    /// Since when no fault explains anything, apart from processes that are down. The time can be in the future. `None` while
+    /// a partial fault lasts, or if the latency varies so much that heartbeats can be missed at any time.
+    pub(crate) fn quiet_since(&self) -> Option<Micros> {
         if self.faults.has_partial_faults() || !self.budgets.is_latency_steady {
-            return Micros::MAX;
+            return None;
         }
-        let all = self.nodes.iter().chain([&self.cluster]);
-        all.map(|it| it.delays_until.max(it.interrupts_until))
-            .max()
-            .unwrap_or(0)
+        Some(self.allowances.end())
     }
+
+    // Step 1: from the events of the simulation to fault events.
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        // An equal fault may have ended since the last comparison. This one would then look like no change.
-        if self.has_begun_faults && matches!(event, Event::Operation(_)) {
+        // An equal fault may have ended since the last comparison. The new one would then look like no change.
+        if self.history.has_faults && matches!(event, Event::Operation(_)) {
             self.update_faults(cluster);
         }
-        self.is_sample_due = matches!(event, Event::SafeTime);
-        // A command can fail, arrive late, or be lost with the store.
-        if let Some(scale) = self.scale.filter(|_| self.is_sample_due)
+        self.pending.is_sample_due = matches!(event, Event::SafeTime);
+        // The command that changes the timings can fail, arrive late, or be lost with the store.
+        if self.pending.is_sample_due
+            && let Some(scale) = self.history.scale
             && scale.percent != recorded_percent(cluster)
         {
             self.on_scale(cluster, recorded_percent(cluster));
         }
-        self.may_change |= match event {
+        self.pending.may_faults_have_changed |= match event {
             // Some faults end without an event, and a clock can drift beyond the skew.
             Event::SafeTime => {
-                self.has_begun_faults
+                self.history.has_faults
                     || self.faults.has_old_release
-                    || self.scale.is_some_and(|it| it.percent < it.highest)
+                    || self
+                        .history
+                        .scale
+                        .is_some_and(|scale| scale.percent < scale.highest)
                     || !self.budgets.can_renew
                     || self.faults.has_partial_faults()
             }
-            Event::Request(_) => self.dropped_acks > 0,
+            Event::Request(_) => self.history.acks_to_drop > 0,
             Event::Operation(_)
             | Event::FaultExpired
             | Event::NodeLeaves { .. }
@@ -168,74 +189,78 @@ impl AvailabilityCheck {
         };
     }
 
+    /// Handles a request that arrives at the store.
     pub(crate) fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
         if call.corruption_seed.is_some() && matches!(call.request, StoreRequest::Read) {
-            self.allow(
-                cluster.now(),
-                None,
-                self.budgets.slow_recovery,
-                call.driver == self.active,
-            );
+            let event = if call.driver == self.active {
+                FaultEvent::ActiveDriverImpaired
+            } else {
+                FaultEvent::StandbyImpaired
+            };
+            self.allow(cluster.now(), None, event);
         }
     }
 
-    /// The store has accepted a write of a driver.
+    /// Handles a write of a driver that the store has accepted.
     pub(crate) fn on_driver_write(&mut self, cluster: &Cluster, driver: usize) {
+        if driver == self.active {
+            return;
+        }
+        self.active = driver;
         let now = cluster.now();
-        let is_new = mem::replace(&mut self.active, driver) != driver;
         // Broken connections can make a takeover necessary although the links work again.
-        let is_cut_off = |index: usize, _: &_| {
-            now < self.reconnected_at
-                && self
-                    .nodes
-                    .get(index)
-                    .is_some_and(|it| now < it.delays_until)
+        let is_cut_off = |index: usize, _: &NodeFaults| {
+            now < self.history.reconnected_at && now < self.allowances.of_node(index).delays_until
         };
-        if is_new
-            && (self.faults.driver(driver).health != Working
-                || self.may_need_other_driver(cluster, is_cut_off))
+        if self.faults.driver(driver).health != Working
+            || self.may_need_other_driver(cluster, is_cut_off)
         {
-            self.allow(now, None, self.budgets.slow_recovery, true);
+            self.allow(now, None, FaultEvent::ActiveDriverImpaired);
         }
     }
 
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let now = cluster.now();
+        let do_replicas_move = || cluster.scenario().has_any(&[Action::MoveAssignments]);
         match event {
             ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
-                self.may_change = true;
+                self.pending.may_faults_have_changed = true;
                 // A pending replica holds a lease only while no stable one is up.
-                self.have_replicas_moved |= cluster.scenario().has_any(&[Action::MoveAssignments]);
+                self.pending.may_replicas_have_moved |= do_replicas_move();
             }
             ClusterEvent::DriverDown(driver) => {
-                self.may_change = true;
-                // It has started again within the same event.
-                if cluster.driver_roles().nth(*driver).flatten().is_some() {
-                    self.allow(now, None, self.budgets.recovery, *driver == self.active);
+                self.pending.may_faults_have_changed = true;
+                // A driver that has started again within the same event does not appear as down in `Faults`.
+                let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
+                if is_running && *driver == self.active {
+                    self.allow(now, None, FaultEvent::ActiveDriverChanged);
+                } else if is_running {
+                    self.allow(now, None, FaultEvent::StandbyChanged);
                 }
             }
             ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved | ClusterEvent::Healed => {
-                self.have_replicas_moved = true;
-                self.may_change = true;
+                self.pending.may_replicas_have_moved = true;
+                self.pending.may_faults_have_changed = true;
                 self.allow_new_choice(now);
             }
+            // The next holder has to wait until the requests of this node have ended.
             ClusterEvent::LongRequests(node, _, end) => {
-                let last_expiration = *end + self.budgets.grant;
-                self.nodes
-                    .get_mut(*node)
-                    .into_iter()
-                    .for_each(|it| it.extend(last_expiration, false));
+                if let Some(allowance) = self.allowances.nodes.get_mut(*node) {
+                    allowance.extend(*end + self.budgets.grant, Effect::Delays);
+                }
             }
             ClusterEvent::ServingStarted(starts) => {
                 // A holder can lose its replica while its lease is on the way.
-                self.have_replicas_moved |= now < self.cluster.delays_until
-                    && cluster.scenario().has_any(&[Action::MoveAssignments]);
-                self.ended.extend(
-                    starts
-                        .iter()
-                        .map(|it| (it.group, now - it.unserved_for, it.last_server)),
-                );
+                self.pending.may_replicas_have_moved |=
+                    now < self.allowances.cluster.delays_until && do_replicas_move();
+                self.pending
+                    .ended
+                    .extend(starts.iter().map(|start| GroupOutage {
+                        group: start.group,
+                        since: now - start.unserved_for,
+                        last_server: start.last_server,
+                    }));
             }
             _ => {}
         }
@@ -243,36 +268,33 @@ impl AvailabilityCheck {
 
     /// Handles the operations that [`Faults`] does not show, because they are over at once.
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
-        let (now, scenario, budgets) = (cluster.now(), cluster.first_scenario(), self.budgets);
-        self.has_begun_faults |= operation.action.is_fault();
+        let now = cluster.now();
+        let scenario = cluster.first_scenario();
+        self.history.has_faults |= operation.action.is_fault();
         match operation.action {
             // No lease depends on the record of outages.
             Action::DeleteKeys | Action::DamageKey if operation.prefix() == "outage/" => {}
             Action::RestoreStore
             | Action::DeleteKeys
             | Action::DamageKey
-            | Action::RecreateCluster => self.allow(now, None, budgets.recovery, true),
+            | Action::RecreateCluster => self.allow(now, None, FaultEvent::WritesLost),
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
-            Action::ConcurrentWrite => self.allow_lost_write(cluster),
+            Action::ConcurrentWrite => self.allow_repeated_write(now),
             // A renewal has to wait for the write of the denial.
             Action::Resign if scenario.rules().writes_only_at_ticks => {
-                self.allow_lost_write(cluster)
+                self.allow_repeated_write(now);
             }
-
             Action::DriftClock => {
-                self.drift_ppm = self.drift_ppm.max(operation.ppm().max(0).unsigned_abs())
+                let ppm = operation.ppm().max(0).unsigned_abs();
+                self.history.drift_ppm = self.history.drift_ppm.max(ppm);
             }
             Action::StepClock => {
-                let target = scenario
-                    .all_process_names()
-                    .select_or_all(operation.target.as_deref());
-                for (_, node) in self
-                    .nodes
-                    .iter_mut()
-                    .enumerate()
-                    .filter(|(it, _)| target.covers(Process::Node(*it)))
-                {
-                    node.extend(now + budgets.clock_step, true);
+                let names = scenario.all_process_names();
+                let target = names.select_or_all(operation.target.as_deref());
+                for (index, allowance) in self.allowances.nodes.iter_mut().enumerate() {
+                    if target.covers(Process::Node(index)) {
+                        allowance.extend(now + self.budgets.clock_step, Effect::Interrupts);
+                    }
                 }
                 self.allow_new_choice(now);
             }
@@ -280,146 +302,233 @@ impl AvailabilityCheck {
         }
     }
 
-    /// New timings explain no outage. They only prolong what faults explain.
+    /// Handles a change of the timings. It explains no outage, and only prolongs what faults explain.
     fn on_scale(&mut self, cluster: &Cluster, percent: u32) {
-        let (now, highest) = (cluster.now(), self.scale.map_or(0, |it| it.highest));
-        self.scale = Some(Scale {
+        let now = cluster.now();
+        let highest = self.history.scale.map_or(0, |scale| scale.highest);
+        self.history.scale = Some(Scale {
             percent,
             changed_at: now,
             highest: highest.max(percent),
         });
         self.update_budgets(cluster);
-        let prolong = |until: &mut Micros, budget: Micros| {
-            if *until >= now {
-                *until = (now + budget).max(*until);
-            }
-        };
-        for allowance in self.nodes.iter_mut().chain([&mut self.cluster]) {
-            prolong(&mut allowance.interrupts_until, self.budgets.last_expiry);
-            prolong(&mut allowance.delays_until, self.budgets.slow_recovery);
-        }
-        prolong(&mut self.recovering.0, self.budgets.slow_recovery);
-        prolong(&mut self.reconnected_at, self.budgets.reconnect);
-    }
-
-    /// A write has to be repeated. With a fast store the leases outlast that once.
-    fn allow_lost_write(&mut self, cluster: &Cluster) {
-        let now = cluster.now();
-        self.allow(
+        self.allowances.prolong(now, &self.budgets);
+        prolong_if_open(
+            &mut self.history.reconnected_at,
             now,
-            None,
-            self.budgets.recovery,
-            !self.budgets.can_renew_in_takeover,
+            self.budgets.reconnect,
         );
-        self.takeover_until = now + self.timings.lease_interval_ms * MICROS_PER_MILLI;
     }
 
-    /// The next holder of a partition that is unserved may have to be chosen again.
-    fn allow_new_choice(&mut self, now: Micros) {
-        match self.faults.has_partial_faults() || now < self.recovering.0 {
-            true => self.cluster.extend(now + self.budgets.slow_recovery, false),
-            false => self.cluster.extend(now + 2 * self.budgets.grant, false),
-        }
-    }
-
-    /// Opens the allowance of a fault of a node, or of the cluster.
-    fn allow(&mut self, now: Micros, node: Option<usize>, budget: Micros, interrupts: bool) {
-        let overlaps = self.faults.has_partial_faults()
-            || (now < self.recovering.0 && self.recovering.1 != node);
-        let until = now
-            + if overlaps {
-                self.budgets.slow_recovery
-            } else {
-                budget
-            };
-        self.recovering = (self.recovering.0.max(until), node.filter(|_| !overlaps));
-        if now < self.takeover_until {
-            self.cluster.extend(now + self.budgets.last_expiry, true);
-            self.cluster.extend(now + self.budgets.recovery, false);
-        }
-        let allowance = node.and_then(|it| self.nodes.get_mut(it));
-        let allowance = allowance.unwrap_or(&mut self.cluster);
-        allowance.extend(now + budget.min(self.budgets.last_expiry), interrupts);
-        allowance.extend(until, false);
-    }
-
-    /// Opens the allowances of the faults that have begun or ended, and extends those of the faults that last.
+    /// Opens the allowances of the faults that have started or ended, and extends those of the faults that last.
     fn update_faults(&mut self, cluster: &Cluster) {
-        let (now, old) = (
-            cluster.now(),
-            mem::replace(&mut self.faults, Faults::of(cluster, &self.timings)),
-        );
+        let now = cluster.now();
+        let old = mem::replace(&mut self.faults, Faults::of(cluster, &self.timings));
         self.update_budgets(cluster);
-        let budgets = self.budgets;
-        self.nodes
+        self.allowances
+            .nodes
             .resize(self.faults.nodes.len(), Allowance::default());
-        let dropped_acks = cluster.environment().2.faults.dropped_acks;
-        if mem::replace(&mut self.dropped_acks, dropped_acks) > dropped_acks {
-            self.allow_lost_write(cluster);
-        }
-        if old != self.faults {
-            self.on_change(cluster, &old);
-        }
 
-        if self.faults.is_store_down || !budgets.can_renew || !self.faults.has_driver() {
-            self.allow(now, None, budgets.recovery, true);
+        let acks_to_drop = cluster.store_process().faults.dropped_acks;
+        if acks_to_drop < self.history.acks_to_drop {
+            self.allow_repeated_write(now);
         }
-        for (node, allowance) in self.faults.nodes.iter().zip(&mut self.nodes) {
+        self.history.acks_to_drop = acks_to_drop;
+
+        if old != self.faults {
+            let was_quiet = now >= self.allowances.recovering_until
+                && !old.has_partial_faults()
+                && !self.faults.has_partial_faults();
+            self.on_store_changed(now, &old);
+            self.on_drivers_changed(cluster, &old, was_quiet);
+            self.on_nodes_changed(now, &old);
+        }
+        self.allow_lasting_faults(cluster);
+    }
+
+    fn on_store_changed(&mut self, now: Micros, old: &Faults) {
+        let new = &self.faults;
+        let has_changed = old.is_store_down != new.is_store_down
+            || old.store_delay != new.store_delay
+            || old.has_old_release != new.has_old_release;
+        if has_changed && old.is_store_down {
+            self.allow(now, None, FaultEvent::StoreOrDriversDown);
+        } else if has_changed {
+            // If the store has just gone down, `allow_lasting_faults` allows the interruption.
+            self.allow(now, None, FaultEvent::LatencyChanged);
+        }
+    }
+
+    /// `was_quiet` is true if no other fault is in effect, and the cluster has recovered from all earlier ones.
+    fn on_drivers_changed(&mut self, cluster: &Cluster, old: &Faults, was_quiet: bool) {
+        let now = cluster.now();
+        let has_standby = self.faults.drivers.contains(&DriverFaults::default());
+        let can_replace_in_time = was_quiet && has_standby && self.budgets.can_renew_in_takeover;
+        for (index, before) in old.drivers.iter().enumerate() {
+            let driver = self.faults.driver(index);
+            if driver == *before {
+                continue;
+            }
+            let is_active_hit = index == self.active && before.health != driver.health;
+            let event = match (is_active_hit, driver.health) {
+                (true, Blocked) => FaultEvent::ActiveDriverImpaired,
+                (true, Down) if can_replace_in_time && !has_late_heartbeats(cluster, index) => {
+                    FaultEvent::ActiveDriverReplaceable
+                }
+                (true, _) => FaultEvent::ActiveDriverChanged,
+                (false, Blocked) => FaultEvent::StandbyImpaired,
+                (false, _) => FaultEvent::StandbyChanged,
+            };
+            self.allow(now, None, event);
+            if is_active_hit {
+                self.allowances.takeover_until = now + self.lease_interval();
+            }
+        }
+    }
+
+    fn on_nodes_changed(&mut self, now: Micros, old: &Faults) {
+        // Until a node is added, it counts as one that has left.
+        let not_added = NodeFaults {
+            is_leaving: true,
+            ..NodeFaults::default()
+        };
+        let was_any_up = old.nodes.iter().any(|node| node.works_with(self.active));
+        for (index, new) in self.faults.nodes.clone().iter().enumerate() {
+            let old = old.nodes.get(index).unwrap_or(&not_added);
+            let must_reconnect = !new.is_paused && self.history.paused_while_cut_off.remove(&index);
+            if old == new {
+                continue;
+            }
+            let event = node_event(old, new, self.active, must_reconnect, was_any_up);
+            if event == FaultEvent::NodeClockChanged {
+                self.allowances.nodes[index]
+                    .extend(now + self.budgets.clock_step, Effect::Interrupts);
+            }
+            self.allow(now, Some(index), event);
+
+            let have_links_changed = old.links != new.links;
+            if have_links_changed || must_reconnect {
+                self.history.reconnected_at = now + self.budgets.reconnect;
+            }
+            if have_links_changed && new.is_paused {
+                self.history.paused_while_cut_off.insert(index);
+            }
+            if have_links_changed
+                || self.faults.has_partial_faults()
+                || now < self.allowances.cluster.delays_until
+            {
+                // Any node can decide which driver is active, and how long that driver waits for lost leases.
+                self.allowances
+                    .cluster
+                    .extend(now + self.budgets.slow_recovery, Effect::Delays);
+            }
+        }
+    }
+
+    // Step 2: from fault events to allowances.
+
+    /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
+    fn allow(&mut self, now: Micros, node: Option<usize>, event: FaultEvent) {
+        let tolerance = event.tolerance(&self.budgets);
+        let has_partial_faults = self.faults.has_partial_faults();
+        self.allowances
+            .open(now, node, tolerance, &self.budgets, has_partial_faults);
+    }
+
+    /// Allows for a write that has to be repeated. Like a takeover, that uses up the margin of the leases.
+    fn allow_repeated_write(&mut self, now: Micros) {
+        let event = if self.budgets.can_renew_in_takeover {
+            FaultEvent::WriteRepeated
+        } else {
+            FaultEvent::WriteRepeatedSlowly
+        };
+        self.allow(now, None, event);
+        self.allowances.takeover_until = now + self.lease_interval();
+    }
+
+    /// Allows the time to choose another next holder for the partitions that are unserved.
+    fn allow_new_choice(&mut self, now: Micros) {
+        let budget = if self.faults.has_partial_faults() || now < self.allowances.recovering_until {
+            self.budgets.slow_recovery
+        } else {
+            2 * self.budgets.grant
+        };
+        self.allowances.cluster.extend(now + budget, Effect::Delays);
+    }
+
+    /// Allows interruptions for as long as a fault can prevent renewals.
+    fn allow_lasting_faults(&mut self, cluster: &Cluster) {
+        let now = cluster.now();
+        let last_expiry = now + self.budgets.last_expiry;
+        if self.faults.is_store_down || !self.budgets.can_renew || !self.faults.has_driver() {
+            self.allow(now, None, FaultEvent::StoreOrDriversDown);
+        }
+        for (node, allowance) in self.faults.nodes.iter().zip(&mut self.allowances.nodes) {
             if matches!(node.health, Unreliable | Blocked) || node.link(self.active) != Working {
-                allowance.interrupts_until = now + budgets.last_expiry;
+                allowance.interrupts_until = last_expiry;
             }
         }
         // A driver that gets no replies in time may still store renewals, which nodes that watch the store receive.
-        let (health, scenario) = (
-            self.faults.driver(self.active).health,
-            cluster.first_scenario(),
-        );
-        if self.may_need_other_driver(cluster, |_, node| node.link(self.active) != Working)
-            || health == Unreliable
-            || (health == Blocked && scenario.rules().nodes_watch_store)
-        {
-            self.cluster.interrupts_until =
-                self.cluster.interrupts_until.max(now + budgets.last_expiry);
+        let do_nodes_watch = cluster.first_scenario().world_rules().nodes_watch_store;
+        let health = self.faults.driver(self.active).health;
+        let is_driver_unreliable = health == Unreliable || (health == Blocked && do_nodes_watch);
+        let is_cut_off = |_, node: &NodeFaults| node.link(self.active) != Working;
+        if is_driver_unreliable || self.may_need_other_driver(cluster, is_cut_off) {
+            let allowance = &mut self.allowances.cluster;
+            allowance.interrupts_until = allowance.interrupts_until.max(last_expiry);
         }
     }
 
+    /// Computes the budgets for the longest timings and delays that may be in force.
     fn update_budgets(&mut self, cluster: &Cluster) {
-        let (now, faults) = (cluster.now(), &self.faults);
-        let quiet_since = self.quiet_since();
-        if let Some(scale) = &mut self.scale
+        let now = cluster.now();
+        let first = cluster.first_scenario();
+        // Leases and waits of longer timings have ended after a recovery without faults.
+        if let Some(quiet_since) = self.quiet_since()
+            && let Some(scale) = &mut self.history.scale
             && now.saturating_sub(quiet_since.max(scale.changed_at)) > self.budgets.recovery
         {
             scale.highest = scale.percent;
         }
-        let scaled = self
-            .scale
-            .filter(|it| it.highest > 100)
-            .map(|it| cluster.first_scenario().scaled(it.highest));
-        self.timings = scaled.as_ref().unwrap_or(cluster.first_scenario()).timings;
-        let budgets = |store, link| {
-            let of = |scenario| Budgets::new(scenario, cluster.group_count(), store, link);
-            let first = of(cluster.first_scenario());
-            scaled.as_ref().map_or(first, |it| first.or_longer(of(it)))
+        let longer_scale = self.history.scale.filter(|scale| scale.highest > 100);
+        let longer = longer_scale.map(|scale| first.scaled(scale.highest));
+        self.timings = longer.as_ref().unwrap_or(first).timings;
+
+        let budgets_with = |store_delay, link_delay| {
+            let of =
+                |scenario| Budgets::new(scenario, cluster.group_count(), store_delay, link_delay);
+            match &longer {
+                Some(longer) => of(first).or_longer(of(longer)),
+                None => of(first),
+            }
         };
-        let current = budgets(faults.store_delay, faults.link_delay);
-        let (store, link, until) = &mut self.delays;
-        if now > *until {
-            (*store, *link) = (0, 0);
+        let faults = &self.faults;
+        let current = budgets_with(faults.store_delay, faults.link_delay);
+        let delays = &mut self.history.delays;
+        if now > delays.until {
+            delays.store = 0;
+            delays.link = 0;
         }
         if faults.store_delay + faults.link_delay > 0 {
-            (*store, *link) = (faults.store_delay.max(*store), faults.link_delay.max(*link));
-            *until = now + 2 * current.request;
+            delays.store = delays.store.max(faults.store_delay);
+            delays.link = delays.link.max(faults.link_delay);
+            delays.until = now + 2 * current.request;
         }
-        self.budgets = if now > *until {
+        self.budgets = if now > delays.until {
             current
         } else {
-            budgets(*store, *link)
+            budgets_with(delays.store, delays.link)
         };
+        // A release without handovers has to offer each next lease.
         if faults.has_old_release {
-            let longer = self.budgets.grant + self.timings.max_skew_ms * MICROS_PER_MILLI;
-            self.budgets.crash += longer;
-            self.budgets.handover = longer;
+            let negotiation = self.budgets.grant + self.timings.max_skew_ms * MICROS_PER_MILLI;
+            self.budgets.crash += negotiation;
+            self.budgets.handover = negotiation;
         }
+    }
+
+    fn lease_interval(&self) -> Micros {
+        self.timings.lease_interval_ms * MICROS_PER_MILLI
     }
 
     /// Whether nodes are cut off, so that the active driver may reach no replica of some group.
@@ -429,259 +538,250 @@ impl AvailabilityCheck {
         is_cut_off: impl Fn(usize, &NodeFaults) -> bool,
     ) -> bool {
         let nodes = || self.faults.nodes.iter().enumerate();
-        let missing =
-            nodes().filter(|(index, it)| is_cut_off(*index, it) || !it.works_with(self.active));
+        let missing = nodes()
+            .filter(|(index, node)| is_cut_off(*index, node) || !node.works_with(self.active));
         self.faults.drivers.len() > 1
-            && nodes().any(|(index, it)| is_cut_off(index, it))
+            && nodes().any(|(index, node)| is_cut_off(index, node))
             && missing.count() >= cluster.scenario().cluster.replicas as usize
     }
 
-    fn on_change(&mut self, cluster: &Cluster, old: &Faults) {
-        let (now, budgets, new) = (cluster.now(), self.budgets, self.faults.clone());
-        let was_quiet =
-            now >= self.recovering.0 && !old.has_partial_faults() && !new.has_partial_faults();
-        if (old.is_store_down, old.store_delay, old.has_old_release)
-            != (new.is_store_down, new.store_delay, new.has_old_release)
-        {
-            self.allow(now, None, budgets.recovery, old.is_store_down);
-        }
-        for (index, (old, driver)) in old
-            .drivers
-            .iter()
-            .zip(&new.drivers)
-            .enumerate()
-            .filter(|(_, (old, new))| old != new)
-        {
-            let is_hit = index == self.active && old.health != driver.health;
-            let has_standby = new.drivers.contains(&DriverFaults::default());
-            let is_replaced_in_time = driver.health == Down
-                && was_quiet
-                && has_standby
-                && budgets.can_renew_in_takeover
-                && !has_late_heartbeats(cluster, index);
-            let budget = if driver.health == Blocked {
-                budgets.slow_recovery
-            } else {
-                budgets.recovery
-            };
-            self.allow(now, None, budget, is_hit && !is_replaced_in_time);
+    // Step 3: outages against the allowances.
 
-            if is_hit {
-                self.takeover_until = now + self.timings.lease_interval_ms * MICROS_PER_MILLI;
-            }
-        }
-        let added = NodeFaults {
-            is_leaving: true,
-            ..NodeFaults::default()
-        };
-        let was_any_up = old.nodes.iter().any(|it| it.works_with(self.active));
-        for (index, new) in new.nodes.iter().enumerate() {
-            let old = old.nodes.get(index).unwrap_or(&added);
-            let must_reconnect = !new.is_paused && self.paused_while_cut_off.remove(&index);
-            let (budget, interrupts) = match () {
-                () if old == new => continue,
-                () if old.links != new.links => (
-                    budgets.slow_recovery,
-                    old.link(self.active) != new.link(self.active) || old.stops != new.stops,
-                ),
-                () if must_reconnect => (budgets.slow_recovery, true),
-                () if old.stops != new.stops => (budgets.crash, true),
-                () if old.is_paused || matches!(old.health, Unreliable | Blocked) => {
-                    (budgets.recovery, true)
-                }
-                () if old.clock != new.clock => {
-                    self.nodes[index].extend(now + budgets.clock_step, true);
-                    (budgets.recovery, false)
-                }
-                // A driver without nodes does not become active.
-                () if !was_any_up => (budgets.recovery, false),
-                () => (
-                    2 * budgets.grant + cluster.scenario().failures.join_ms * MICROS_PER_MILLI,
-                    false,
-                ),
-            };
-            self.allow(now, Some(index), budget, interrupts);
-            if old.links != new.links || must_reconnect {
-                self.reconnected_at = now + budgets.reconnect;
-            }
-            if new.is_paused && old.links != new.links {
-                self.paused_while_cut_off.insert(index);
-            }
-            if old.links != new.links
-                || self.faults.has_partial_faults()
-                || now < self.cluster.delays_until
-            {
-                // Any node can decide which driver is active, and how long that waits for lost leases.
-                self.cluster.extend(now + budgets.slow_recovery, false);
-            }
-        }
-    }
-
+    /// Checks the outages that the event has ended. At the periodic event, also checks those that still last.
     pub(crate) fn after_step(&mut self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        if mem::take(&mut self.may_change) {
+        if mem::take(&mut self.pending.may_faults_have_changed) {
             self.update_faults(cluster);
         }
-        if mem::take(&mut self.have_replicas_moved) {
+        if mem::take(&mut self.pending.may_replicas_have_moved) {
             self.find_unassigned(cluster);
         }
-        if !self.ended.is_empty() {
-            let ended = mem::take(&mut self.ended);
+        if !self.pending.ended.is_empty() {
+            let ended = mem::take(&mut self.pending.ended);
             self.check_outages(cluster, ended.into_iter())?;
         }
-        if !mem::take(&mut self.is_sample_due) {
+        if !mem::take(&mut self.pending.is_sample_due) {
             return Ok(());
         }
         let demanded = self.demanded_groups(cluster);
         if demanded > 0 {
             counts.count(Invariant::ServedInTime);
         }
-        if self.has_begun_faults && cluster.healed_at().is_none() {
+        if self.history.has_faults && cluster.healed_at().is_none() {
             let interval_ms = cluster.first_scenario().timings.safe_time_ms;
             self.partition_time.total_ms += cluster.group_count() * interval_ms;
             self.partition_time.demanded_ms += demanded * interval_ms;
         }
-        self.check_outages(
-            cluster,
-            cluster
-                .serving()
-                .unserved()
-                .map(|(group, it)| (group, it.since, it.last_server)),
-        )
+        let lasting = cluster
+            .serving()
+            .unserved()
+            .map(|(group, unserved)| GroupOutage {
+                group,
+                since: unserved.since,
+                last_server: unserved.last_server,
+            });
+        self.check_outages(cluster, lasting)
     }
 
+    /// Records the groups whose server has no replica of them any more.
     fn find_unassigned(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         for node in cluster.nodes() {
-            let served = node
-                .replica(now)
-                .into_iter()
-                .flat_map(|(it, time)| it.served_rows(time));
-            let lost =
-                served.filter(|row| !replicas_of(cluster, row.group()).contains(&node.index));
-            self.unassigned
-                .extend(lost.map(|row| (row.group(), now + self.budgets.last_expiry)));
+            let Some((replica, time)) = node.replica(now) else {
+                continue;
+            };
+            for row in replica.served_rows(time) {
+                if !replicas_of(cluster, row.group()).contains(&node.index) {
+                    self.unassigned
+                        .insert(row.group(), now + self.budgets.last_expiry);
+                }
+            }
         }
     }
 
     /// Number of groups that are served, and that no fault may interrupt now.
     fn demanded_groups(&self, cluster: &Cluster) -> u64 {
         let now = cluster.now();
-        if now <= self.cluster.interrupts_until {
+        if now <= self.allowances.cluster.interrupts_until {
             return 0;
         }
-        let nodes = self
-            .nodes
-            .iter()
-            .zip(cluster.nodes())
-            .filter(|(it, node)| now <= it.interrupts_until && !node.is_paused());
-        let excused: usize = nodes
-            .filter_map(|(_, node)| node.replica(now))
-            .map(|(it, time)| it.served_rows(time).count())
-            .sum();
-        cluster
-            .group_count()
-            .saturating_sub((cluster.unserved_count() + excused) as u64)
+        let mut excused = cluster.unserved_count();
+        for (allowance, node) in self.allowances.nodes.iter().zip(cluster.nodes()) {
+            if now <= allowance.interrupts_until
+                && !node.is_paused()
+                && let Some((replica, time)) = node.replica(now)
+            {
+                excused += replica.served_rows(time).count();
+            }
+        }
+        cluster.group_count().saturating_sub(excused as u64)
     }
 
     fn check_outages(
         &mut self,
         cluster: &Cluster,
-        outages: impl Iterator<Item = Outage>,
+        outages: impl Iterator<Item = GroupOutage>,
     ) -> CheckResult {
-        let now = cluster.now();
-        let is_impaired = self.faults.has_partial_faults();
-        let max_gap = self.timings.lease_interval_ms * MICROS_PER_MILLI / 2;
-        for (group, since, server) in outages {
-            let allowance = server
-                .and_then(|it| self.nodes.get(usize::from(it.node)))
-                .copied()
-                .unwrap_or_default();
-            let is_explained = server.is_none_or(|it| it.is_planned)
-                || self.unassigned.get(&group) >= Some(&since)
-                || since
-                    <= allowance
-                        .interrupts_until
-                        .max(self.cluster.interrupts_until);
-            let mut first = since;
-            if is_impaired && server.is_some_and(|it| !it.is_planned) {
-                let (begin, end) = self.repeated.get_or_default(group);
-                first = if since < *end + max_gap {
-                    *begin
-                } else {
-                    since
-                };
-                (*begin, *end) = (first, now);
-            }
-            let budget = match server {
-                _ if is_impaired || !self.budgets.is_latency_steady => self.budgets.slow_recovery,
-                None => self.budgets.grant,
-                Some(_) => {
-                    self.budgets.handover + 2 * self.budgets.clock_step * self.drift_ppm / 1_000_000
-                }
-            };
-            let until = (first + budget)
-                .max(allowance.delays_until)
-                .max(self.cluster.delays_until);
-            if is_explained && now <= until {
-                continue;
-            }
-            let replicas = replicas_of(cluster, group);
-            let until = replicas
-                .iter()
-                .filter_map(|it| self.nodes.get(*it))
-                .fold(until, |until, it| until.max(it.delays_until));
-            let why =
-                if !is_explained && server.is_some_and(|it| replicas.contains(&it.node.into())) {
-                    "no injected fault explains an interruption at that time".to_owned()
-                } else if now > until && self.can_serve(cluster, &replicas) {
-                    format!(
-                        "a driver, the store and a replica work, and its budget ended at {}",
-                        format_true_time(until)
-                    )
-                } else {
-                    continue;
-                };
-            let (from, to) = (format_true_time(first), format_true_time(now));
-            let what = match first < since {
-                true => format!("{group} was interrupted at each renewal from {from} to {to}"),
-                false => format!("no node has served {group} from {from} to {to}"),
-            };
-            return check_failed(Invariant::ServedInTime, Some(group), what, why);
+        let has_partial_faults = self.faults.has_partial_faults();
+        for outage in outages {
+            self.check_outage(cluster, outage, has_partial_faults)?;
         }
         Ok(())
     }
 
+    /// An outage is a violation if nothing explains its start, or if it lasts beyond its deadline although a driver, the store
+    /// and a replica work.
+    fn check_outage(
+        &mut self,
+        cluster: &Cluster,
+        outage: GroupOutage,
+        has_partial_faults: bool,
+    ) -> CheckResult {
+        let GroupOutage {
+            group,
+            since,
+            last_server,
+        } = outage;
+        let now = cluster.now();
+        let server = last_server.map(|server| usize::from(server.node));
+        let of_server = server
+            .map(|node| self.allowances.of_node(node))
+            .unwrap_or_default();
+
+        let is_interruption = last_server.is_some_and(|server| !server.is_planned);
+        let may_start_until = of_server
+            .interrupts_until
+            .max(self.allowances.cluster.interrupts_until);
+        let is_explained = !is_interruption
+            || self.unassigned.get(&group) >= Some(&since)
+            || since <= may_start_until;
+
+        let first = if is_interruption && has_partial_faults {
+            self.merge_repeated(group, since, now)
+        } else {
+            since
+        };
+        let mut deadline = (first + self.own_budget(outage, has_partial_faults))
+            .max(of_server.delays_until)
+            .max(self.allowances.cluster.delays_until);
+        if is_explained && now <= deadline {
+            return Ok(());
+        }
+
+        // The fault of any replica may delay the next lease. Finding the replicas is slow, so it comes last.
+        let replicas = replicas_of(cluster, group);
+        for replica in &replicas {
+            deadline = deadline.max(self.allowances.of_node(*replica).delays_until);
+        }
+        let why = if !is_explained && server.is_some_and(|node| replicas.contains(&node)) {
+            "no injected fault explains an interruption at that time".to_owned()
+        } else if now > deadline && self.can_serve(cluster, &replicas) {
+            format!(
+                "a driver, the store and a replica work, and its budget ended at {}",
+                format_true_time(deadline)
+            )
+        } else {
+            return Ok(());
+        };
+        let (from, to) = (format_true_time(first), format_true_time(now));
+        let what = if first < since {
+            format!("{group} was interrupted at each renewal from {from} to {to}")
+        } else {
+            format!("no node has served {group} from {from} to {to}")
+        };
+        check_failed(Invariant::ServedInTime, Some(group), what, why)
+    }
+
+    /// Joins an outage with the previous one of its group, if less than half a lease interval lies between them. Returns the
+    /// start of the first one.
+    fn merge_repeated(&mut self, group: GroupId, since: Micros, now: Micros) -> Micros {
+        let max_gap = self.lease_interval() / 2;
+        let repeated = self.repeated.get_or_default(group);
+        if since >= repeated.to + max_gap {
+            repeated.from = since;
+        }
+        repeated.to = now;
+        repeated.from
+    }
+
+    /// For how long an outage may last without any allowance.
+    fn own_budget(&self, outage: GroupOutage, has_partial_faults: bool) -> Micros {
+        if has_partial_faults || !self.budgets.is_latency_steady {
+            self.budgets.slow_recovery
+        } else if outage.last_server.is_none() {
+            self.budgets.grant
+        } else {
+            // A node whose wall clock runs fast stops serving a little earlier.
+            let drift = 2 * self.budgets.clock_step * self.history.drift_ppm / 1_000_000;
+            self.budgets.handover + drift
+        }
+    }
+
+    /// Whether the faults leave a working driver, store and replica for a group with these replicas.
     fn can_serve(&self, cluster: &Cluster, replicas: &[usize]) -> bool {
-        // Ignite's driver keeps to any node in the topology.
-        let is_promised =
-            cluster.scenario().rules().tracks_node_health || !self.faults.has_partial_faults();
-        is_promised
+        // Ignite's driver offers leases to any node in the topology, also to one that it does not reach.
+        let avoids_faulty_nodes = cluster.scenario().rules().tracks_node_health;
+        (avoids_faulty_nodes || !self.faults.has_partial_faults())
             && !self.faults.driver(self.active).is_watch_late
             && self.faults.can_serve(replicas)
     }
 }
 
+/// The fault event for a node whose faults have changed. If several have changed, the first that applies counts.
+///
+/// `must_reconnect` is true if the node continues after a pause in which one of its links had a fault.
+fn node_event(
+    old: &NodeFaults,
+    new: &NodeFaults,
+    active_driver: usize,
+    must_reconnect: bool,
+    was_any_up: bool,
+) -> FaultEvent {
+    let has_stopped = old.stops != new.stops;
+    if old.links != new.links {
+        if has_stopped || old.link(active_driver) != new.link(active_driver) {
+            FaultEvent::ActiveLinkChanged
+        } else {
+            FaultEvent::StandbyLinkChanged
+        }
+    } else if must_reconnect {
+        FaultEvent::ActiveLinkChanged
+    } else if has_stopped {
+        FaultEvent::NodeStopped
+    } else if old.is_paused || matches!(old.health, Unreliable | Blocked) {
+        FaultEvent::NodeResumed
+    } else if old.clock_error != new.clock_error || old.has_wrong_clock != new.has_wrong_clock {
+        FaultEvent::NodeClockChanged
+    } else if !was_any_up {
+        FaultEvent::FirstNodeStarted
+    } else {
+        FaultEvent::NodeJoinedOrLeft
+    }
+}
+
 /// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes them for new ones.
 fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
-    let (_, network, _) = cluster.environment();
-    network
+    cluster
+        .network()
         .effects_on(Process::Driver(driver), Process::Store, cluster.now())
-        .any(|it| matches!(it, FaultKind::Duplicate(_)))
+        .any(|kind| matches!(kind, FaultKind::Duplicate(_)))
 }
 
 /// Indexes of the nodes that may hold the lease of a group.
 pub(super) fn replicas_of(cluster: &Cluster, group: GroupId) -> Vec<usize> {
     let replicas = cluster.catalog().assignment(group).stable;
-    let voters = replicas.iter().filter(|it| it.is_voter);
+    let voters = replicas.iter().filter(|replica| replica.is_voter);
     voters
-        .filter_map(|it| Some(cluster.node(&it.name)?.index))
+        .filter_map(|replica| Some(cluster.node(&replica.name)?.index))
         .collect()
 }
 
-/// The longest lease interval in the record of any driver, as a percentage of that at the start.
+/// The longest lease interval in the record of any driver, as a percentage of the interval at the start.
 fn recorded_percent(cluster: &Cluster) -> u32 {
-    let drivers = (cluster.environment().0.iter()).filter_map(|it| it.running.as_ref());
-    let intervals = drivers.map(|it| it.catalog().settings().timings.lease_interval_ms);
+    let drivers = cluster
+        .drivers()
+        .iter()
+        .filter_map(|process| process.running.as_ref());
+    let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval_ms);
     let longest = intervals.fold(cluster.scenario().timings.lease_interval_ms, u64::max);
     (100 * longest).div_ceil(cluster.first_scenario().timings.lease_interval_ms) as u32
 }

@@ -22,36 +22,44 @@ pub struct Budgets {
     pub request: Micros,
     /// From the expiration of a lease that ends as planned until its successor serves.
     pub handover: Micros,
-    /// For a lease that has to be offered: that of a new table, or one without a prepared successor.
+    /// The time to grant a lease that has to be offered: that of a new table, or one without a prepared successor.
     pub grant: Micros,
-    /// After a step of a node's wall clock.
+    /// The budget after a node has started or left as planned. A lease that was being offered may have to be offered again.
+    pub membership_change: Micros,
+    /// For how long a node may stop serving after a step of its wall clock.
     pub clock_step: Micros,
     /// From the end of a link's fault until a connection that it has broken is replaced, and the standbys know that.
     pub reconnect: Micros,
     /// From the end of a fault until the last lease has expired whose renewal it has prevented.
     pub last_expiry: Micros,
-    /// After the crash of a node.
+    /// For how long a partition may be unserved after the crash of its server: until the crash is detected, the lease has
+    /// expired on every clock, and the successor serves.
     pub crash: Micros,
-    /// After any other fault that stops a process or the store, or makes the store lose writes.
+    /// The budget after a fault that stops a driver or the store or makes the store lose writes, and after the pause of a
+    /// node.
     pub recovery: Micros,
-    /// After a fault that only time-outs show, such as that of a link, and after faults that overlap.
+    /// The budget after a fault that only time-outs show, such as that of a link, and after faults that overlap.
     pub slow_recovery: Micros,
     /// Whether the store and the network are fast enough to renew leases before they expire.
     pub can_renew: bool,
-    /// Whether they are fast enough for that during a takeover.
+    /// Whether the store and the network are fast enough to renew leases in time although a takeover happens in between.
     pub can_renew_in_takeover: bool,
-    /// Whether their latency varies so little that heartbeats are never missed.
+    /// Whether the latency of the store and the network varies so little that heartbeats are never missed.
     pub is_latency_steady: bool,
 }
 
 impl Budgets {
     /// The budgets of a scenario at its start.
     pub fn of(scenario: &Scenario) -> Self {
-        let groups = scenario.objects().values().map(|it| u64::from(*it)).sum();
+        let groups = scenario
+            .objects()
+            .values()
+            .map(|partitions| u64::from(*partitions))
+            .sum();
         Self::new(scenario, groups, 0, 0)
     }
 
-    /// The budgets while these timings or the longer ones may be in force.
+    /// The budgets while either the timings of `self` or the longer timings of `longer` may be in force.
     pub(crate) fn or_longer(self, longer: Self) -> Self {
         Self {
             handover: self.handover.max(longer.handover),
@@ -70,32 +78,21 @@ impl Budgets {
         store_delay: Micros,
         link_delay: Micros,
     ) -> Self {
-        let (timings, failures, network, rules) = (
-            &scenario.timings,
-            &scenario.failures,
-            &scenario.network,
-            scenario.rules(),
-        );
-        let [
-            lease,
-            tick,
-            skew,
-            takeover,
-            detection,
-            catch_up,
-            heartbeat,
-            flush,
-        ] = [
-            timings.lease_interval_ms,
-            timings.tick_ms,
-            timings.max_skew_ms,
-            timings.takeover_ms,
-            failures.detection_ms,
-            failures.catch_up_ms,
-            scenario.cluster_settings().connection_heartbeat_ms(),
-            scenario.exchange.flush_ms,
-        ]
-        .map(|ms| ms * MICROS_PER_MILLI);
+        let timings = &scenario.timings;
+        let failures = &scenario.failures;
+        let network = &scenario.network;
+        let rules = scenario.rules();
+        let world = scenario.world_rules();
+
+        let micros = |millis: u64| millis * MICROS_PER_MILLI;
+        let lease = micros(timings.lease_interval_ms);
+        let tick = micros(timings.tick_ms);
+        let skew = micros(timings.max_skew_ms);
+        let takeover = micros(timings.takeover_ms);
+        let detection = micros(failures.detection_ms);
+        let catch_up = micros(failures.catch_up_ms);
+        let heartbeat = micros(scenario.cluster_settings().connection_heartbeat_ms());
+        let flush = micros(scenario.exchange.flush_ms);
         let message = network.max_us + link_delay;
         let request = 2 * message + network.store_max_us() + store_delay;
 
@@ -106,8 +103,8 @@ impl Budgets {
         let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
         let preparation = 2 * tick + catch_up + write;
         let mut membership = 0;
-        if rules.nodes_watch_store {
-            // They elect leaders, redirect offers, and have a membership service.
+        if world.nodes_watch_store {
+            // Nodes that watch the store also elect leaders, redirect offers, and have a membership service.
             round += failures.election_ms * MICROS_PER_MILLI;
             rounds += 1;
             membership = failures.join_ms * MICROS_PER_MILLI;
@@ -117,13 +114,17 @@ impl Budgets {
         let handover = if is_prepared { write } else { grant + skew };
         let crash = detection + heartbeat + lease + skew + tick + handover;
 
-        // A request is repeated, and two drivers take over. The second waits for lost leases, and then repeats the offers of that time.
+        // The worst restart: a request is repeated, and two drivers take over. The second one waits for lost leases, and
+        // then repeats the offers of that time.
         let restart = lease / 2 + 2 * (takeover + request) + lease + 2 * skew + round + grant;
         let recovery = restart.max(crash) + membership;
         let timeouts =
             (lease + lease.max(timings.scaled(UNREACHABLE))).max(IDLE_HEARTBEATS * heartbeat);
-        let lost_offer =
-            u64::from(!rules.repeats_offers) * timings.acceptance_limit_ms * MICROS_PER_MILLI;
+        let lost_offer = if rules.repeats_offers {
+            0
+        } else {
+            micros(timings.acceptance_limit_ms)
+        };
 
         let do_clocks_change = scenario.has_any(&[Action::StepClock, Action::DriftClock]);
         let clocks = if do_clocks_change {
@@ -132,10 +133,10 @@ impl Budgets {
             scenario.clocks.max_offset_ms * MICROS_PER_MILLI
         };
         // A node can stop serving by this time before the expiration.
-        let early_stop = clocks + u64::from(rules.stops_serving_early) * skew;
+        let early_stop = clocks + micros(rules.early_stop_ms(timings));
         let left_at_renewal = lease.saturating_sub((lease / 2).next_multiple_of(tick));
         // If the driver's clock is set back, a renewal becomes due one tick later.
-        let late_tick = u64::from(do_clocks_change) * tick;
+        let late_tick = if do_clocks_change { tick } else { 0 };
         // The driver dies before a renewal, or after storing one that it has not sent. A standby acts only at its ticks.
         let replacement =
             takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
@@ -144,6 +145,7 @@ impl Budgets {
             request,
             handover,
             grant,
+            membership_change: 2 * grant + failures.join_ms * MICROS_PER_MILLI,
             reconnect: IDLE_HEARTBEATS * heartbeat + tick + takeover + 2 * request,
             clock_step: heartbeat
                 + 2 * message
@@ -154,7 +156,7 @@ impl Budgets {
             recovery,
             slow_recovery: recovery + timeouts + lost_offer,
             can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
-                && (message <= detection || rules.nodes_watch_store),
+                && (message <= detection || world.nodes_watch_store),
             can_renew_in_takeover: !rules.store_elects_driver && replacement <= left_at_renewal,
             is_latency_steady: scenario.cluster.drivers == 1
                 || jitter + tick + timings.heartbeat_ms * MICROS_PER_MILLI < takeover,
@@ -178,7 +180,7 @@ mod tests {
             budgets.slow_recovery,
         ];
         assert_eq!(
-            times.map(|it| it / 1_000),
+            times.map(|micros| micros / 1_000),
             [28, 514, 1_586, 7_278, 14_682, 24_682]
         );
         assert!(budgets.can_renew_in_takeover);

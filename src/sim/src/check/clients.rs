@@ -1,4 +1,4 @@
-//! [`Clients`]: take request guards at the nodes, and write with their tokens to a fenced register for each group.
+//! [`ClientCheck`]: take request guards at the nodes, and write with their tokens to a fenced register for each group.
 //!
 //! A client could keep any guard until its deadline. So a guard counts as valid until then, in true time, unless its node ends,
 //! or reports Done while no request runs.
@@ -38,14 +38,14 @@ const GROUPS_PER_SAMPLE: usize = 3;
 const ROUNDING: Micros = 10;
 
 #[derive(Debug, Default)]
-pub(crate) struct Clients {
+pub(crate) struct ClientCheck {
     node_views: BTreeMap<usize, NodeView>,
     /// All groups that have ever had a lease.
     groups: GroupSet,
     /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
     added_changes: LeaseChanges,
     added_batch: LeaseBatch,
-    scope: Scope,
+    scope: CheckedGroups,
     /// The node that the current event is for, if it concerns no other.
     node: Option<usize>,
     /// Last group of the previous sample.
@@ -57,17 +57,18 @@ pub(crate) struct Clients {
     may_time_lag: bool,
 }
 
-/// The storage of a group. It refuses a token below one that it has seen.
+/// The simulated storage of a group. It refuses a write with a token below the highest one that it has seen.
 #[derive(Clone, Copy, Debug)]
 struct Register {
     /// The highest token, with the latest deadline and expiration of its guards.
     guard: Guard,
-    /// Index of the node that gave them.
+    /// Index of the node that has given the guards with the highest token.
     node: usize,
     node_id: NodeId,
     /// True time of the last write.
     written_at: Micros,
-    /// End of the longest request with such a guard, or its deadline if that is earlier. Done does not end such a guard.
+    /// End of the longest request under the highest token, or the deadline of its guard if that is earlier. Done does not
+    /// end such a request.
     kept_until: Micros,
 }
 
@@ -78,15 +79,15 @@ struct NodeView {
     revision: Revision,
     batch: LeaseBatch,
     done_until: Option<HybridTimestamp>,
-    /// How far its time was behind true time at its last guard.
+    /// How far the node's time was behind true time when it gave its last guard.
     lag: Option<Micros>,
-    /// Group, token and end of the long requests that it has begun.
+    /// Group, token and end of each long request that the node has started.
     requests: Vec<(GroupId, HybridTimestamp, Micros)>,
 }
 
 /// What to check after the current event.
 #[derive(Debug, Default)]
-enum Scope {
+enum CheckedGroups {
     #[default]
     Nothing,
     Groups(Vec<GroupId>),
@@ -94,13 +95,13 @@ enum Scope {
     All,
 }
 
-impl Clients {
+impl ClientCheck {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let scenario = cluster.scenario();
         let mut wrong = scenario
             .operations
             .iter()
-            .filter(|it| it.action == Action::WrongClock);
+            .filter(|operation| operation.action == Action::WrongClock);
         let is_all = |target| {
             !matches!(
                 scenario.all_process_names().select_or_all(target),
@@ -108,35 +109,36 @@ impl Clients {
             )
         };
         Self {
-            may_time_lag: wrong.any(|it| is_all(it.target.as_deref())),
+            may_time_lag: wrong.any(|operation| is_all(operation.target.as_deref())),
             ..Self::default()
         }
     }
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        (self.node, self.is_sample) = (None, matches!(event, Event::SafeTime));
+        self.node = None;
+        self.is_sample = matches!(event, Event::SafeTime);
         self.scope = match event {
             Event::Node { index, inputs, .. } => {
                 self.node = Some(*index);
-                Scope::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
+                CheckedGroups::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
             }
             // A clock that steps or drifts may change which nodes serve.
             Event::Operation(index) => {
                 let operation = cluster.scenario().operations.get(*index);
                 match operation.map(|operation| operation.action) {
-                    Some(Action::StepClock | Action::DriftClock) => Scope::All,
-                    _ => Scope::Groups(self.next_sample()),
+                    Some(Action::StepClock | Action::DriftClock) => CheckedGroups::All,
+                    _ => CheckedGroups::Groups(self.next_sample()),
                 }
             }
-            Event::Heal => Scope::All,
-            Event::SafeTime => Scope::Groups(self.next_sample()),
-            _ => Scope::Nothing,
+            Event::Heal => CheckedGroups::All,
+            Event::SafeTime => CheckedGroups::Groups(self.next_sample()),
+            _ => CheckedGroups::Nothing,
         };
         if self.groups.len() <= MAX_EXHAUSTIVE_LEASES
-            && !matches!(self.scope, Scope::Nothing)
+            && !matches!(self.scope, CheckedGroups::Nothing)
             && !self.is_sample
         {
-            self.scope = Scope::All;
+            self.scope = CheckedGroups::All;
         }
     }
 
@@ -168,18 +170,20 @@ impl Clients {
             self.added_changes = update.changes.clone();
         }
         if (!is_next || had_expired) && !update.batch.shares_rows_with(&self.added_batch) {
-            (self.groups).extend(update.batch.rows().iter().map(|row| row.group()));
+            self.groups
+                .extend(update.batch.rows().iter().map(|row| row.group()));
             self.added_batch = update.batch.clone();
         }
-        let is_only_change = matches!(self.scope, Scope::Nothing);
+        let is_only_change = matches!(self.scope, CheckedGroups::Nothing);
         self.node = Some(index).filter(|_| is_only_change || self.node == Some(index));
-        self.scope = match is_only_change
+        self.scope = if is_only_change
             && is_next
             && !had_expired
             && self.groups.len() > MAX_EXHAUSTIVE_LEASES
         {
-            true => Scope::Changes(update.changes.clone()),
-            false => Scope::All,
+            CheckedGroups::Changes(update.changes.clone())
+        } else {
+            CheckedGroups::All
         };
     }
 
@@ -190,10 +194,12 @@ impl Clients {
         counts: &CheckCounts,
     ) -> CheckResult {
         let groups = match mem::take(&mut self.scope) {
-            Scope::Nothing => return Ok(()),
-            Scope::Groups(groups) => groups,
-            Scope::Changes(changes) => changes.iter().filter_map(|it| it.group()).collect(),
-            Scope::All => self.groups.iter().copied().collect(),
+            CheckedGroups::Nothing => return Ok(()),
+            CheckedGroups::Groups(groups) => groups,
+            CheckedGroups::Changes(changes) => {
+                changes.iter().filter_map(|change| change.group()).collect()
+            }
+            CheckedGroups::All => self.groups.iter().copied().collect(),
         };
         for group in groups {
             if let Some(node) = self.node {
@@ -204,8 +210,8 @@ impl Clients {
                 let previous = self
                     .registers
                     .get(&group)
-                    .map(|it| it.node)
-                    .filter(|it| *it != node);
+                    .map(|register| register.node)
+                    .filter(|other| *other != node);
                 if let Some(previous) = previous
                     && let Some(guard) = cluster.request(previous, group)
                 {
@@ -238,10 +244,13 @@ impl Clients {
         Ok(())
     }
 
-    /// A few groups that no event concerns, others each time.
+    /// The next few groups to check although no event concerns them. Each call returns other ones.
     fn next_sample(&mut self) -> Vec<GroupId> {
         let groups: &mut dyn Iterator<Item = GroupId> = match self.last_sampled {
-            Some(last) => &mut self.groups.iter_from(last).filter(move |it| *it != last),
+            Some(last) => &mut self
+                .groups
+                .iter_from(last)
+                .filter(move |group| *group != last),
             None => &mut self.groups.iter().copied(),
         };
         let sample: Vec<_> = groups.take(GROUPS_PER_SAMPLE).collect();
@@ -260,7 +269,7 @@ impl Clients {
     ) -> CheckResult {
         let (now, Some(id)) = (
             cluster.now(),
-            cluster.nodes().get(index).and_then(|it| it.id()),
+            cluster.nodes().get(index).and_then(|node| node.id()),
         ) else {
             return Ok(());
         };
@@ -308,13 +317,14 @@ impl Clients {
         let is_done = self
             .node_views
             .get(&old.node)
-            .is_some_and(|it| it.done_until >= Some(old.guard.expiration));
+            .is_some_and(|view| view.done_until >= Some(old.guard.expiration));
         let valid_until = if is_done {
             old.kept_until
         } else {
             old.guard.deadline
         };
-        let is_running = cluster.nodes().get(old.node).and_then(|it| it.id()) == Some(old.node_id);
+        let is_running =
+            cluster.nodes().get(old.node).and_then(|node| node.id()) == Some(old.node_id);
         let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
         // A token is the start of its lease, and no clock is behind true time. So it must not be before the last write.
         let is_early =
@@ -373,7 +383,7 @@ impl Clients {
         }
     }
 
-    /// A node has reported that it is done with the leases that expire until a time.
+    /// Checks a node's report that it is done with the leases that expire until a time.
     pub(crate) fn on_done(
         &mut self,
         cluster: &Cluster,
@@ -386,7 +396,7 @@ impl Clients {
         let Some((replica, _)) = cluster
             .nodes()
             .get(index)
-            .and_then(|it| it.replica(cluster.now()))
+            .and_then(|node| node.replica(cluster.now()))
         else {
             return Ok(());
         };
@@ -460,9 +470,9 @@ impl Clients {
         let replica = cluster
             .nodes()
             .get(index)
-            .and_then(|it| it.replica(cluster.now()));
-        replica.map_or(Ok(()), |(it, physical)| {
-            check_start_and_route(it, group, physical, counts)
+            .and_then(|replica| replica.replica(cluster.now()));
+        replica.map_or(Ok(()), |(name, physical)| {
+            check_start_and_route(name, group, physical, counts)
         })
     }
 }
@@ -497,7 +507,10 @@ fn check_start_and_route(
         Some(node) if node == name => Ok(()),
         node => fail(
             Invariant::Routed,
-            format!("the look-up names {}", node.map_or("no node", |it| it)),
+            format!(
+                "the look-up names {}",
+                node.map_or("no node", |version| version)
+            ),
         ),
     }
 }

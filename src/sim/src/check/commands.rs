@@ -30,7 +30,7 @@ const POLL: Micros = 10_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct CommandCheck {
     commands: BTreeMap<CommandId, RecordChange>,
-    /// Each version that was ever stored, with the one that it replaced.
+    /// Each version of the cluster record that was ever stored, with the version that it replaced.
     versions: BTreeMap<RecordVersion, (Option<RecordVersion>, Effects)>,
     stored: Option<RecordVersion>,
     /// The newest version that each generation of a driver has followed.
@@ -63,7 +63,7 @@ impl Effects {
                     .map(|id| ((GroupKind::Table, id), *partitions)),
             ),
             RecordChange::DropTables(ids) => {
-                objects.retain(|(kind, id), _| *kind == GroupKind::Zone || !ids.contains(id))
+                objects.retain(|(kind, id), _| *kind == GroupKind::Zone || !ids.contains(id));
             }
             RecordChange::Node(command, name) => self.nodes.extend([(name.clone(), *command)]),
             RecordChange::Configure(values) => self.settings.extend(values.clone()),
@@ -121,13 +121,13 @@ impl CommandCheck {
 
     /// A version and those before it, newest first.
     fn ancestry(&self, version: Option<RecordVersion>) -> impl Iterator<Item = RecordVersion> {
-        std::iter::successors(version, |it| self.versions.get(it)?.0)
+        std::iter::successors(version, |version| self.versions.get(version)?.0)
     }
 
     fn is_after(&self, version: RecordVersion, other: RecordVersion) -> bool {
         self.ancestry(Some(version))
             .skip(1)
-            .find(|it| it.number <= other.number)
+            .find(|driver| driver.number <= other.number)
             == Some(other)
     }
 
@@ -157,11 +157,11 @@ impl CommandCheck {
         availability: &AvailabilityCheck,
     ) -> CheckResult {
         let mut differing = None;
-        for (index, driver) in cluster.environment().0.iter().enumerate() {
+        for (index, driver) in cluster.drivers().iter().enumerate() {
             let Some(version) = driver
                 .running
                 .as_ref()
-                .map(|it| it.catalog().record().version())
+                .map(|version| version.catalog().record().version())
             else {
                 continue;
             };
@@ -189,16 +189,16 @@ impl CommandCheck {
             self.agreed_at = cluster.now();
             return Ok(());
         };
-        match cluster
-            .now()
-            .saturating_sub(self.agreed_at.max(availability.quiet_since()))
-            > POLL + availability.budgets.recovery
+        if availability.quiet_since().map_or(0, |since| {
+            cluster.now().saturating_sub(self.agreed_at.max(since))
+        }) > POLL + availability.budgets.recovery
         {
-            true => failed(
+            failed(
                 format!("{driver} works, and has version {number} of the record"),
                 "the store has had another one, or none, for longer than a recovery takes",
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 
@@ -221,16 +221,17 @@ impl CommandCheck {
         };
         let version = record.version();
         if std::mem::replace(&mut self.generation, record.identity.generation) < self.generation {
-            (self.stored, self.last_table) = (None, 0);
+            self.stored = None;
+            self.last_table = 0;
         }
         let previous = self.stored.replace(version);
         let replaced = format!(
             "version {} of the record was stored",
-            previous.map_or(0, |it| it.number)
+            previous.map_or(0, |version| version.number)
         );
         if !self.versions.contains_key(&version) {
             let (Some((_, effects)), Some(change)) = (
-                previous.and_then(|it| self.versions.get(&it)),
+                previous.and_then(|ancestor| self.versions.get(&ancestor)),
                 self.commands.get(&version.command),
             ) else {
                 return failed(replaced, "the next one has no command");
@@ -238,7 +239,7 @@ impl CommandCheck {
             if self
                 .ancestry(previous)
                 .take(1_000)
-                .any(|it| it.command == version.command)
+                .any(|known| known.command == version.command)
             {
                 return failed(format!("`{change}` was stored"), "it was applied again");
             }
@@ -246,29 +247,34 @@ impl CommandCheck {
             effects.tables.last_id = self.last_table;
             effects.apply(change);
             self.versions.insert(version, (previous, effects));
-        } else if previous.is_some_and(|it| it != version && !self.is_after(version, it)) {
+        } else if previous
+            .is_some_and(|effects| effects != version && !self.is_after(version, effects))
+        {
             return failed(replaced, "one without its command has replaced it");
         }
         let last_table = std::mem::replace(&mut self.last_table, record.tables.last_id);
-        match last_table <= self.last_table
+        if last_table <= self.last_table
             && self
                 .versions
                 .get(&version)
-                .is_some_and(|(_, it)| it.are_in(&record))
+                .is_some_and(|(_, effects)| effects.are_in(&record))
         {
-            true => Ok(()),
-            false => failed(
+            Ok(())
+        } else {
+            failed(
                 replaced,
                 "the tables, nodes or settings of the next one don't follow from the commands",
-            ),
+            )
         }
     }
 
     pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) {
         let record = read(store);
         self.stored = record.as_ref().map(ClusterRecord::version);
-        self.generation = record.as_ref().map_or(0, |it| it.identity.generation);
-        self.last_table = record.map_or(0, |it| it.tables.last_id);
+        self.generation = record
+            .as_ref()
+            .map_or(0, |record| record.identity.generation);
+        self.last_table = record.map_or(0, |version| version.tables.last_id);
     }
 
     pub(crate) fn on_acknowledged(&self, id: CommandId, result: &AdminResult) -> CheckResult {
@@ -276,8 +282,8 @@ impl CommandCheck {
             .versions
             .iter()
             .rev()
-            .filter(|(it, _)| it.command == id);
-        let is_stored = versions.any(|(_, (_, it))| !matches!(result, AdminResult::Created(ids) if *ids.end() != it.tables.last_id));
+            .filter(|(version, _)| version.command == id);
+        let is_stored = versions.any(|(_, (_, effects))| !matches!(result, AdminResult::Created(ids) if *ids.end() != effects.tables.last_id));
         match self.commands.get(&id) {
             Some(change) if !is_stored => failed(
                 format!("`{change}` was acknowledged"),

@@ -13,11 +13,11 @@ use crate::cluster::network::FaultKind;
 pub(crate) enum Health {
     #[default]
     Working,
-    /// It loses or delays some messages, so it can fail again at any moment.
+    /// The process or link loses or delays some messages, so it can fail again at any moment.
     Unreliable,
-    /// It can't do its work, but others still get messages from it.
+    /// The process or link can't do its work, but other processes still get messages from it.
     Blocked,
-    /// Others get no messages from it.
+    /// Other processes get no messages from it.
     Down,
 }
 
@@ -39,54 +39,57 @@ pub(crate) struct Faults {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DriverFaults {
-    /// Of the process and its link to the store.
+    /// The worse of the health of the process and that of its link to the store.
     pub health: Health,
-    /// Whether its watch is cut or late. It then misses new tables, and the reports of other drivers.
+    /// Whether the driver's watch is cut or late. The driver then misses new tables, and the reports of other drivers.
     pub is_watch_late: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NodeFaults {
-    /// Of the process, and of its link to the store if it needs one.
+    /// The health of the process, or that of its link to the store if it needs one.
     pub health: Health,
-    /// Its links that don't work, by driver.
+    /// The node's links that don't work, each with the index of its driver.
     pub links: Vec<(usize, Health)>,
-    /// How often it has crashed or was paused.
+    /// How often the node has crashed or was paused.
     pub stops: u64,
     pub is_paused: bool,
     pub is_service_down: bool,
-    /// Whether it is stopping as planned, has stopped so, or was removed.
+    /// Whether the node is stopping as planned, has stopped as planned, or was removed.
     pub is_leaving: bool,
-    /// Error of its wall clock, and whether most nodes have another.
-    pub clock: (i64, bool),
+    /// The error that a fault adds to the node's wall clock, microseconds.
+    pub clock_error: i64,
+    /// Whether the node's clock is ahead by more than the skew, or has an injected error that not all nodes have.
+    pub has_wrong_clock: bool,
 }
 
 impl NodeFaults {
     pub(crate) fn link(&self, driver: usize) -> Health {
-        let link = self.links.iter().find(|(it, _)| *it == driver);
+        let link = self.links.iter().find(|(index, _)| *index == driver);
         link.map_or(Working, |(_, health)| *health)
     }
 
-    /// Whether it can get a new lease from a driver.
+    /// Whether the node can get a new lease from the driver with this index.
     pub(crate) fn works_with(&self, driver: usize) -> bool {
         self.health.max(self.link(driver)) == Working
             && !self.is_leaving
-            && !self.clock.1
+            && !self.has_wrong_clock
             && !self.is_service_down
     }
 }
 
 impl Faults {
-    /// `longest` has the longest timings that may be in force.
+    /// The faults that are in effect in a cluster now. `longest` has the longest timings that may be in force.
     pub(crate) fn of(cluster: &Cluster, longest: &Timings) -> Self {
-        let (now, scenario, (drivers, network, store)) = (
-            cluster.now(),
-            cluster.first_scenario(),
-            cluster.environment(),
-        );
+        let now = cluster.now();
+        let scenario = cluster.first_scenario();
+        let drivers = cluster.drivers();
+        let network = cluster.network();
+        let store = cluster.store_process();
         let max_delay =
             scenario.timings.tick_ms.min(scenario.failures.detection_ms) * MICROS_PER_MILLI / 8;
-        // A driver with a shorter delay still sends some leases before they expire.
+        // The delay from which a link counts as blocked. A driver with a shorter delay still sends some leases before they
+        // expire.
         let blocking_delay = |from| {
             MICROS_PER_MILLI
                 * match from {
@@ -95,7 +98,7 @@ impl Faults {
                 }
         };
         let mut link_delay = 0;
-        // A stream keeps the order of its messages.
+        // The health of a link. `is_stream` is true for a connection, which keeps the order of its messages.
         let mut link = |from, to, is_stream: bool| {
             let (mut health, mut delay, mut jitter) = (Working, 0, 0);
             for kind in network
@@ -128,13 +131,13 @@ impl Faults {
         let is_watch_late = |to| {
             network
                 .effects_on(Process::Store, to, now)
-                .any(|it| matches!(it, FaultKind::CutWatch | FaultKind::LagWatch(_)))
+                .any(|kind| matches!(kind, FaultKind::CutWatch | FaultKind::LagWatch(_)))
         };
         let is_beyond_skew =
             |ahead: i64| ahead.unsigned_abs() > scenario.timings.max_skew_ms * MICROS_PER_MILLI;
-        let errors = cluster.nodes().iter().map(|it| it.clock.error(now));
+        let errors = cluster.nodes().iter().map(|node| node.clock.error(now));
         let first_error = errors.clone().next().unwrap_or(0);
-        let usual_error = if errors.len() > 1 && errors.clone().all(|it| it == first_error) {
+        let usual_error = if errors.len() > 1 && errors.clone().all(|error| error == first_error) {
             first_error
         } else {
             0
@@ -148,16 +151,17 @@ impl Faults {
         };
         for (index, driver) in drivers.iter().enumerate() {
             let has_wrong_clock = driver.clock_error != 0 && driver.clock.error(now) != usual_error;
-            let health = match () {
-                () if (driver.running.is_none() && !driver.has_failed)
-                    || driver.mailbox.is_paused()
-                    || has_wrong_clock =>
-                {
-                    Down
-                }
-                () if now < driver.blocked_until => Blocked,
-                () if is_beyond_skew(driver.clock.ahead(now)) => Unreliable,
-                () => Working,
+            let health = if (driver.running.is_none() && !driver.has_failed)
+                || driver.mailbox.is_paused()
+                || has_wrong_clock
+            {
+                Down
+            } else if now < driver.blocked_until {
+                Blocked
+            } else if is_beyond_skew(driver.clock.ahead(now)) {
+                Unreliable
+            } else {
+                Working
             };
             faults.has_old_release |= driver.exchange_version < HANDOVER_VERSION;
             faults.drivers.push(DriverFaults {
@@ -171,19 +175,24 @@ impl Faults {
                 is_beyond_skew(node.clock.ahead(now)),
             );
             let is_leaving = node.leaving_since.is_some() || !cluster.is_member(node.index);
-            let health = match () {
-                () if (node.id().is_none() && !node.has_failed && !is_leaving)
-                    || node.is_paused() =>
-                {
+            let health =
+                if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused() {
                     Down
-                }
-                () if node.uses_push() => Working,
-                () if now < node.silent_until => Blocked,
-                () if is_ahead || is_watch_late(process) => Unreliable,
-                () => link(process, Process::Store, true).min(Blocked),
-            };
-            let links = (0..drivers.len())
-                .map(|it| (it, link(process, Process::Driver(it), node.uses_push())));
+                } else if node.uses_push() {
+                    Working
+                } else if now < node.silent_until {
+                    Blocked
+                } else if is_ahead || is_watch_late(process) {
+                    Unreliable
+                } else {
+                    link(process, Process::Store, true).min(Blocked)
+                };
+            let links = (0..drivers.len()).map(|driver| {
+                (
+                    driver,
+                    link(process, Process::Driver(driver), node.uses_push()),
+                )
+            });
             faults.has_old_release |= node.exchange_version < HANDOVER_VERSION;
             faults.nodes.push(NodeFaults {
                 health,
@@ -192,10 +201,8 @@ impl Faults {
                 is_paused: node.is_paused(),
                 is_service_down: node.is_service_down(now),
                 is_leaving,
-                clock: (
-                    node.clock.error(now),
-                    is_ahead || node.clock.error(now) != usual_error,
-                ),
+                clock_error: node.clock.error(now),
+                has_wrong_clock: is_ahead || node.clock.error(now) != usual_error,
             });
         }
         Self {
@@ -210,19 +217,20 @@ impl Faults {
 
     /// Whether any driver works.
     pub(crate) fn has_driver(&self) -> bool {
-        self.drivers.iter().any(|it| it.health == Working)
+        self.drivers.iter().any(|driver| driver.health == Working)
     }
 
-    /// Whether a fault lasts that does more than keep a process down.
+    /// Whether a **partial** fault lasts: one that does not simply keep a process down, such as a lossy link or blocked
+    /// writes.
     pub(crate) fn has_partial_faults(&self) -> bool {
         let is_partial = |health| matches!(health, Unreliable | Blocked);
         self.drivers
             .iter()
-            .any(|it| is_partial(it.health) || it.is_watch_late)
+            .any(|driver| is_partial(driver.health) || driver.is_watch_late)
             || self
                 .nodes
                 .iter()
-                .any(|it| is_partial(it.health) || !it.links.is_empty())
+                .any(|node| is_partial(node.health) || !node.links.is_empty())
     }
 
     /// Whether a working driver reaches one of these replicas, and no driver that does not may be active instead.
@@ -232,21 +240,22 @@ impl Faults {
         let reaches = |driver| {
             replicas
                 .iter()
-                .filter_map(|it| self.nodes.get(*it))
-                .any(|it| it.works_with(driver))
+                .filter_map(|index| self.nodes.get(*index))
+                .any(|node| node.works_with(driver))
         };
         let nodes = || {
             self.nodes
                 .iter()
-                .filter(|it| it.health != Down && !it.is_leaving)
+                .filter(|node| node.health != Down && !node.is_leaving)
         };
         let reached = |driver| {
             nodes()
-                .filter(|it| it.health.max(it.link(driver)) == Working)
+                .filter(|node| node.health.max(node.link(driver)) == Working)
                 .count()
         };
-        let heard = |driver| nodes().filter(|it| it.link(driver) != Down).count();
-        let mut drivers = (0..self.drivers.len()).filter(|it| self.driver(*it).health < Blocked);
+        let heard = |driver| nodes().filter(|node| node.link(driver) != Down).count();
+        let mut drivers =
+            (0..self.drivers.len()).filter(|index| self.driver(*index).health < Blocked);
         let others = drivers.clone();
         drivers.any(|driver| {
             self.driver(driver) == DriverFaults::default()

@@ -16,7 +16,7 @@ use crate::transcript::format_time;
 /// A request that only the active driver may make, or that makes a driver active.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DriverRequest {
-    /// With the revision of the last heartbeat, if it replaces a driver because of its silence.
+    /// A takeover. It has the revision of the last heartbeat if it replaces a driver because that driver is silent.
     Takeover(Option<Revision>),
     Heartbeat(HybridTimestamp),
     Batch(HybridTimestamp),
@@ -47,20 +47,23 @@ pub(crate) struct LeadershipCheck {
     heartbeat: Option<HybridTimestamp>,
     /// The latest time of a batch of this epoch. After a restore, a copy of a lost batch can be stored again.
     batch: Option<HybridTimestamp>,
-    /// The highest revision so far, and the highest that a restored store may use again.
-    revisions: (Revision, Option<Revision>),
+    /// The highest revision so far.
+    highest_revision: Revision,
+    /// The highest revision that a restored store may use again.
+    highest_reused_revision: Option<Revision>,
 }
 
 impl LeadershipCheck {
-    /// The store has lost the revisions after `kept`, or keys.
+    /// Records that the store has lost keys, or the revisions after `kept`.
     pub(crate) fn on_writes_lost(&mut self, kept: Revision) {
         self.takeovers.retain(|(revision, _)| *revision <= kept);
-        (self.written_at, self.heartbeat) = (None, None);
-        self.revisions.1 = Some(self.revisions.0);
+        self.written_at = None;
+        self.heartbeat = None;
+        self.highest_reused_revision = Some(self.highest_revision);
     }
 
     pub(crate) fn on_revision(&mut self, revision: Revision) {
-        self.revisions.0 = self.revisions.0.max(revision);
+        self.highest_revision = self.highest_revision.max(revision);
     }
 
     pub(crate) fn on_committed(
@@ -77,8 +80,9 @@ impl LeadershipCheck {
         match (request, self.takeovers.last()) {
             (DriverRequest::Takeover(heartbeat), _) => {
                 self.takeovers.push((revision, driver));
-                (self.heartbeat, self.batch) = (None, None);
-                let Some(last) = last.filter(|_| heartbeat > self.revisions.1) else {
+                self.heartbeat = None;
+                self.batch = None;
+                let Some(last) = last.filter(|_| heartbeat > self.highest_reused_revision) else {
                     return Ok(());
                 };
                 counts.count(Invariant::HealthyDriverKept);
@@ -121,7 +125,10 @@ impl LeadershipCheck {
                 }
                 let is_new = Some(time) > self.batch;
                 self.batch = self.batch.max(Some(time));
-                if let Some(heartbeat) = self.heartbeat.filter(|it| is_new && *it > time) {
+                if let Some(heartbeat) = self
+                    .heartbeat
+                    .filter(|heartbeat| is_new && *heartbeat > time)
+                {
                     let first = format!(
                         "a heartbeat said that all batches before {} were stored",
                         format_time(heartbeat)

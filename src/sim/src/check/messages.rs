@@ -24,7 +24,8 @@ const TOPOLOGY_RETENTION: Micros = 600_000_000;
 /// How long an offer is kept after its expiration, milliseconds. The clock of its node may be behind.
 const OFFER_RETENTION_MS: u64 = 60_000;
 
-/// Number of acceptances and of Ready kept per group, those with the latest starts. A restored store brings earlier leases back.
+/// Number of acceptances and of Ready messages that are kept for each group: those with the latest starts. More than one is
+/// needed, because a restored store brings earlier leases back.
 const MAX_ANSWERS: usize = 64;
 
 /// The messages that have reached each process.
@@ -36,7 +37,8 @@ pub(crate) struct MessageLog {
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
     accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
-    /// For each group, the starts of the latest leases whose successors were ready, and these nodes. Ascending.
+    /// For each group: the starts of the latest leases for which a successor was ready, each with that successor.
+    /// Ascending.
     ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     done_until: BTreeMap<NodeId, HybridTimestamp>,
     /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
@@ -78,9 +80,9 @@ impl MessageLog {
                 let node = cluster
                     .nodes()
                     .iter()
-                    .find(|it| it.id() == Some(ready.node));
+                    .find(|node| node.id() == Some(ready.node));
                 self.names
-                    .extend(node.map(|it| (ready.node, it.name.clone())));
+                    .extend(node.map(|node| (ready.node, node.name.clone())));
                 for lease in ready.leases.iter() {
                     let known = self.ready.get_or_insert_with(lease.group, Vec::new);
                     insert_latest(known, (lease.start, ready.node));
@@ -91,7 +93,7 @@ impl MessageLog {
             }
             ClusterEvent::StopRequested(stop) => {
                 // Packets of older versions have no start.
-                let is_old = !cluster.scenario().rules().nodes_watch_store && has_old_release;
+                let is_old = !cluster.scenario().world_rules().nodes_watch_store && has_old_release;
                 self.stops
                     .insert((stop.group, stop.holder, stop.start.filter(|_| !is_old)));
             }
@@ -111,7 +113,7 @@ impl MessageLog {
             Some(known) => {
                 known.predecessor_expiration = known
                     .predecessor_expiration
-                    .min(offer.predecessor_expiration)
+                    .min(offer.predecessor_expiration);
             }
             None => offers.push(offer.clone()),
         }
@@ -166,7 +168,8 @@ impl MessageLog {
     /// Whether the holder of a lease has requested that it is not prolonged.
     pub(crate) fn is_stop_requested(&self, lease: &Lease) -> bool {
         let starts = [None, Some(lease.start)].into_iter();
-        (starts.map(|start| (lease.group, lease.holder_id, start)))
+        starts
+            .map(|start| (lease.group, lease.holder_id, start))
             .any(|stop| self.stops.contains(&stop))
     }
 

@@ -6,7 +6,7 @@
 //! | module | checks |
 //! |---|---|
 //! | `clients` | the guards that nodes give, and writes with their tokens |
-//! | `availability` | each time in which a partition is not served, against the injected `faults` and their `budgets` |
+//! | `availability` | each time in which a partition is not served, against the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
 //! | `replicas` | which nodes have replicas in a cluster without faults |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
@@ -16,10 +16,12 @@
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
 
+mod allowances;
 mod availability;
 mod budgets;
 mod clients;
 mod commands;
+mod fault_table;
 mod faults;
 mod leadership;
 mod messages;
@@ -42,7 +44,7 @@ use leasehold_scenario::{Action, Process};
 use crate::check::availability::AvailabilityCheck;
 pub use crate::check::availability::PartitionTime;
 pub use crate::check::budgets::Budgets;
-use crate::check::clients::Clients;
+use crate::check::clients::ClientCheck;
 use crate::check::commands::CommandCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::check::messages::MessageLog;
@@ -88,20 +90,27 @@ impl Omission {
 pub struct Checker {
     rules: Rules,
     store_model: StoreModel,
-    clients: Clients,
+    clients: ClientCheck,
     tracker_log: TrackerLog,
     message_log: MessageLog,
     /// Highest revision that the store has reported in a reply or a watch event.
     acknowledged: Revision,
     leadership: LeadershipCheck,
-    /// The request that the store is executing, and its driver.
-    request: Option<(usize, DriverRequest)>,
+    request: Option<RunningRequest>,
     quiet: QuietCheck,
     replicas: ReplicaCheck,
     commands: CommandCheck,
     availability: AvailabilityCheck,
     counts: CheckCounts,
     violation: Option<Violation>,
+}
+
+/// The request that the store is executing.
+#[derive(Debug)]
+struct RunningRequest {
+    /// Index of the driver that has sent it.
+    driver: usize,
+    request: DriverRequest,
 }
 
 impl Checker {
@@ -113,7 +122,7 @@ impl Checker {
                 .watched_batch()
                 .map(StoreModel::with_snapshot)
                 .unwrap_or_default(),
-            clients: Clients::new(cluster),
+            clients: ClientCheck::new(cluster),
             commands: CommandCheck::new(cluster),
             availability: AvailabilityCheck::new(cluster),
             ..Self::default()
@@ -132,7 +141,9 @@ impl Checker {
 
     /// For each invariant that the model keeps, the number of checks that could have failed.
     pub fn checks(&self) -> impl Iterator<Item = (Invariant, u64)> {
-        (self.counts.counts()).filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
+        self.counts
+            .counts()
+            .filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
     }
 
     /// For how much of the time with faults the checker has demanded service.
@@ -207,7 +218,10 @@ impl Observer for Checker {
         self.store_model.on_request(store, call);
         self.commands.on_request(call);
         self.availability.on_request(cluster, call);
-        self.request = DriverRequest::of(call).map(|it| (call.driver, it));
+        self.request = DriverRequest::of(call).map(|request| RunningRequest {
+            driver: call.driver,
+            request,
+        });
         if let StoreRequest::Write(write) = &call.request {
             let result = self.quiet.on_write(
                 cluster,
@@ -223,10 +237,10 @@ impl Observer for Checker {
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
         let result = self.commands.on_reply(store, reply, &self.counts);
         self.record(cluster, result);
-        let result = (self.store_model).on_reply(store, reply, &self.counts);
+        let result = self.store_model.on_reply(store, reply, &self.counts);
         self.record(cluster, result);
         if let (
-            Some((driver, request)),
+            Some(RunningRequest { driver, request }),
             StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
         ) = (self.request.take(), reply)
         {
@@ -252,7 +266,9 @@ impl Observer for Checker {
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         self.store_model.longest_skew_ms = self.availability.timings.max_skew_ms;
-        let result = (self.store_model).on_stored(cluster, update, &self.message_log, &self.counts);
+        let result = self
+            .store_model
+            .on_stored(cluster, update, &self.message_log, &self.counts);
         self.record(cluster, result);
         let result = self.quiet.on_stored(
             cluster,
@@ -305,14 +321,14 @@ impl Observer for Checker {
                     self.counts.count(Invariant::OneCluster);
                 }
                 self.replicas.on_operation(cluster.now(), operation);
-                self.quiet.on_operation(cluster.now(), operation)
+                self.quiet.on_operation(cluster.now(), operation);
             }
             ClusterEvent::NodeDown(name) => {
-                self.quiet.on_node_down(cluster, name, &self.availability)
+                self.quiet.on_node_down(cluster, name, &self.availability);
             }
             ClusterEvent::DriverUp(_) => {
                 self.replicas.on_driver_up(cluster.now());
-                self.quiet.on_driver_up()
+                self.quiet.on_driver_up();
             }
             ClusterEvent::MemberState(..)
             | ClusterEvent::ReplicasMoved
@@ -325,9 +341,10 @@ impl Observer for Checker {
             ClusterEvent::LeasesApplied(index, id, update, changes) => {
                 let (node, counts) = ((*index, *id), &self.counts);
                 self.clients.on_applied(cluster, *index, *id, update);
-                let received =
-                    (self.store_model).check_received(cluster, *index, *id, update, counts);
-                received.and((self.tracker_log).on_changes(
+                let received = self
+                    .store_model
+                    .check_received(cluster, *index, *id, update, counts);
+                received.and(self.tracker_log.on_changes(
                     cluster,
                     node,
                     update.revision,
@@ -343,7 +360,8 @@ impl Observer for Checker {
                     .store_model
                     .last_accepted_lease(answer.group, answer.start);
 
-                (self.message_log).on_answer(cluster, *node, answer, previous, &self.counts)
+                self.message_log
+                    .on_answer(cluster, *node, answer, previous, &self.counts)
             }
             ClusterEvent::StrayDriverFollowed(node) => check_failed(
                 Invariant::OneCluster,

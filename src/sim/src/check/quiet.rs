@@ -28,14 +28,14 @@ const MOVES_PER_WAVE: u64 = 25_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct QuietCheck {
-    /// Time of the last operation.
+    /// Time of the last operation or command.
     changed_at: Micros,
-    /// How often each lease has moved since then.
+    /// How often each lease has moved since the last operation or command.
     moves: GroupMap<usize>,
     /// The last crash of each node that all drivers have seen.
     crashes: BTreeMap<usize, Micros>,
     moves_checked_at: Micros,
-    /// The last leases whose tables were checked for even shares.
+    /// The last batch whose tables were checked for even shares.
     even_tables: LeaseBatch,
     /// How often each node has stopped. Each stop doubles the time until it gets its share again.
     stops: BTreeMap<usize, u32>,
@@ -50,13 +50,13 @@ impl QuietCheck {
         self.on_change(now);
     }
 
-    /// An operation has run, or a command has taken effect.
+    /// Records that an operation has run, or that a command has taken effect.
     pub(crate) fn on_change(&mut self, now: Micros) {
         self.changed_at = now;
         self.moves.clear();
     }
 
-    /// Call it before `availability` has seen the event.
+    /// Records the stop of a node. Call it before `availability` has seen the event.
     pub(crate) fn on_node_down(
         &mut self,
         cluster: &Cluster,
@@ -66,21 +66,23 @@ impl QuietCheck {
         if let Some(node) = cluster.node(name) {
             *self.stops.entry(node.index).or_default() += 1;
         }
-        let (drivers, ..) = cluster.environment();
+        let drivers = cluster.drivers();
         let was_working = |index: usize| {
             availability
                 .faults
                 .nodes
                 .get(index)
-                .is_some_and(|it| !it.is_paused)
+                .is_some_and(|node| !node.is_paused)
         };
-        let is_seen = availability.quiet_since() <= cluster.now()
-            && drivers.iter().all(|it| !it.mailbox.is_paused());
-        if let Some(node) = cluster.node(name).filter(|it| {
+        let is_seen = availability
+            .quiet_since()
+            .is_some_and(|since| since <= cluster.now())
+            && drivers.iter().all(|driver| !driver.mailbox.is_paused());
+        if let Some(node) = cluster.node(name).filter(|node| {
             is_seen
-                && was_working(it.index)
-                && it.leaving_since.is_none()
-                && cluster.is_member(it.index)
+                && was_working(node.index)
+                && node.leaving_since.is_none()
+                && cluster.is_member(node.index)
         }) {
             self.crashes.insert(node.index, cluster.now());
         }
@@ -99,7 +101,7 @@ impl QuietCheck {
     ) -> CheckResult {
         counts.count(Invariant::Quiet);
         match availability.quiet_since() {
-            since if since < cluster.now() => not_quiet(
+            Some(since) if since < cluster.now() => not_quiet(
                 since,
                 None,
                 format!("{} took over", Process::Driver(driver)),
@@ -120,7 +122,9 @@ impl QuietCheck {
         let (old, timings) = (write.delta_log.batch(), &cluster.first_scenario().timings);
         if !old.shares_rows_with(&write.batch)
             || write.batch.common_expiration() <= old.common_expiration()
-            || sent_at <= availability.quiet_since()
+            || availability
+                .quiet_since()
+                .is_none_or(|since| sent_at <= since)
         {
             return Ok(());
         }
@@ -162,21 +166,26 @@ impl QuietCheck {
             return Ok(());
         }
         // A move is planned before its successor prepares.
+        let planning = availability.budgets.grant;
         let since = availability
             .quiet_since()
-            .max(self.changed_at)
-            .saturating_add(availability.budgets.grant);
+            .map(|since| since.max(self.changed_at) + planning);
+        let quiet_since = since.filter(|since| now >= *since);
         let shares: BTreeMap<_, _> = update
             .batch
             .lease_counts()
             .map(|(node, count)| (node.id, count))
             .collect();
         let share = |id| shares.get(&id).copied().unwrap_or(0);
-        let ids: Vec<_> = cluster.nodes().iter().filter_map(|it| it.id()).collect();
+        let ids: Vec<_> = cluster
+            .nodes()
+            .iter()
+            .filter_map(|node| node.id())
+            .collect();
         let up = ids.iter().copied().map(share);
-        let are_even = up.clone().max() <= up.min().map(|it| it + 1);
-        let is_settled =
-            now.saturating_sub(since) > availability.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let are_even = up.clone().max() <= up.min().map(|lowest| lowest + 1);
+        let lease_interval = availability.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let is_settled = quiet_since.is_some_and(|since| now - since > lease_interval);
         for change in update.changes.iter() {
             let (Some(old), Some(new)) = (&change.old, &change.new) else {
                 continue;
@@ -190,16 +199,18 @@ impl QuietCheck {
             }
             counts.count(Invariant::Quiet);
             let moves = self.moves.get_or_default(new.group);
-            *moves += usize::from(now >= since);
+            if quiet_since.is_some() {
+                *moves += 1;
+            }
             let successor = new
                 .proposed_candidate
                 .as_ref()
-                .and_then(|it| cluster.node(it));
-            let crash = successor.and_then(|it| self.crashes.get(&it.index));
+                .and_then(|name| cluster.node(name));
+            let crash = successor.and_then(|node| self.crashes.get(&node.index));
             if let Some((node, at)) = successor.zip(crash).filter(|(_, at)| now < **at + DISTRUST)
                 && node
                     .id()
-                    .is_some_and(|id| log.ready_after(old).any(|it| it == id))
+                    .is_some_and(|id| log.ready_after(old).any(|successor| successor == id))
             {
                 let first = format!("{} crashed at {}", node.name, format_true_time(*at));
                 return check_failed(
@@ -209,17 +220,18 @@ impl QuietCheck {
                     format!("the lease of {} moves to it", new.group),
                 );
             }
-            let why = match () {
-                () if now < since => continue,
-                () if scenario.balance.by == BalancePolicy::Off => "although balancing is off",
-                () if are_even
-                    && is_settled
-                    && is_table_even(&update.batch, new.group.into(), &ids) =>
-                {
-                    "although the shares are even"
-                }
-                () if *moves > cluster.nodes().len() => "more often than there are nodes",
-                () => continue,
+            let Some(since) = quiet_since else {
+                continue;
+            };
+            let why = if scenario.balance.by == BalancePolicy::Off {
+                "although balancing is off"
+            } else if are_even && is_settled && is_table_even(&update.batch, new.group.into(), &ids)
+            {
+                "although the shares are even"
+            } else if *moves > cluster.nodes().len() {
+                "more often than there are nodes"
+            } else {
+                continue;
             };
             return not_quiet(
                 since,
@@ -255,7 +267,10 @@ impl QuietCheck {
         };
         // Another wave may have begun just before.
         let budget = wave * (1 + cluster.group_count().div_ceil(MOVES_PER_WAVE));
-        let since = availability.quiet_since().max(self.changed_at);
+        let Some(quiet_since) = availability.quiet_since() else {
+            return Ok(());
+        };
+        let since = quiet_since.max(self.changed_at);
         if now < since.saturating_add(budget) {
             return Ok(());
         }
@@ -264,31 +279,34 @@ impl QuietCheck {
                 .faults
                 .nodes
                 .get(*index)
-                .is_some_and(|it| it.works_with(availability.active))
+                .is_some_and(|faults| faults.works_with(availability.active))
                 && cluster
                     .nodes()
                     .get(*index)
-                    .is_some_and(|it| states.of(&it.name) == MemberState::Member)
+                    .is_some_and(|node| states.of(&node.name) == MemberState::Member)
         };
-        let stopping = cluster.nodes().iter().filter(|it| {
-            it.id().is_some()
-                && (it.is_service_down(now) || it.leaving_since.is_some_and(|at| at + budget < now))
+        let stopping = cluster.nodes().iter().filter(|node| {
+            node.id().is_some()
+                && (node.is_service_down(now)
+                    || node.leaving_since.is_some_and(|at| at + budget < now))
         });
         for name in states
             .draining()
             .into_iter()
-            .chain(stopping.map(|it| it.name.clone()))
+            .chain(stopping.map(|node| node.name.clone()))
         {
             counts.count(Invariant::DrainsEnd);
             let replica = cluster
                 .node(&name)
-                .filter(|it| !it.is_paused())
-                .and_then(|it| it.replica(now));
+                .filter(|node| !node.is_paused())
+                .and_then(|node| node.replica(now));
             let mut served = replica
                 .into_iter()
-                .flat_map(|(it, time)| it.served_rows(time))
+                .flat_map(|(replica, time)| replica.served_rows(time))
                 .map(|row| row.group());
-            if let Some(group) = served.find(|it| replicas_of(cluster, *it).iter().any(can_take)) {
+            if let Some(group) =
+                served.find(|group| replicas_of(cluster, *group).iter().any(can_take))
+            {
                 let first = format!(
                     "{name} is to hand its leases over, without faults since {}",
                     format_true_time(since)
@@ -304,7 +322,7 @@ impl QuietCheck {
         let scenario = cluster.scenario();
         let distrust =
             (DISTRUST.max(2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI) / 2)
-                << self.stops.values().max().map_or(0, |it| *it.min(&16));
+                << self.stops.values().max().map_or(0, |stops| *stops.min(&16));
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()
@@ -322,20 +340,20 @@ impl QuietCheck {
                 .update
                 .batch
                 .lease_counts()
-                .filter(|(it, _)| it.id == id)
+                .filter(|(node, _)| node.id == id)
                 .map(|(_, count)| count)
                 .sum::<usize>()
         };
         let ids: Vec<_> = cluster
             .nodes()
             .iter()
-            .filter(|it| can_take(&it.index))
-            .filter_map(|it| it.id())
+            .filter(|node| can_take(&node.index))
+            .filter_map(|node| node.id())
             .collect();
         let batch = &stored.update.batch;
         if !std::mem::replace(&mut self.even_tables, batch.clone()).shares_rows_with(batch)
-            && let Some(row) = batch.rows().iter().find(|it| {
-                it.group().partition() == 0 && !is_table_even(batch, it.group().into(), &ids)
+            && let Some(row) = batch.rows().iter().find(|row| {
+                row.group().partition() == 0 && !is_table_even(batch, row.group().into(), &ids)
             })
         {
             return check_failed(
@@ -363,7 +381,12 @@ fn not_quiet(since: Micros, lease: Option<&Lease>, what: String) -> CheckResult 
         "the cluster has had no reason to change since {}",
         format_true_time(since)
     );
-    check_failed(Invariant::Quiet, lease.map(|it| it.group), first, what)
+    check_failed(
+        Invariant::Quiet,
+        lease.map(|lease| lease.group),
+        first,
+        what,
+    )
 }
 
 /// Whether the shares of these nodes in a table differ by at most two leases, or by a quarter.
@@ -372,10 +395,15 @@ fn is_table_even(batch: &LeaseBatch, table: ObjectId, nodes: &[NodeId]) -> bool 
     for row in batch
         .rows()
         .iter_from_group(table.first_group())
-        .take_while(|it| ObjectId::from(it.group()) == table)
+        .take_while(|row| ObjectId::from(row.group()) == table)
     {
-        shares.entry(batch.holder_id(row)).and_modify(|it| *it += 1);
+        shares
+            .entry(batch.holder_id(row))
+            .and_modify(|share| *share += 1);
     }
-    (shares.values().min().zip(shares.values().max()))
+    shares
+        .values()
+        .min()
+        .zip(shares.values().max())
         .is_none_or(|(min, max)| max - min <= (min / 4).max(2))
 }

@@ -18,7 +18,7 @@ pub(crate) struct ReplicaCheck {
     /// Since when no operation has run, and no fault has begun, lasted or ended.
     unchanged_since: Micros,
     faults: Faults,
-    /// A driver may not know of a stop before this time.
+    /// The last start of a driver, or the end of the last fault. A driver may not know of an earlier stop of a node.
     connected_since: Micros,
     checked_at: Micros,
 }
@@ -46,19 +46,20 @@ impl ReplicaCheck {
             return Ok(());
         }
         self.checked_at = now;
-        let is_impaired = availability.quiet_since() == Micros::MAX
+        let is_impaired = availability.quiet_since().is_none()
             || faults.is_store_down
             || !budgets.can_renew
             || faults.driver(availability.active) != DriverFaults::default();
         if is_impaired || self.faults != *faults {
-            (self.unchanged_since, self.faults) = (now, faults.clone());
+            self.unchanged_since = now;
+            self.faults = faults.clone();
         }
         let (since, states) = (self.unchanged_since, cluster.member_states());
         let works = |node: &NodeProcess| {
             faults
                 .nodes
                 .get(node.index)
-                .is_some_and(|it| it.works_with(availability.active))
+                .is_some_and(|faults| faults.works_with(availability.active))
                 && states.of(&node.name) != MemberState::Removing
         };
         let Some(quiet_for) = now
@@ -72,7 +73,7 @@ impl ReplicaCheck {
             .scenario()
             .failures
             .replace_after_ms
-            .is_some_and(|it| quiet_for > it * MICROS_PER_MILLI);
+            .is_some_and(|millis| quiet_for > millis * MICROS_PER_MILLI);
         for node in cluster.nodes() {
             let is_last_replica = || {
                 cluster.serving().unserved().any(|(group, _)| {
@@ -80,7 +81,7 @@ impl ReplicaCheck {
                     replicas.contains(&node.index)
                         && replicas
                             .iter()
-                            .all(|it| cluster.nodes()[*it].id().is_none())
+                            .all(|index| cluster.nodes()[*index].id().is_none())
                 })
             };
             let is_stop_known = node

@@ -68,7 +68,8 @@ pub(crate) struct StoreModel {
     is_latest_unknown: bool,
     /// The last delta that was stored while keys were missing, as its driver wrote it. The watch may fail to read it.
     unread: Option<StoredBatch>,
-    /// The newest batch that each driver has sent to the store, with the true time of that and its own time.
+    /// For each driver, the newest batch that it has sent to the store: the true time of sending, and the time in the
+    /// batch.
     sent: BTreeMap<usize, (Micros, HybridTimestamp, LeaseBatch)>,
 }
 
@@ -78,7 +79,7 @@ struct StoredBatch {
     snapshot_revision: Revision,
     delta_index: u64,
     batch: LeaseBatch,
-    /// What the history of the changed groups was before. If a crash undoes the write, it is restored.
+    /// The history of the changed groups before this batch. If a crash undoes the write, that history is restored.
     previous_history: Vec<(GroupId, Option<GroupHistory>)>,
 }
 
@@ -109,7 +110,7 @@ impl StoreModel {
         }
     }
 
-    /// The store has lost writes. The model continues from what is left, as the drivers do.
+    /// Handles a loss of writes. The model continues from what is left in the store, as the drivers do.
     pub(crate) fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.lost_until =
             cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
@@ -202,7 +203,7 @@ impl StoreModel {
             let entry = store.get(DONE_KEY, None).ok().flatten();
             let entry = entry.filter(|entry| entry.mod_revision == *revision);
             *stored_done = entry
-                .and_then(|it| decode_done(&it).ok())
+                .and_then(|entry| decode_done(&entry).ok())
                 .unwrap_or_default();
         }
         let (driver, write) = (&*driver, &*write);
@@ -416,7 +417,7 @@ impl StoreModel {
         Ok(previous_history)
     }
 
-    /// The store can't lose revisions up to `durable` any more.
+    /// Records that the store can't lose the revisions up to `durable` any more.
     pub(crate) fn on_durable(&mut self, durable: Revision) {
         let is_durable = |batch: &StoredBatch| batch.revision <= durable;
         while self.earlier.len() > MAX_DURABLE_BATCHES
@@ -426,7 +427,7 @@ impl StoreModel {
         }
     }
 
-    /// The store has lost all revisions after `kept`.
+    /// Handles a crash in which the store has lost all revisions after `kept`.
     pub(crate) fn on_store_crash(
         &mut self,
         store: &dyn Metastorage,
@@ -478,10 +479,17 @@ impl StoreModel {
         if update.time.physical() <= self.lost_until {
             return Ok(());
         }
-        if !cluster.nodes().get(index).is_some_and(|it| it.uses_push()) {
+        if !cluster
+            .nodes()
+            .get(index)
+            .is_some_and(|node| node.uses_push())
+        {
             return Ok(());
         }
-        let unread = (self.unread.iter()).filter(|unread| unread.revision > self.latest.revision);
+        let unread = self
+            .unread
+            .iter()
+            .filter(|unread| unread.revision > self.latest.revision);
         let mut newest_first = unread
             .chain([&self.latest])
             .chain(self.earlier.iter().rev());
@@ -529,7 +537,10 @@ fn is_exhaustive(writes: u64, leases: usize) -> bool {
 }
 
 fn leases_of(batch: &LeaseBatch, holder: NodeId) -> GroupMap<Lease> {
-    let rows = (batch.rows().iter()).filter(|row| batch.holder_id(row) == holder);
+    let rows = batch
+        .rows()
+        .iter()
+        .filter(|row| batch.holder_id(row) == holder);
     rows.map(|row| (row.group(), batch.lease(row))).collect()
 }
 

@@ -67,7 +67,7 @@ impl TrackerLog {
         }
         let node = self.nodes.get(&index).filter(|node| node.id == id);
         let (last_revision, before) =
-            node.map_or((0, &self.empty), |it| (it.revision, &it.history));
+            node.map_or((0, &self.empty), |node| (node.revision, &node.history));
         let has_gone_back = revision < last_revision && self.restored_until == 0;
         let is_same_step = |(checked, history, _): &&(LeaseChanges, History, _)| {
             checked.is_shared_with(changes) && history.shares_rows_with(before) && !has_gone_back
@@ -150,7 +150,7 @@ fn kind_of(event: &Lease) -> EventKind {
     (event.accepted, event.start)
 }
 
-/// Whether an event of a group may follow the last one.
+/// Whether the `next` event of a group may follow its `last` one.
 fn is_in_order(last: Option<EventKind>, (is_elected, start): EventKind) -> bool {
     match last {
         None => is_elected,

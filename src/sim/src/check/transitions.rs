@@ -32,7 +32,7 @@ pub(crate) struct DriverWrite {
 pub(crate) struct GroupHistory {
     /// Start of the previous lease.
     pub latest_start: Option<HybridTimestamp>,
-    /// The last of them that was accepted.
+    /// The last of the group's previous leases that was accepted.
     pub last_accepted: Option<Lease>,
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct Transition<'a> {
     pub message_log: &'a MessageLog,
     /// Maximum skew between clocks, milliseconds.
     pub skew: u64,
-    /// The largest one that drivers may assume after a change of the timings.
+    /// The largest maximum skew that drivers may assume after a change of the timings, milliseconds.
     pub longest_skew: u64,
     pub rules: Rules,
     pub counts: &'a CheckCounts,
@@ -171,7 +171,7 @@ impl Transition<'_> {
         if old.accepted && old.expiration > write.write.time {
             return self.fail(Invariant::NoLostUpdate);
         }
-        // The group's next lease may start at any later time.
+        // After a removal, the group's next lease may start at any later time.
         if old.accepted && old.expiration.physical() + self.skew >= write.write.time.physical() {
             return self.fail(Invariant::DisjointLeases);
         }
@@ -232,7 +232,10 @@ impl Transition<'_> {
             return Ok(());
         };
         let (name, id) = (&lease.holder_name, lease.holder_id);
-        if (self.message_log).topology_contained(*driver, *sent_at, name, id) {
+        if self
+            .message_log
+            .topology_contained(*driver, *sent_at, name, id)
+        {
             return Ok(());
         }
         let first = format!(
@@ -250,9 +253,9 @@ impl Transition<'_> {
             self.counts.count(Invariant::StartsIncrease);
         }
         // A start moves the clock of its holder, so it must be a time that some clock can show.
-        let is_ahead = self
-            .write
-            .is_some_and(|it| new.start.physical() > it.write.time.physical() + self.longest_skew);
+        let is_ahead = self.write.is_some_and(|request| {
+            new.start.physical() > request.write.time.physical() + self.longest_skew
+        });
         if is_ahead || latest.is_some_and(|latest| new.start <= latest) {
             return self.fail(Invariant::StartsIncrease);
         }
@@ -266,7 +269,10 @@ impl Transition<'_> {
             return Ok(());
         }
         self.counts.count(Invariant::AnsweredAcceptance);
-        let mut ready = (self.old.iter()).flat_map(|old| self.message_log.ready_after(old));
+        let mut ready = self
+            .old
+            .iter()
+            .flat_map(|old| self.message_log.ready_after(old));
         if !ready.any(|node| node == new.holder_id) {
             return self.fail(Invariant::AnsweredAcceptance);
         }
@@ -276,7 +282,10 @@ impl Transition<'_> {
 
     fn check_accepted(&self, new: &Lease) -> CheckResult {
         self.counts.count(Invariant::AnsweredAcceptance);
-        if !(self.message_log).has_accepted(self.group, new.start, new.holder_id) {
+        if !self
+            .message_log
+            .has_accepted(self.group, new.start, new.holder_id)
+        {
             return self.fail(Invariant::AnsweredAcceptance);
         }
         self.check_disjoint(new)
@@ -289,7 +298,7 @@ impl Transition<'_> {
         self.counts.count(Invariant::DisjointLeases);
         let stored_done = self
             .write
-            .and_then(|it| it.stored_done.get(&last.holder_id));
+            .and_then(|request| request.stored_done.get(&last.holder_id));
         let why = if new.start.physical() > last.expiration.physical() + self.skew {
             return Ok(());
         } else if new.start <= last.expiration {
@@ -307,7 +316,9 @@ impl Transition<'_> {
     /// The group's last accepted lease before a new one, or before one that is accepted now.
     fn last_accepted(&self) -> Option<&Lease> {
         let old = self.old.as_ref().filter(|old| old.accepted);
-        old.or(self.history.and_then(|it| it.last_accepted.as_ref()))
+        old.or(self
+            .history
+            .and_then(|history| history.last_accepted.as_ref()))
     }
 
     fn fail_after(&self, invariant: Invariant, last: &Lease, why: &str) -> CheckResult {

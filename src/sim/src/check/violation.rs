@@ -155,7 +155,7 @@ pub struct Violation {
     pub group: Option<GroupId>,
     /// The expected state, or the earlier event.
     pub first: String,
-    /// The event that contradicts it.
+    /// The event that contradicts `first`.
     pub second: String,
 }
 

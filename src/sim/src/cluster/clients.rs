@@ -84,7 +84,8 @@ impl Clients {
         let last_second = due.saturating_sub(load.requests.into());
         let first = self.due_requests.max(last_second);
         self.due_requests = due;
-        let tables: Vec<_> = (objects.iter())
+        let tables: Vec<_> = objects
+            .iter()
             .map(|((kind, id), partitions)| (ObjectId { kind, id }, partitions))
             .collect();
         (first..due)

@@ -28,7 +28,7 @@ impl Cluster {
         id: CommandId,
         command: AdminCommand,
     ) {
-        match driver.filter(|it| self.drivers[*it].running.is_some()) {
+        match driver.filter(|index| self.drivers[*index].running.is_some()) {
             Some(index) => {
                 self.unanswered.insert(id, index);
                 let generation = self.drivers[index].generation;
@@ -71,7 +71,11 @@ impl Cluster {
 
     /// Fails the commands of a driver that has stopped.
     pub(super) fn fail_commands(&mut self, driver: usize) {
-        while let Some((&id, _)) = self.unanswered.iter().find(|(_, it)| **it == driver) {
+        while let Some((&id, _)) = self
+            .unanswered
+            .iter()
+            .find(|(_, driver_index)| **driver_index == driver)
+        {
             self.on_answer(
                 id,
                 Err(AdminError::outcome_unknown("the driver has stopped")),
@@ -118,7 +122,7 @@ impl Cluster {
                     command,
                     self.names
                         .node(name)
-                        .map_or(name.into(), |it| self.nodes[it].name.clone()),
+                        .map_or(name.into(), |index| self.nodes[index].name.clone()),
                 )
             }
         })
@@ -129,7 +133,7 @@ impl Cluster {
             .record()
             .pinned
             .values()
-            .any(|it| !it.pending.is_empty())
+            .any(|assignment| !assignment.pending.is_empty())
     }
 
     /// Completes the moves of replicas when their time is over.
@@ -150,14 +154,19 @@ impl Cluster {
     /// Makes the catalog of a driver that of clients and observers.
     pub(super) fn adopt_catalog(&mut self, driver: usize) {
         let new = self.drivers[driver].running.as_ref().map(Driver::catalog);
-        let Some(new) = new.filter(|it| !Arc::ptr_eq(it, &self.catalog)).cloned() else {
+        let Some(new) = new
+            .filter(|catalog| !Arc::ptr_eq(catalog, &self.catalog))
+            .cloned()
+        else {
             return;
         };
         let old = std::mem::replace(&mut self.catalog, new.clone());
         self.ctx.scenario.set_cluster_settings(new.settings());
         self.known_joins = self.known_joins.max(new.members().joins());
         let dropped: Vec<_> = old.tables().groups_not_in(Some(new.tables())).collect();
-        dropped.iter().for_each(|group| self.leaders.remove(*group));
+        for group in dropped.iter() {
+            self.leaders.remove(*group);
+        }
         if let Some(outage) = self.serving.remove(&dropped, self.ctx.now) {
             self.ctx.emit(ClusterEvent::AllServed(outage));
         }

@@ -79,28 +79,32 @@ impl Connections {
         let connection = self
             .connections
             .get(&id)
-            .filter(|it| !it.channel(at).is_closed)?;
+            .filter(|connection| !connection.channel(at).is_closed)?;
         Some((connection.node, connection.driver))
     }
 
     /// The connections that are open at a process.
     pub(crate) fn at_process(&self, process: Process) -> Vec<ConnectionId> {
-        let is_end = |it: &Connection| {
-            [Process::Node(it.node), Process::Driver(it.driver)].contains(&process)
-                && !it.channel(process).is_closed
+        let is_end = |connection: &Connection| {
+            [
+                Process::Node(connection.node),
+                Process::Driver(connection.driver),
+            ]
+            .contains(&process)
+                && !connection.channel(process).is_closed
         };
         self.connections
             .iter()
-            .filter(|(_, it)| is_end(it))
+            .filter(|(_, connection)| is_end(connection))
             .map(|(id, _)| *id)
             .collect()
     }
 
     /// Number of bytes that one end has sent and that have not arrived.
     pub(crate) fn in_flight(&self, id: ConnectionId, from: Process) -> usize {
-        self.connections
-            .get(&id)
-            .map_or(0, |it| it.channel(it.peer(from)).in_flight)
+        self.connections.get(&id).map_or(0, |connection| {
+            connection.channel(connection.peer(from)).in_flight
+        })
     }
 
     /// Whether a connection takes more bytes from one end.

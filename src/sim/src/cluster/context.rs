@@ -14,7 +14,7 @@ use crate::cluster::queue::{EventQueue, TraceHash};
 /// A trace depends on the order of random draws and of queued events: components must not change it.
 pub(crate) struct Context {
     pub scenario: Scenario,
-    /// The same without the changes of its settings since the start.
+    /// The scenario at the start, without the later changes of its settings.
     pub first_scenario: Scenario,
     /// Cluster time at the start.
     pub started_at: Micros,

@@ -11,7 +11,7 @@ use leasehold_driver::messages::{
     DriverEvent, {self},
 };
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::endpoint::ConnectionId;
@@ -63,7 +63,7 @@ pub enum Event {
     /// The store sends a revision to its watchers.
     WatchSent {
         incarnation: u64,
-        event: Box<LeaseEvent>,
+        event: Box<WatchedRevision>,
     },
     /// The store restarts after a crash.
     StoreUp,
@@ -198,7 +198,9 @@ impl Event {
             }
             Self::Node { index, id, inputs } => {
                 hash.add_words(&[4, *index as u64, id.halves().0]);
-                (inputs.iter()).for_each(|input| digest_node_input(input, hash));
+                for input in inputs.iter() {
+                    digest_node_input(input, hash);
+                }
             }
             Self::RequestsEnd { index, .. } => hash.add_words(&[28, *index as u64]),
             Self::NodeLeaves { index, .. } => hash.add_words(&[29, *index as u64]),
@@ -267,7 +269,7 @@ fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
         StoreReply::Conflict(stored) => [2, stored.revision],
         StoreReply::Read(stored) => [3, stored.revision],
         StoreReply::Unknown(_) => [4, 0],
-        StoreReply::Record(value) => [11, value.as_ref().map_or(0, |it| it.len() as u64)],
+        StoreReply::Record(value) => [11, value.as_ref().map_or(0, |value| value.len() as u64)],
         StoreReply::Unavailable(_) => [5, 0],
         StoreReply::Unreadable(_) => [6, 0],
         StoreReply::Unencodable(_) => [7, 0],
@@ -312,11 +314,11 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
             }
         }
         Input::Ready(ready) => {
-            hash.add_words(&[14, ready.node.halves().0, ready.leases.len() as u64])
+            hash.add_words(&[14, ready.node.halves().0, ready.leases.len() as u64]);
         }
         Input::Draining(nodes) => hash.add_words(&[15, nodes.len() as u64]),
         Input::StopProlongation(stop) => {
-            hash.add_words(&[8, stop.group.packed(), stop.holder.halves().0])
+            hash.add_words(&[8, stop.group.packed(), stop.holder.halves().0]);
         }
         Input::SetStorageFormat(format) => hash.add_words(&[9, format.snapshot_every.into()]),
         Input::Load(report) => {

@@ -56,7 +56,9 @@ impl Leaders {
         if ctx.now < since.saturating_add(ctx.scenario.failures.election_ms * MICROS_PER_MILLI) {
             return None;
         }
-        let mut up = replicas.iter().filter(|it| away_since(&it.name).is_none());
+        let mut up = replicas
+            .iter()
+            .filter(|replica| away_since(&replica.name).is_none());
         let drawn = SplitMix64::new(ctx.scenario.seed ^ group.packed() ^ since)
             .below(up.clone().count() as u64);
         let next = up.nth(drawn as usize)?.name.clone();

@@ -9,14 +9,14 @@ use leasehold_scenario::{Operation, Process, ProcessSelector};
 
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
-use crate::cluster::process::report_interval;
+use crate::cluster::process::{PlannedRestart, report_interval};
 
 impl Cluster {
     pub(super) fn start_node(&mut self, index: usize) {
         if self.nodes[index].id().is_some() || !self.is_member(index) {
             return;
         }
-        if self.ctx.scenario.rules().elects_any_replica {
+        if self.ctx.scenario.world_rules().elects_any_replica {
             // A leader is elected when it is looked up, which must happen while this node is still down.
             for group in self.catalog.groups().collect::<Vec<_>>() {
                 self.leader(group);
@@ -104,7 +104,10 @@ impl Cluster {
             return self.ctx.schedule(now + downtime, Event::NodeUp(index));
         };
         node.leaving_since = node.leaving_since.or(Some(now));
-        node.restart = Some((downtime, exchange_version));
+        node.restart = Some(PlannedRestart {
+            downtime,
+            exchange_version,
+        });
         self.on_node_left(index, id);
         self.step_connected_node(index, |node, now| node.leave(now));
         if !self.ctx.scenario.rules().hands_over_leases {
@@ -156,13 +159,13 @@ impl Cluster {
         self.catalog
             .members()
             .get(&node.name)
-            .map_or(node.id().is_some(), |it| it != MemberState::Removed)
+            .map_or(node.id().is_some(), |state| state != MemberState::Removed)
     }
 
     /// Indexes of the nodes that are part of the cluster.
     pub(super) fn member_indexes(&self) -> Vec<usize> {
         (0..self.nodes.len())
-            .filter(|it| self.is_member(*it))
+            .filter(|index| self.is_member(*index))
             .collect()
     }
 
@@ -201,7 +204,7 @@ impl Cluster {
     pub(super) fn start_driver(&mut self, index: usize) {
         let host = self.voters.host_of(index);
         if self.drivers[index].running.is_some()
-            || host.is_some_and(|it| self.nodes[it].id().is_none())
+            || host.is_some_and(|node| self.nodes[node].id().is_none())
         {
             return;
         }
@@ -232,7 +235,7 @@ impl Cluster {
         self.ctx.schedule(up_at, Event::DriverUp(index));
     }
 
-    /// The same with the node that it runs on, if it does.
+    /// Stops a driver and the node that it runs on, if there is one. Starts them again after the downtime.
     pub(super) fn restart_driver_with_host(&mut self, index: usize, downtime: Micros) {
         match self.voters.host_of(index) {
             Some(node) => self.restart_node(node, 0, downtime),

@@ -55,8 +55,8 @@ impl Cluster {
         (0..self.drivers.len()).for_each(|driver| self.restart_driver(driver, downtime));
         let mut record = self.first_catalog.record().clone();
         record.begin_generation(self.ctx.now / MICROS_PER_MILLI);
-        (self.first_catalog, self.known_joins) =
-            (Arc::new(self.first_catalog.with_record(record)), 0);
+        self.first_catalog = Arc::new(self.first_catalog.with_record(record));
+        self.known_joins = 0;
         self.ctx
             .outputs
             .push(ClusterOutput::DeleteKeys("lease/".to_owned()));

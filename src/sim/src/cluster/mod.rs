@@ -49,12 +49,12 @@ use leasehold_driver::catalog::members::MemberStates;
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::Input;
 use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::CallId;
 use leasehold_driver::{Driver, DriverInput};
 use leasehold_exchange::stats::{Peer, TrafficCounts};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::dictionary::Node;
+use leasehold_format::model::dictionary::DictionaryNode;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
@@ -87,7 +87,7 @@ pub struct Cluster {
     ctx: Context,
     /// Generator for node reports, so that they don't change other draws.
     report_rng: ChaCha8Rng,
-    /// The same for the reads of the cluster record.
+    /// Generator for the delays of reads of the cluster record, so that they don't change other draws.
     poll_rng: ChaCha8Rng,
     network: Network,
     store: StoreProcess,
@@ -134,7 +134,10 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the cluster of a valid scenario. Time is in microseconds since the Unix epoch.
     pub(crate) fn new(scenario: Scenario, started_at: Micros) -> Self {
-        let leases = scenario.initial_state.as_ref().map(|it| it.leases.clone());
+        let leases = scenario
+            .initial_state
+            .as_ref()
+            .map(|state| state.leases.clone());
         Self::restore(
             Arc::new(scenario.catalog()),
             scenario,
@@ -160,7 +163,10 @@ impl Cluster {
         let max_offset_ms = scenario.clocks.max_offset_ms;
         let bound_ms = scenario.clock_bound_ms();
         let mut clock = || ProcessClock::new(ctx.rng.random_range(0..=max_offset_ms), bound_ms);
-        let nodes: Vec<_> = (names.nodes().iter().enumerate())
+        let nodes: Vec<_> = names
+            .nodes()
+            .iter()
+            .enumerate()
             .map(|(index, name)| NodeProcess::new(index, name.clone(), clock(), scenario))
             .collect();
         let drivers: Vec<_> = (0..shape.drivers as usize)
@@ -180,9 +186,10 @@ impl Cluster {
             drivers,
             connections: Connections::default(),
             clients: Clients::new(scenario.seed, started_at),
-            leaders: match scenario.rules().nodes_watch_store {
-                true => Leaders::of_holders(&catalog, leases),
-                false => Leaders::default(),
+            leaders: if scenario.world_rules().nodes_watch_store {
+                Leaders::of_holders(&catalog, leases)
+            } else {
+                Leaders::default()
             },
             first_catalog: catalog.clone(),
             catalog,
@@ -226,7 +233,7 @@ impl Cluster {
             self.step_connected_node(index, |_, _| {});
         }
         self.ctx.schedule(now, Event::SafeTime);
-        if self.ctx.scenario.rules().nodes_watch_store {
+        if self.ctx.scenario.world_rules().nodes_watch_store {
             self.ctx.schedule(now, Event::NodeReports);
         }
         self.clients.schedule_requests(&mut self.ctx);
@@ -297,9 +304,9 @@ impl Cluster {
     /// not count.
     pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: Micros) {
         let common = batch.common_expiration();
-        let is_up = |node: &Node| {
+        let is_up = |node: &DictionaryNode| {
             let process = self.node(batch.dictionary().name(node.name));
-            process.is_some_and(|it| it.id() == Some(node.id))
+            process.is_some_and(|process| process.id() == Some(node.id))
         };
         let are_up: Vec<_> = batch.dictionary().nodes().iter().map(is_up).collect();
         let mut groups = self.catalog.groups().peekable();
@@ -320,7 +327,7 @@ impl Cluster {
     }
 
     /// Takes the stored leases of the scenario's initial state. Nodes that watch the store have them at once.
-    pub(crate) fn on_initial_leases(&mut self, event: &LeaseEvent) {
+    pub(crate) fn on_initial_leases(&mut self, event: &WatchedRevision) {
         let Some(batch) = self.store.on_watch(event) else {
             return;
         };
@@ -362,7 +369,7 @@ impl Cluster {
     }
 
     /// Schedules when watchers are sent a revision that the store's watch returned.
-    pub fn schedule_watch_event(&mut self, at: Micros, event: &LeaseEvent) {
+    pub fn schedule_watch_event(&mut self, at: Micros, event: &WatchedRevision) {
         self.store.schedule_watch_event(&mut self.ctx, at, event);
     }
 
@@ -371,7 +378,7 @@ impl Cluster {
         let first_output = self.ctx.outputs.len();
         match event {
             Event::Driver { index, input, .. } => {
-                self.step_driver(index, DriverInput::Placement(input))
+                self.step_driver(index, DriverInput::Placement(input));
             }
             Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
@@ -380,8 +387,10 @@ impl Cluster {
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
-                self.send_with(matches!(reply, StoreReply::Record(_)), |it| {
-                    it.store.on_reply(&mut it.ctx, &mut it.network, call, reply)
+                self.send_with(matches!(reply, StoreReply::Record(_)), |cluster| {
+                    cluster
+                        .store
+                        .on_reply(&mut cluster.ctx, &mut cluster.network, call, reply);
                 });
             }
             Event::Synced { revision, .. } => self.store.on_sync(&self.ctx, revision),
@@ -394,7 +403,7 @@ impl Cluster {
                         leader: None,
                     },
                 ] if !offer.force && !self.ctx.scenario.rules().repeats_offers => {
-                    self.keep_offer_during_election(index, id, offer.clone())
+                    self.keep_offer_during_election(index, id, offer.clone());
                 }
                 _ => self.step_node(index, id, inputs),
             },
@@ -463,11 +472,11 @@ impl Cluster {
         let has_changed = self
             .nodes
             .first()
-            .is_some_and(|it| it.waits_for_store != must_wait);
+            .is_some_and(|node| node.waits_for_store != must_wait);
         if has_changed {
             self.nodes
                 .iter_mut()
-                .for_each(|it| it.waits_for_store = must_wait);
+                .for_each(|node| node.waits_for_store = must_wait);
         }
         has_changed
     }
@@ -482,14 +491,16 @@ impl Cluster {
 
     fn update_serving_of_changed_nodes(&mut self) {
         let now = self.now();
-        let nodes =
-            (self.changed_nodes.drain(..)).map(|index| (index, self.nodes[index].leases(now)));
+        let nodes = self
+            .changed_nodes
+            .drain(..)
+            .map(|index| (index, self.nodes[index].leases(now)));
         let exists = |group| self.catalog.contains(group);
         let expects_renewal = |index: usize, group| {
             let node = self.nodes.get(index);
             node.is_some_and(|node| node.expects_renewal(group, &self.catalog))
         };
-        let (starts, ended) = (self.serving).update(now, nodes, exists, expects_renewal);
+        let (starts, ended) = self.serving.update(now, nodes, exists, expects_renewal);
         if !starts.is_empty() {
             self.ctx.emit(ClusterEvent::ServingStarted(starts));
         }
@@ -509,7 +520,9 @@ impl Cluster {
                 index, generation, ..
             } => {
                 let driver = self.drivers.get(*index);
-                driver.is_some_and(|it| it.running.is_some() && it.generation == *generation)
+                driver.is_some_and(|driver| {
+                    driver.running.is_some() && driver.generation == *generation
+                })
             }
             Event::Node { index, id, .. }
             | Event::RequestsEnd { index, id, .. }
@@ -529,7 +542,10 @@ impl Cluster {
     fn mailbox(&mut self, process: Process) -> Option<&mut Mailbox> {
         match process {
             Process::Store => Some(&mut self.store.mailbox),
-            Process::Driver(index) => (self.drivers.get_mut(index)).map(|it| &mut it.mailbox),
+            Process::Driver(index) => self
+                .drivers
+                .get_mut(index)
+                .map(|driver| &mut driver.mailbox),
             Process::Node(index) => self.nodes.get_mut(index).map(|node| &mut node.mailbox),
         }
     }
@@ -661,7 +677,7 @@ impl Cluster {
     pub(crate) fn topology(&self) -> &Topology {
         let driver = self
             .main_driver()
-            .filter(|_| !self.ctx.scenario.rules().nodes_watch_store);
+            .filter(|_| !self.ctx.scenario.world_rules().nodes_watch_store);
         driver.map_or(&self.topology, Driver::topology)
     }
 
@@ -731,12 +747,22 @@ impl Cluster {
     pub fn is_planned_end(&self, lease: &Lease) -> bool {
         let holder = self.node(&lease.holder_name);
         !lease.prolongable
-            || holder.is_some_and(|it| !it.expects_renewal(lease.group, &self.catalog))
+            || holder.is_some_and(|node| !node.expects_renewal(lease.group, &self.catalog))
     }
 
-    /// The drivers, the network and the store process, with the faults that were injected into them.
-    pub(crate) fn environment(&self) -> (&[SimulatedDriver], &Network, &StoreProcess) {
-        (&self.drivers, &self.network, &self.store)
+    /// The processes of the drivers, with the faults that were injected into them.
+    pub(crate) fn drivers(&self) -> &[SimulatedDriver] {
+        &self.drivers
+    }
+
+    /// The network, with the faults of its links.
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// The process of the store, with the faults that were injected into it.
+    pub(crate) fn store_process(&self) -> &StoreProcess {
+        &self.store
     }
 
     /// Sends a short request for a group to the node with this index. It has no effect on later events.
@@ -756,6 +782,10 @@ impl Cluster {
     /// The first driver that considers itself active; if there is none, the first that is up.
     fn active_or_first_driver(&self) -> Option<usize> {
         let active = self.drivers.iter().position(SimulatedDriver::is_active);
-        active.or_else(|| (self.drivers.iter()).position(|driver| driver.running.is_some()))
+        active.or_else(|| {
+            self.drivers
+                .iter()
+                .position(|driver| driver.running.is_some())
+        })
     }
 }

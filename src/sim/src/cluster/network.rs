@@ -152,11 +152,11 @@ impl Network {
     /// Removes faults that have ended.
     pub(crate) fn expire_faults(&mut self, now: Micros) {
         self.ended.retain(|fault| fault.until > now);
-        let delay: Micros = self.faults.iter().map(|it| it.kind.max_delay()).sum();
+        let delay: Micros = self.faults.iter().map(|fault| fault.kind.max_delay()).sum();
         let ended = self
             .faults
             .extract_if(.., |fault| fault.until <= now)
-            .filter(|it| it.kind.max_delay() > 0);
+            .filter(|fault| fault.kind.max_delay() > 0);
         self.ended.extend(ended.map(|fault| LinkFault {
             until: now + delay,
             ..fault
@@ -165,7 +165,7 @@ impl Network {
 
     /// Removes all faults.
     pub(crate) fn heal(&mut self, now: Micros) {
-        self.faults.iter_mut().for_each(|it| it.until = now);
+        self.faults.iter_mut().for_each(|fault| fault.until = now);
         self.expire_faults(now);
     }
 
@@ -176,11 +176,12 @@ impl Network {
         to: Process,
         now: Micros,
     ) -> impl Iterator<Item = FaultKind> {
-        let ended = self
-            .ended
-            .iter()
-            .filter(move |it| it.until > now && it.from.covers(from) && it.to.covers(to));
-        self.faults_on(from, to).chain(ended).map(|it| it.kind)
+        let ended = self.ended.iter().filter(move |fault| {
+            fault.until > now && fault.from.covers(from) && fault.to.covers(to)
+        });
+        self.faults_on(from, to)
+            .chain(ended)
+            .map(|fault| fault.kind)
     }
 
     /// Whether no message gets from one process to another.
@@ -221,7 +222,8 @@ impl Network {
     ) -> Micros {
         let burst = self.bursts.entry(link).or_default();
         if burst.sent_at != ctx.now {
-            (burst.sent_at, burst.messages) = (ctx.now, 0);
+            burst.sent_at = ctx.now;
+            burst.messages = 0;
         }
         burst.messages += 1;
         let further = burst.messages.checked_sub(MAX_INDIVIDUAL_DELAYS + 1);
@@ -241,9 +243,10 @@ impl Network {
         revision: Option<Revision>,
         event: Event,
     ) {
-        let extra_delay = match is_store_up {
-            true => self.draw_stream_delay(Process::Store, to, &mut ctx.rng),
-            false => None,
+        let extra_delay = if is_store_up {
+            self.draw_stream_delay(Process::Store, to, &mut ctx.rng)
+        } else {
+            None
         };
         let arrival = ctx.now + ctx.draw_delay();
         self.counts.streamed += 1;
@@ -460,16 +463,33 @@ mod tests {
         let count = |kind, affected: fn(&Delivery) -> bool| {
             deliveries(kind).into_iter().filter(affected).count()
         };
-        assert_eq!(count(FaultKind::Cut, |it| it.message.is_none()), 1000);
-        let lost = count(FaultKind::Lose(30), |it| it.message.is_none());
+        assert_eq!(
+            count(FaultKind::Cut, |delivery| delivery.message.is_none()),
+            1000
+        );
+        let lost = count(FaultKind::Lose(30), |delivery| delivery.message.is_none());
         assert!((250..350).contains(&lost), "{lost}");
-        let duplicated = count(FaultKind::Duplicate(30), |it| it.duplicate.is_some());
+        let duplicated = count(FaultKind::Duplicate(30), |delivery| {
+            delivery.duplicate.is_some()
+        });
         assert!((250..350).contains(&duplicated), "{duplicated}");
-        assert!(count(FaultKind::Reorder(500), |it| it.message > Some(400)) > 0);
-        assert!(count(FaultKind::Reorder(500), |it| it.message < Some(100)) > 0);
-        let slow = count(FaultKind::Slow(500), |it| it.message == Some(500));
+        assert!(
+            count(FaultKind::Reorder(500), |delivery| delivery.message
+                > Some(400))
+                > 0
+        );
+        assert!(
+            count(FaultKind::Reorder(500), |delivery| delivery.message
+                < Some(100))
+                > 0
+        );
+        let slow = count(FaultKind::Slow(500), |delivery| {
+            delivery.message == Some(500)
+        });
         assert_eq!(slow, 1000);
-        let clogged = count(FaultKind::Clog, |it| it.message == Some(600_000));
+        let clogged = count(FaultKind::Clog, |delivery| {
+            delivery.message == Some(600_000)
+        });
         assert_eq!(clogged, 1000);
     }
 

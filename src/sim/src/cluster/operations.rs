@@ -20,7 +20,7 @@ use rand::RngExt;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::network::{FaultKind, LinkFault};
-use crate::cluster::process::{ActiveFaults, CrashTrigger, SimulatedDriver};
+use crate::cluster::process::{ActiveFaults, CrashTrigger, ServiceFault, SimulatedDriver};
 
 /// Operations of the scenario.
 impl Cluster {
@@ -51,7 +51,7 @@ impl Cluster {
                     .outputs
                     .iter()
                     .skip(first_output)
-                    .any(|it| is_trigger(trigger, it));
+                    .any(|output| is_trigger(trigger, output));
             if is_due {
                 let delay = ctx.scenario.operations[index].after.map_or(0, micros);
                 ctx.schedule(ctx.now.saturating_add(delay), Event::Operation(index));
@@ -118,7 +118,10 @@ impl Cluster {
             Action::FailService => {
                 let node = self.select_node(operation);
                 let interval = self.ctx.scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
-                self.nodes[node].service_fault = Some((end, interval));
+                self.nodes[node].service_fault = Some(ServiceFault {
+                    end,
+                    lease_interval: interval,
+                });
                 self.ctx.schedule(end, Event::FaultExpired);
             }
             Action::LeaveNode => {
@@ -150,7 +153,7 @@ impl Cluster {
                     self.network.drop_watch_events(&mut self.ctx);
                 }
                 self.store
-                    .restore(&mut self.ctx, micros(operation.age()), downtime)
+                    .restore(&mut self.ctx, micros(operation.age()), downtime);
             }
             Action::DeleteKeys => {
                 if self.store.accepts_writes(self.ctx.now) {
@@ -168,7 +171,10 @@ impl Cluster {
                     self.ctx.outputs.push(damage);
                 }
             }
-            Action::SlowStore => self.store.faults.slow = (micros(operation.delay()), end),
+            Action::SlowStore => {
+                self.store.faults.delay = micros(operation.delay());
+                self.store.faults.delay_until = end;
+            }
             Action::StallStore => self.pause(Process::Store, duration),
             Action::FillStore => self.store.faults.full_until = end,
             Action::ConcurrentWrite => {
@@ -265,7 +271,7 @@ impl Cluster {
             let members = self.member_indexes();
             (self.next_node_index - 1)
                 .checked_rem(members.len())
-                .map_or(0, |it| members[it])
+                .map_or(0, |index| members[index])
         })
     }
 
@@ -309,9 +315,9 @@ impl Cluster {
 
     pub(super) fn end_requests(&mut self, index: usize, groups: &[GroupId]) {
         self.step_connected_node(index, |node, now| {
-            groups
-                .iter()
-                .for_each(|group| node.end_request(now, *group))
+            for group in groups.iter() {
+                node.end_request(now, *group);
+            }
         });
     }
 
@@ -344,7 +350,8 @@ impl Cluster {
         match operation.action {
             Action::SlowNode => {
                 let node = Process::Node(self.select_node(operation));
-                (from, to) = (ProcessSelector::One(node), ProcessSelector::All);
+                from = ProcessSelector::One(node);
+                to = ProcessSelector::All;
             }
             Action::LagWatch | Action::CutWatch => {
                 from = ProcessSelector::One(Process::Store);
@@ -374,11 +381,20 @@ impl Cluster {
     fn change_clocks(&mut self, operation: &Operation) {
         let target = self.select(&operation.target);
         let now = self.ctx.now;
-        let nodes = (self.nodes.iter_mut().enumerate())
+        let nodes = self
+            .nodes
+            .iter_mut()
+            .enumerate()
             .map(|(index, node)| (Process::Node(index), &mut node.clock));
-        let drivers = (self.drivers.iter_mut().enumerate())
+        let drivers = self
+            .drivers
+            .iter_mut()
+            .enumerate()
             .map(|(index, driver)| (Process::Driver(index), &mut driver.clock));
-        for (_, clock) in (nodes.chain(drivers)).filter(|(process, _)| target.covers(*process)) {
+        for (_, clock) in nodes
+            .chain(drivers)
+            .filter(|(process, _)| target.covers(*process))
+        {
             match operation.action {
                 Action::StepClock => clock.step(now, operation.step_ms.unwrap_or(100)),
                 Action::WrongClock => clock.set_wrong(
@@ -403,7 +419,9 @@ impl Cluster {
         };
         let (id, rows) = (replica.incarnation().id, replica.batch().rows());
         let first = self.ctx.rng.random_range(0..rows.len().max(1));
-        let groups: Vec<_> = (rows.iter_from(first).chain(rows.iter().take(first)))
+        let groups: Vec<_> = rows
+            .iter_from(first)
+            .chain(rows.iter().take(first))
             .map(|row| row.group())
             .filter(|group| replica.serves(*group, physical))
             .take(count)
@@ -421,7 +439,10 @@ impl Cluster {
 
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
-        let pending_until = (self.network.last_stream_arrival()).max(self.store.busy_until());
+        let pending_until = self
+            .network
+            .last_stream_arrival()
+            .max(self.store.busy_until());
         self.healed_at = Some(self.ctx.now.max(pending_until));
         self.ctx.emit(ClusterEvent::Healed);
         self.network.heal(self.ctx.now);
@@ -444,12 +465,14 @@ impl Cluster {
     fn heal_nodes(&mut self) {
         let members = self.member_indexes();
         let lost = self.draw_lost(members.len(), 3).map(|drawn| members[drawn]);
-        let lost = lost.filter(|it| self.drivers.len() > 1 || self.voters.driver_on(*it).is_none());
+        let lost =
+            lost.filter(|node| self.drivers.len() > 1 || self.voters.driver_on(*node).is_none());
         for index in members {
             let node = &mut self.nodes[index];
-            (node.silent_until, node.restart) = (0, None);
-            if let Some((end, _)) = &mut node.service_fault {
-                *end = self.ctx.now.min(*end);
+            node.silent_until = 0;
+            node.restart = None;
+            if let Some(fault) = &mut node.service_fault {
+                fault.end = self.ctx.now.min(fault.end);
             }
             node.clock.set_wrong(0, 0);
             // A node can't take back the announcement of its end.
@@ -520,8 +543,8 @@ pub enum ClusterRequest {
 impl fmt::Display for ClusterRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command(it) => it.fmt(f),
-            Self::Operation(it) => it.fmt(f),
+            Self::Command(command) => command.fmt(f),
+            Self::Operation(operation) => operation.fmt(f),
         }
     }
 }
@@ -572,14 +595,17 @@ impl Cluster {
 
     fn check_operation(&self, operation: &Operation) -> Result<(), AdminError> {
         let conflict = |reason: String| Err(AdminError::Conflict(reason));
-        let valid =
-            (operation.validate(&self.names)).and_then(|()| operation.validate_for_real_store());
+        let valid = operation
+            .validate(&self.names)
+            .and_then(|()| operation.validate_for_real_store());
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let action = operation.action;
         if let Err(error) = self.ctx.first_scenario.check_effect(operation, &self.names) {
             return conflict(error.to_string());
         }
-        let driver = (self.select_driver(operation)).and_then(|index| self.drivers.get(index));
+        let driver = self
+            .select_driver(operation)
+            .and_then(|index| self.drivers.get(index));
         let is_ready = |driver: &SimulatedDriver| match action {
             Action::RestartDriver => driver.is_active(),
             _ => driver.running.is_some(),
@@ -589,7 +615,10 @@ impl Cluster {
                 "`{operation}` finds no such driver running: see `drivers` in /v1/status"
             ));
         }
-        let name = (operation.node.as_deref()).filter(|_| action.node_command().is_none());
+        let name = operation
+            .node
+            .as_deref()
+            .filter(|_| action.node_command().is_none());
         let node = name.and_then(|name| self.nodes.get(self.names.node(name).ok()?));
         let must_be_up = action != Action::StartNode;
         match node {

@@ -18,7 +18,7 @@ impl Cluster {
         match event {
             ConnectionEvent::NodeTimer { index } => self.step_connected_node(index, Node::tick),
             ConnectionEvent::DriverTimer { connection, driver } => {
-                self.transmit_from_driver(driver, connection)
+                self.transmit_from_driver(driver, connection);
             }
             ConnectionEvent::Packet {
                 connection,
@@ -27,7 +27,7 @@ impl Cluster {
             } => self.on_packet(connection, at, &bytes),
             ConnectionEvent::Retransmit { connection, to } => {
                 self.connections
-                    .retransmit(&mut self.ctx, &self.network, connection, to)
+                    .retransmit(&mut self.ctx, &self.network, connection, to);
             }
             ConnectionEvent::Closed { connection, at } => self.close_connection(connection, at),
         }
@@ -41,7 +41,7 @@ impl Cluster {
         }
         match (self.connections.ends(id, at), at) {
             (Some((node, driver)), Process::Node(_)) => {
-                self.step_connected_node(node, |node, now| node.on_received(now, driver, bytes))
+                self.step_connected_node(node, |node, now| node.on_received(now, driver, bytes));
             }
             (Some((_, driver)), _) => self.step_driver(driver, DriverInput::Received(id, bytes)),
             (None, _) => {}
@@ -56,7 +56,7 @@ impl Cluster {
         self.connections.close(&mut self.ctx, &self.network, id, at);
         match at {
             Process::Node(_) => {
-                self.step_connected_node(node, |node, now| node.on_closed(now, driver))
+                self.step_connected_node(node, |node, now| node.on_closed(now, driver));
             }
             _ => self.step_driver(driver, DriverInput::Closed(id)),
         }
@@ -113,7 +113,8 @@ impl Cluster {
         if has_left {
             for (driver, bytes) in last_bytes(node, self.drivers.len(), now, wall_clock) {
                 if let Some(id) = self.connections.at_node(index, driver) {
-                    (self.connections).send(&mut self.ctx, &self.network, id, at, bytes.into());
+                    self.connections
+                        .send(&mut self.ctx, &self.network, id, at, bytes.into());
                 }
             }
         }
@@ -213,7 +214,7 @@ impl Cluster {
                 }
             }
             NodeOutput::Window(statistics) if self.ctx.scenario.load.requests > 0 => {
-                self.report_load(index, Arc::from(statistics))
+                self.report_load(index, Arc::from(statistics));
             }
             NodeOutput::Window(_) => {}
         }

@@ -42,7 +42,9 @@ impl<E> EventQueue<E> {
     pub(crate) fn remove(&mut self, matches: impl Fn(&E) -> bool) {
         self.heap.retain(|Reverse((.., index))| {
             let removed = self.events[*index].take_if(|event| matches(event));
-            self.free.extend(removed.is_some().then_some(*index));
+            if removed.is_some() {
+                self.free.push(*index);
+            }
             removed.is_none()
         });
     }
@@ -80,7 +82,9 @@ impl TraceHash {
 
     /// Adds several words.
     pub(crate) fn add_words(&mut self, words: &[u64]) {
-        words.iter().for_each(|word| self.add_word(*word));
+        for word in words.iter() {
+            self.add_word(*word);
+        }
     }
 
     /// Adds the length of a text and each of its bytes.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input, Output};
 use leasehold_driver::records::request::StoreRequest;
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::{DriverInput, DriverOutput};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
@@ -37,13 +37,14 @@ impl Cluster {
                 DriverOutput::Placement(output) => self.on_driver_output(index, output),
                 DriverOutput::Transmit(id) => self.transmit_from_driver(index, id),
                 DriverOutput::Topology(topology) => {
-                    self.ctx.emit(ClusterEvent::Topology(index, topology))
+                    self.ctx.emit(ClusterEvent::Topology(index, topology));
                 }
                 DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
                 DriverOutput::Catalog => {
-                    let is_main = match self.drivers[self.writing_driver].is_active() {
-                        true => index == self.writing_driver,
-                        false => Some(index) == self.active_or_first_driver(),
+                    let is_main = if self.drivers[self.writing_driver].is_active() {
+                        index == self.writing_driver
+                    } else {
+                        Some(index) == self.active_or_first_driver()
                     };
                     if is_main {
                         self.adopt_catalog(index);
@@ -52,10 +53,10 @@ impl Cluster {
                 DriverOutput::Answer(id, answer) => self.on_answer(id, answer),
                 DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
                 DriverOutput::Disconnected(node, reason) => {
-                    self.ctx.emit(ClusterEvent::Disconnected(node, reason))
+                    self.ctx.emit(ClusterEvent::Disconnected(node, reason));
                 }
                 DriverOutput::Clock(state) => {
-                    self.ctx.emit(ClusterEvent::DriverClock(index, state))
+                    self.ctx.emit(ClusterEvent::DriverClock(index, state));
                 }
                 DriverOutput::ClockMoved(added_ms) => self
                     .ctx
@@ -83,8 +84,13 @@ impl Cluster {
     fn on_driver_output(&mut self, index: usize, output: Output) {
         match output {
             Output::Store(id, request) => {
-                self.send_with(matches!(request, StoreRequest::ReadRecord), |it| {
-                    it.drivers[index].send_request(&mut it.ctx, &mut it.network, id, request)
+                self.send_with(matches!(request, StoreRequest::ReadRecord), |cluster| {
+                    cluster.drivers[index].send_request(
+                        &mut cluster.ctx,
+                        &mut cluster.network,
+                        id,
+                        request,
+                    );
                 });
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
@@ -135,7 +141,10 @@ impl Cluster {
     ) {
         let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
         let leader = self.leader(offer.group);
-        let ends = (self.nodes.iter()).filter_map(|node| Some(node.away_since()? + election));
+        let ends = self
+            .nodes
+            .iter()
+            .filter_map(|node| Some(node.away_since()? + election));
         let next_end = ends
             .filter(|end| leader.is_none() && *end > self.ctx.now)
             .min();
@@ -183,7 +192,7 @@ impl Cluster {
         let (node, now) = (Process::Node(index), self.ctx.now);
         let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
         let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
-        let catch_up = || (self.network).shared_delay(&mut self.ctx, (node, node), draw);
+        let catch_up = || self.network.shared_delay(&mut self.ctx, (node, node), draw);
         for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
             self.ctx
                 .schedule(now + delay, Event::Node { index, id, inputs });
@@ -207,7 +216,8 @@ impl Cluster {
     /// watched change.
     fn stream(&mut self, to: Process, revision: Option<Revision>, event: Event) {
         let is_store_up = self.store.is_up();
-        (self.network).stream(&mut self.ctx, is_store_up, to, revision, event);
+        self.network
+            .stream(&mut self.ctx, is_store_up, to, revision, event);
     }
 
     /// Streams an input to all drivers that are up.
@@ -252,7 +262,8 @@ impl Cluster {
             })),
         };
         let compacted = store.compacted_revision();
-        (self.network).resume_streams(&mut self.ctx, compacted, reread);
+        self.network
+            .resume_streams(&mut self.ctx, compacted, reread);
     }
 
     pub(super) fn publish_topology(&mut self) {
@@ -260,7 +271,7 @@ impl Cluster {
     }
 
     /// Sends a stored revision to all watchers.
-    pub(super) fn on_watch(&mut self, event: &LeaseEvent) {
+    pub(super) fn on_watch(&mut self, event: &WatchedRevision) {
         let batch = self.store.on_watch(event);
 
         for input in Input::from_watch(event) {
@@ -303,7 +314,7 @@ impl Cluster {
             }
         }
         let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
-        for request in (self.clients).draw_requests(&self.ctx, self.catalog.tables()) {
+        for request in self.clients.draw_requests(&self.ctx, self.catalog.tables()) {
             let batch = self.store.latest().map(|latest| &latest.update.batch);
             let node = batch.and_then(|batch| route(batch, request.group, time));
             let index = node.and_then(|name| node_index(&self.nodes, name));

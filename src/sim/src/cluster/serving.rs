@@ -105,8 +105,10 @@ pub(crate) struct NodeLeases<'a> {
     pub physical: u64,
     /// Id of the node.
     pub id: NodeId,
-    /// Number of updates that the node has applied, and the changes of the last one.
-    pub applied: (u64, &'a LeaseChanges),
+    /// Number of updates that the node has applied.
+    pub applied: u64,
+    /// The changes of the last applied update.
+    pub last_changes: &'a LeaseChanges,
     /// The leases that the node has received. May contain those of other nodes.
     pub batch: &'a LeaseBatch,
 }
@@ -134,17 +136,21 @@ impl KnownLeases {
     fn expiring(&self, matches: impl Fn(u64) -> bool + Copy) -> impl Iterator<Item = (&Row, u64)> {
         let (common, matches_time) = (
             self.batch.common_expiration(),
-            move |it: HybridTimestamp| matches(it.physical()),
+            move |time: HybridTimestamp| matches(time.physical()),
         );
-        let rows =
-            (self.expirations().any(matches)).then(|| self.batch.accepted_expiring(matches_time));
+        let rows = self
+            .expirations()
+            .any(matches)
+            .then(|| self.batch.accepted_expiring(matches_time));
         let held = rows.into_iter().flatten().filter(|row| self.holds(row));
         held.map(move |row| (row, row.expiration(common).physical()))
     }
 
     /// The expirations of the node's accepted leases, milliseconds.
     fn expirations(&self) -> impl Iterator<Item = u64> {
-        (self.expirations.in_batch(&self.batch)).map(HybridTimestamp::physical)
+        self.expirations
+            .in_batch(&self.batch)
+            .map(HybridTimestamp::physical)
     }
 
     /// Whether the node has a valid lease of the group.
@@ -173,8 +179,8 @@ impl KnownLeases {
             Some(batch.get(group)?.expiration(batch.common_expiration()))
         };
         let own = changed.filter_map(|(old, new)| {
-            old.filter(|it| self.holds(it))
-                .or(new.filter(|it| node.batch.holder_id(it) == node.id))
+            old.filter(|row| self.holds(row))
+                .or(new.filter(|row| node.batch.holder_id(row) == node.id))
         });
         own.map(Row::group).any(|group| {
             expiration(node.batch, group)
@@ -195,8 +201,10 @@ impl KnownLeases {
         }
         self.batch
             .set_common_expiration(node.batch.common_expiration());
-        (self.at, self.physical) = (now, node.physical);
-        (self.id, self.applied) = (Some(node.id), node.applied.0);
+        self.at = now;
+        self.physical = node.physical;
+        self.id = Some(node.id);
+        self.applied = node.applied;
     }
 
     /// Takes the present leases of the node. Appends the groups that it has stopped serving, each with the cluster time of
@@ -215,7 +223,7 @@ impl KnownLeases {
             is_planned,
         };
         let mut expiries = 0;
-        let (before, physical) = (self.physical, node.map_or(0, |it| it.physical));
+        let (before, physical) = (self.physical, node.map_or(0, |node| node.physical));
         // After a restore of the store, expirations can go back. That is not among the changes.
         let is_same = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
@@ -223,13 +231,13 @@ impl KnownLeases {
                 && !self.is_shortened_in(node)
         };
         let same = node.filter(is_same);
-        for (row, expiration) in
-            self.expiring(|it| before < it && (same.is_none() || it <= physical))
-        {
+        for (row, expiration) in self.expiring(|expiration| {
+            before < expiration && (same.is_none() || expiration <= physical)
+        }) {
             // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
             let time = node.map_or(
                 before + (now - self.at) / MICROS_PER_MILLI + max_skew_ms,
-                |it| it.physical,
+                |node| node.physical,
             );
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
@@ -247,28 +255,30 @@ impl KnownLeases {
         let Some(node) = same else {
             self.set(now, node);
             started.extend(
-                self.expiring(|it| it > physical)
+                self.expiring(|expiration| expiration > physical)
                     .map(|(row, _)| row.group()),
             );
             return expiries;
         };
-        let (applied, last_changes) = node.applied;
+        let applied = node.applied;
         if applied == self.applied && physical >= before {
-            (self.at, self.physical) = (now, physical);
+            self.at = now;
+            self.physical = physical;
             return expiries;
         }
-        let changes = match applied == self.applied + 1 {
-            true => last_changes.clone(),
-            false => diff(&self.batch, node.batch).into(),
+        let changes = if applied == self.applied + 1 {
+            node.last_changes.clone()
+        } else {
+            diff(&self.batch, node.batch).into()
         };
         let HolderChanges { old, new } = changes.of_holder(node.id);
-        let is_valid = |it: &&HeldLease| it.expiration.physical() > physical;
+        let is_valid = |lease: &&HeldLease| lease.expiration.physical() > physical;
         stopped.extend(
             old.iter()
                 .filter(is_valid)
-                .map(|it| (it.group, now, server(false))),
+                .map(|lease| (lease.group, now, server(false))),
         );
-        started.extend(new.iter().filter(is_valid).map(|it| it.group));
+        started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
         let has_expired = |expiration: u64| expiration <= before.max(physical);
         let (old, common) = (&self.batch, self.batch.common_expiration());
@@ -281,9 +291,10 @@ impl KnownLeases {
             let is_same = |a: &Row, b: &Row| {
                 a.own_expiration() == b.own_expiration() || a.start() != b.start()
             };
-            let rows_of = match has_expired(common.physical()) {
-                true => LeaseBatch::rows,
-                false => LeaseBatch::accepted_with_own_expiration,
+            let rows_of = if has_expired(common.physical()) {
+                LeaseBatch::rows
+            } else {
+                LeaseBatch::accepted_with_own_expiration
             };
             let rows = rows_of(old).differences(rows_of(node.batch), is_same);
             rows.filter_map(|(row, _)| row)
@@ -322,7 +333,7 @@ impl ServingState {
         // A restored record can bring back a group whose lease is still valid.
         let groups = groups
             .into_iter()
-            .filter(|group| !self.nodes.iter().any(|it| it.serves(*group)));
+            .filter(|group| !self.nodes.iter().any(|node| node.serves(*group)));
         self.unserved.extend(groups.map(|group| (group, unserved)));
     }
 
@@ -428,9 +439,17 @@ impl ServingState {
     }
 
     fn interrupt_unserved_resumed(&mut self, now: Micros) {
-        while let Some(entry) = self.resumed.first_entry().filter(|it| *it.key() <= now) {
+        while let Some(entry) = self
+            .resumed
+            .first_entry()
+            .filter(|entry| *entry.key() <= now)
+        {
             for group in entry.remove() {
-                if let Some(unserved) = self.unserved.get(&group).filter(|it| !it.was_served) {
+                if let Some(unserved) = self
+                    .unserved
+                    .get(&group)
+                    .filter(|unserved| !unserved.was_served)
+                {
                     self.interrupt(group, unserved.since);
                 }
             }
@@ -466,9 +485,12 @@ impl ServingState {
                 (&mut stopped, &mut started),
                 |group| expects_renewal(index, group),
             );
-            let left = known.expirations().filter(|it| *it > known.physical).min();
-            if let Some(left) =
-                left.map(|it| (it - known.physical).saturating_sub(self.max_skew_ms))
+            let left = known
+                .expirations()
+                .filter(|expiration| *expiration > known.physical)
+                .min();
+            if let Some(left) = left
+                .map(|expiration| (expiration - known.physical).saturating_sub(self.max_skew_ms))
             {
                 // A clock that drifts is less than twice as fast as cluster time.
                 self.unexpired_until = self.unexpired_until.min(now + left * MICROS_PER_MILLI / 2);
@@ -582,7 +604,8 @@ mod tests {
                 let leases = NodeLeases {
                     physical: now / MICROS_PER_MILLI,
                     id: *id,
-                    applied: (self.applied, &changes),
+                    applied: self.applied,
+                    last_changes: &changes,
                     batch: &self.batch,
                 };
                 is_up.then_some(leases)
@@ -651,7 +674,9 @@ mod tests {
         for seconds in [6, 11] {
             assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));
             lease.expiration = lease.expiration.plus_millis(5_000);
-            (nodes.batch).apply(&BTreeMap::from([(lease.group, Some(lease.clone()))]));
+            nodes
+                .batch
+                .apply(&BTreeMap::from([(lease.group, Some(lease.clone()))]));
             nodes.applied += 2;
             assert_eq!(nodes.update(seconds + 1, [true; 2]), (1, 2.0));
         }
@@ -684,11 +709,12 @@ mod tests {
                 Some(NodeLeases {
                     physical: now / MICROS_PER_MILLI - 3_000 * (1 - index as u64),
                     id: nodes.ids[index],
-                    applied: (applied, &changes),
+                    applied,
+                    last_changes: &changes,
                     batch,
                 })
             });
-        (nodes.state).update(
+        nodes.state.update(
             now,
             [old, new].into_iter().enumerate(),
             |_| true,

@@ -9,15 +9,26 @@ use crate::cluster::process::SimulatedDriver;
 #[derive(Debug)]
 pub(super) struct Voters {
     hosts: Vec<usize>,
-    /// Epoch, index and generation of the driver that was elected last.
-    leader: Option<(Revision, usize, u64)>,
+    /// The driver that was elected last.
+    leader: Option<ElectedDriver>,
+}
+
+/// A driver that has become active. Later epochs compare greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct ElectedDriver {
+    epoch: Revision,
+    index: usize,
+    generation: u64,
 }
 
 impl Voters {
     pub(crate) fn new(scenario: &Scenario, names: &ProcessNames) -> Self {
         let hosts = scenario.driver_hosts();
         Self {
-            hosts: hosts.iter().filter_map(|it| names.node(it).ok()).collect(),
+            hosts: hosts
+                .iter()
+                .filter_map(|name| names.node(name).ok())
+                .collect(),
             leader: None,
         }
     }
@@ -29,19 +40,29 @@ impl Voters {
 
     /// The driver that runs on a node.
     pub(crate) fn driver_on(&self, node: usize) -> Option<usize> {
-        self.hosts.iter().position(|it| *it == node)
+        self.hosts.iter().position(|host| *host == node)
     }
 
     /// A driver has become active. It may have been replaced already.
     pub(crate) fn on_active(&mut self, epoch: Revision, driver: usize, generation: u64) {
-        self.leader = self.leader.max(Some((epoch, driver, generation)));
+        self.leader = self.leader.max(Some(ElectedDriver {
+            epoch,
+            index: driver,
+            generation,
+        }));
     }
 
     /// Whether the node of the leader has stopped or is paused, and no other leader was elected since.
     pub(crate) fn is_leader_away(&self, drivers: &[SimulatedDriver]) -> bool {
-        self.leader.is_some_and(|(_, index, generation)| {
-            let driver = self.host_of(index).and(drivers.get(index));
-            driver.is_some_and(|it| it.generation != generation || it.mailbox.is_paused())
-        })
+        self.leader.is_some_and(
+            |ElectedDriver {
+                 index, generation, ..
+             }| {
+                let driver = self.host_of(index).and(drivers.get(index));
+                driver.is_some_and(|driver| {
+                    driver.generation != generation || driver.mailbox.is_paused()
+                })
+            },
+        )
     }
 }

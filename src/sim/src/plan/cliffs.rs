@@ -70,9 +70,10 @@ impl Cause {
         let (mut low, mut high) = (0, max + 1);
         while low < high {
             let middle = low.midpoint(high);
-            match self.lapses_at(trial.clone(), middle)? {
-                true => high = middle,
-                false => low = middle + 1,
+            if self.lapses_at(trial.clone(), middle)? {
+                high = middle;
+            } else {
+                low = middle + 1;
             }
         }
         Ok(Cliff {
@@ -88,7 +89,10 @@ impl Cause {
         let mut faults = Vec::new();
         match self {
             Self::StoreLatency => network.set_store_us(time),
-            Self::NetworkDelay => (network.min_us, network.max_us) = (time, time),
+            Self::NetworkDelay => {
+                network.min_us = time;
+                network.max_us = time;
+            }
             Self::ClockSkew => {
                 trial = trial.without_clock_skew();
                 faults.push(step_clocks("node1", trial.steady_from(), value));
@@ -145,7 +149,9 @@ fn lapses_with_loss(mut trial: Trial, percent: u32) -> Result<bool, SimulationEr
     // Ends as soon as the majority is certain.
     while 2 * lapses.max(seed - lapses) <= LOSS_SEEDS {
         trial.scenario.seed = seed;
-        lapses += u64::from(trial.lapses(vec![loss.clone()], micros(HOUR))?);
+        if trial.lapses(vec![loss.clone()], micros(HOUR))? {
+            lapses += 1;
+        }
         seed += 1;
     }
     Ok(2 * lapses > LOSS_SEEDS)

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_driver::catalog::rules::StoreMajority;
 use leasehold_format::model::ids::{GroupId, NodeName};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
-use leasehold_scenario::{Action, Operation};
+use leasehold_scenario::{Action, Operation, StoreMajority};
 use serde::Serialize;
 
 use crate::SimulationError;
 use crate::check::Budgets;
+use crate::plan::rules::ForecastRules;
 use crate::plan::trial::{EndedOutage, EndedOutages, Trial, operation};
 
 /// A stopped node or store stays down for longer than any simulated failure.
@@ -52,7 +52,7 @@ pub struct Impact {
     pub terms_us: OutageTerms,
     /// Time from the failure until all partitions were served again. `None` if some are lost.
     pub all_back_us: Option<Micros>,
-    /// The same for the partitions of the [largest table or zone](Trial::largest_object).
+    /// Time from the failure until all partitions of the [largest table or zone](Trial::largest_object) were served again.
     pub largest_back_us: Option<Micros>,
 }
 
@@ -90,7 +90,8 @@ pub(super) struct Experiment {
 impl Experiment {
     /// Lets the nodes stop serving at once, and leave the topology for good after this time.
     pub(crate) fn leave_after(&mut self, time_ms: u64) {
-        (self.action, self.duration) = (Action::CrashNode, None);
+        self.action = Action::CrashNode;
+        self.duration = None;
         self.trial.scenario.failures.detection_ms = time_ms;
     }
 
@@ -101,7 +102,7 @@ impl Experiment {
         scenario.failures.detection_ms = time_ms + 2 * scenario.timings.safe_time_ms;
     }
 
-    /// The same fault in a [reduced](Trial::reduced) cluster.
+    /// This experiment in a [reduced](Trial::reduced) cluster.
     fn reduced(&self) -> Self {
         let mut trial = self.trial.reduced();
         // A replacement does not depend on the moment, and takes long to simulate.
@@ -128,12 +129,14 @@ impl Experiment {
             for moment in (0..=STEPS_PER_ROUND).map(|index| (from + index * step) % interval) {
                 let impact = reduced.run(moment)?.main;
                 let result = (impact.unserved_us, impact.all_back_us, moment);
-                (best, worst) = (best.min(result), worst.max(result));
+                best = best.min(result);
+                worst = worst.max(result);
             }
             if step <= MICROS_PER_MILLI {
                 return Ok((best.2, worst.2));
             }
-            (from, step) = (worst.2 + interval - step, 2 * step / STEPS_PER_ROUND);
+            from = worst.2 + interval - step;
+            step = 2 * step / STEPS_PER_ROUND;
         }
     }
 
@@ -147,11 +150,12 @@ impl Experiment {
             }
         }
         let (mut longest, mut repeated) = (self.run(moment)?, self.clone());
-        if self.trial.scenario.rules().elects_any_replica {
+        if self.trial.scenario.world_rules().elects_any_replica {
             for _ in 1..MIN_MOVED_LEASES.div_ceil(longest.main.affected.max(1)) {
                 repeated.trial.scenario.seed = repeated.trial.scenario.seed.wrapping_add(1 << 20);
-                longest =
-                    std::cmp::max_by_key(longest, repeated.run(moment)?, |it| it.main.unserved_us);
+                longest = std::cmp::max_by_key(longest, repeated.run(moment)?, |result| {
+                    result.main.unserved_us
+                });
             }
         }
         Ok(longest)
@@ -168,7 +172,7 @@ impl Experiment {
         let mut faults: Vec<_> = self
             .nodes
             .iter()
-            .map(|it| fault(self.action, Some(it)))
+            .map(|node| fault(self.action, Some(node)))
             .collect();
         if faults.is_empty() {
             faults.push(fault(self.action, None));
@@ -204,7 +208,7 @@ impl Experiment {
         }
         let unserved = simulation.cluster().serving().unserved();
         let lost = unserved
-            .filter(|(_, it)| it.was_served)
+            .filter(|(_, unserved)| unserved.was_served)
             .map(|(group, _)| group);
         Ok((outages, lost.collect()))
     }
@@ -214,7 +218,7 @@ impl Experiment {
         let (mut outages, mut lost) = self.simulate(at)?;
         let is_stranded = |group: &GroupId| !trial.can_fail_over(*group, &self.nodes);
         // The simulation has no consensus, and serves a group without a majority.
-        if trial.scenario.rules().needs_group_majority {
+        if ForecastRules::of(trial.scenario.model).needs_group_majority {
             for group in trial.state.catalog.groups().filter(is_stranded) {
                 match self.duration.map(micros) {
                     None => _ = lost.insert(group),
@@ -222,7 +226,7 @@ impl Experiment {
                         if outages
                             .groups
                             .get(&group)
-                            .is_none_or(|it| it.longest < longest) =>
+                            .is_none_or(|outage| outage.longest < longest) =>
                     {
                         outages.groups.insert(
                             group,
@@ -240,8 +244,8 @@ impl Experiment {
         outages.groups.retain(|group, _| !lost.contains(group));
         let is_apart =
             |group: &GroupId| self.store_majority != StoreMajority::Lost && is_stranded(group);
-        let main = self.measure(at, &outages, &lost, &|it| {
-            !is_apart(it) && self.is_counted(*it)
+        let main = self.measure(at, &outages, &lost, &|group| {
+            !is_apart(group) && self.is_counted(*group)
         });
         let apart = self.measure(at, &outages, &lost, &is_apart);
         Ok(match (main.affected, apart.affected) {
@@ -276,23 +280,27 @@ impl Experiment {
         let ended: Vec<_> = outages
             .groups
             .iter()
-            .filter(|(it, _)| is_selected(it))
+            .filter(|(group, _)| is_selected(group))
             .collect();
         let lost: Vec<_> = lost.iter().copied().filter(is_selected).collect();
         let last_back = |is_selected: &dyn Fn(GroupId) -> bool| {
-            let back = ended.iter().filter(|(it, _)| is_selected(**it));
-            let last = back.map(|(_, it)| it.back_at.saturating_sub(at)).max();
-            (!lost.iter().any(|it| is_selected(*it))).then_some(last.unwrap_or(0))
+            let back = ended.iter().filter(|(group, _)| is_selected(**group));
+            let last = back
+                .map(|(_, outage)| outage.back_at.saturating_sub(at))
+                .max();
+            (!lost.iter().any(|group| is_selected(*group))).then_some(last.unwrap_or(0))
         };
-        let longest = ended.iter().min_by_key(|(_, it)| Reverse(it.longest));
+        let longest = ended
+            .iter()
+            .min_by_key(|(_, outage)| Reverse(outage.longest));
         let largest = self.trial.largest_object();
         Impact {
             after_renewal_us: at - self.trial.steady_from(),
             affected: ended.len() + lost.len(),
             lost: lost.len(),
-            unserved_us: longest.map_or(0, |(_, it)| it.longest),
+            unserved_us: longest.map_or(0, |(_, outage)| outage.longest),
             terms_us: longest
-                .map(|(group, it)| self.split_outage(at, **group, it, outages))
+                .map(|(group, outage)| self.split_outage(at, **group, outage, outages))
                 .unwrap_or_default(),
             all_back_us: last_back(&|_| true),
             largest_back_us: last_back(&|group| Some((group.kind(), group.object())) == largest),
@@ -303,7 +311,7 @@ impl Experiment {
     fn detection(&self, group: GroupId) -> Micros {
         let scenario = &self.trial.scenario;
         // A driver allows a heartbeat to be late by its interval.
-        let late_ms = u64::from(!scenario.rules().nodes_watch_store)
+        let late_ms = u64::from(!scenario.world_rules().nodes_watch_store)
             * scenario.cluster_settings().connection_heartbeat_ms();
         let replaced_ms = scenario
             .failures
@@ -335,7 +343,10 @@ impl Experiment {
             term
         };
         // A lease that was prolonged too late has no expiration to wait for.
-        let replaced = outages.expirations.iter().rfind(|(it, _)| *it == group);
+        let replaced = outages
+            .expirations
+            .iter()
+            .rfind(|(expired_group, _)| *expired_group == group);
         let expiration = replaced.map(|(_, expiration)| *expiration);
         let skew = self.trial.scenario.timings.max_skew_ms * MICROS_PER_MILLI;
         let is_holder_down = from <= at;

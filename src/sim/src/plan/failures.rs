@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_driver::catalog::rules::StoreMajority;
 use leasehold_format::model::ids::NodeName;
-use leasehold_scenario::Action;
+use leasehold_scenario::{Action, StoreMajority};
 use serde::Serialize;
 
 use crate::SimulationError;
 use crate::plan::experiment::{Counted, Experiment, Impact};
+use crate::plan::rules::ForecastRules;
 use crate::plan::trial::Trial;
 
 /// Time until a crashed driver runs again.
@@ -70,18 +70,20 @@ impl Failure {
     pub fn cost(&self, trial: &Trial) -> Result<FailureCost, SimulationError> {
         let [fast, slow] = self.experiments(trial);
         let (mut best, worst) = slow.find_moments()?;
-        if trial.scenario.rules().has_random_timers {
+        if ForecastRules::of(trial.scenario.model).has_random_timers {
             best = fast.find_moments()?.0;
         }
         let (best, worst) = (fast.impacts(best)?, slow.impacts(worst)?);
         let (catalog, is_up) = (&trial.state.catalog, |name: &NodeName| {
             !slow.nodes.contains(name)
         });
-        let assignments = || catalog.groups().map(|it| catalog.assignment(it));
+        let assignments = || catalog.groups().map(|group| catalog.assignment(group));
         let stranded = catalog
             .groups()
-            .filter(|it| !trial.can_fail_over(*it, &slow.nodes));
-        let objects: BTreeSet<_> = stranded.map(|it| (it.kind(), it.object())).collect();
+            .filter(|group| !trial.can_fail_over(*group, &slow.nodes));
+        let objects: BTreeSet<_> = stranded
+            .map(|group| (group.kind(), group.object()))
+            .collect();
         Ok(FailureCost {
             failure: self.clone(),
             outage: OutageRange {
@@ -94,12 +96,14 @@ impl Failure {
             }),
             objects_without_failover: objects
                 .into_iter()
-                .map(|it| catalog.object_name(it))
+                .map(|object| catalog.object_name(object))
                 .collect(),
             without_majority: assignments()
-                .filter(|it| it.has_only_minority(is_up))
+                .filter(|assignment| assignment.has_only_minority(is_up))
                 .count(),
-            without_replica: assignments().filter(|it| !it.has_voter(is_up)).count(),
+            without_replica: assignments()
+                .filter(|assignment| !assignment.has_voter(is_up))
+                .count(),
             store_majority: slow.store_majority,
         })
     }
@@ -112,8 +116,10 @@ impl Failure {
 
     /// The experiments with the shortest and with the longest timers of the model.
     fn experiments(&self, trial: &Trial) -> [Experiment; 2] {
-        let mut both = trial.with_extreme_elections().map(|it| self.experiment(it));
-        if trial.scenario.rules().has_random_timers {
+        let mut both = trial
+            .with_extreme_elections()
+            .map(|trial| self.experiment(trial));
+        if ForecastRules::of(trial.scenario.model).has_random_timers {
             self.vary_detection(trial, &mut both);
         }
         both
@@ -143,7 +149,7 @@ impl Failure {
         let hosts = scenario.driver_hosts();
         let driver_host = if nodes.is_empty() && !hosts.is_empty() {
             let busiest = trial.busiest_node();
-            hosts.into_iter().min_by_key(|it| busiest.contains(it))
+            hosts.into_iter().min_by_key(|host| busiest.contains(host))
         } else {
             None
         };
@@ -174,9 +180,10 @@ impl Failure {
         };
         // A node that has left does not join again. Without a majority of the voters, none leaves.
         let can_leave = slow.store_majority != StoreMajority::Lost;
-        match can_leave && *pause_ms >= longest {
-            true => fast.leave_after(shortest),
-            false => fast.resume_after(*pause_ms),
+        if can_leave && *pause_ms >= longest {
+            fast.leave_after(shortest);
+        } else {
+            fast.resume_after(*pause_ms);
         }
         if can_leave && *pause_ms >= shortest {
             return slow.leave_after(longest.min(*pause_ms));
@@ -184,7 +191,8 @@ impl Failure {
         slow.resume_after(pause_ms + timers.resume_ms());
         // At worst the node has the driver, and its leases expire during the election.
         if slow.store_majority == StoreMajority::Kept && scenario.cluster.drivers > 1 {
-            (slow.driver_host, slow.counted) = (nodes.first().cloned(), Counted::OfDriverHost);
+            slow.driver_host = nodes.first().cloned();
+            slow.counted = Counted::OfDriverHost;
         }
     }
 }

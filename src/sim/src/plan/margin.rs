@@ -8,6 +8,7 @@ use leasehold_scenario::Scenario;
 use serde::Serialize;
 
 use crate::measure::RunMetrics;
+use crate::plan::rules::ForecastRules;
 use crate::plan::trial::{HOUR, Trial};
 
 /// A time that is subtracted from the lease interval.
@@ -59,7 +60,7 @@ impl Margin {
         let until_expiration = interval as i64 - stored as i64;
         let left_us = scenario.margin_us(until_expiration);
         // The driver sends the leases when it has the store's reply.
-        let forwarding = u64::from(!scenario.rules().nodes_watch_store) * network.max_us;
+        let forwarding = u64::from(!scenario.world_rules().nodes_watch_store) * network.max_us;
         let terms_us = [
             (Term::RenewalPoint, due),
             (Term::Tick, trial.renewal_interval() - due),
@@ -89,11 +90,13 @@ impl Margin {
 fn writes_per_day(scenario: &Scenario) -> u64 {
     const DAY_MS: u64 = 86_400_000;
     let (timings, has_other_drivers) = (&scenario.timings, scenario.cluster.drivers > 1);
-    let heartbeat_ms =
-        (timings.heartbeat_interval_ms(has_other_drivers)).next_multiple_of(timings.tick_ms);
-    let per_renewal = match scenario.rules().stores_size_rows {
-        true => timings.renewal_interval_ms().div_ceil(heartbeat_ms),
-        false => 1,
+    let heartbeat_ms = timings
+        .heartbeat_interval_ms(has_other_drivers)
+        .next_multiple_of(timings.tick_ms);
+    let per_renewal = if ForecastRules::of(scenario.model).stores_size_rows {
+        timings.renewal_interval_ms().div_ceil(heartbeat_ms)
+    } else {
+        1
     };
     DAY_MS * per_renewal / timings.renewal_interval_ms()
 }

@@ -16,6 +16,8 @@ pub mod cliffs;
 pub mod experiment;
 pub mod failures;
 pub mod margin;
+#[doc(hidden)]
+pub mod rules;
 pub mod storage;
 pub mod sweep;
 pub mod trial;

@@ -18,6 +18,7 @@ use leasehold_format::model::workload::SplitMix64;
 use serde::Serialize;
 
 use crate::measure::RunMetrics;
+use crate::plan::rules::ForecastRules;
 use crate::plan::trial::Trial;
 
 /// Milliseconds of a day.
@@ -103,7 +104,7 @@ pub struct Crossing {
 impl StorageForecast {
     /// The format and layout that the cluster uses. `None` if it can't store the leases.
     pub fn chosen(&self) -> Option<&FormatCost> {
-        self.formats.iter().find(|it| it.is_chosen)
+        self.formats.iter().find(|cost| cost.is_chosen)
     }
 
     /// Encodes the leases in each format, also with more tables. Sizes beyond these are extrapolated linearly.
@@ -114,18 +115,20 @@ impl StorageForecast {
         let batches_per_request = f64::from(rules.batches_per_request());
         let (leases, store) = (&trial.state.leases, &trial.scenario.store);
         // The simulated hour can end before its last renewal is stored.
-        let per_day = match 24.0 * ((hour.batches + 1) as f64) < renewals_per_day(trial) {
-            true => 24.0 * hour.batches as f64,
-            false => renewals_per_day(trial),
+        let per_day = if 24.0 * ((hour.batches + 1) as f64) < renewals_per_day(trial) {
+            24.0 * hour.batches as f64
+        } else {
+            renewals_per_day(trial)
         };
         let overhead = SizeRow::bookkeeping_of_renewal(leases) as f64;
         // A single driver stores heartbeats only with its batches.
         let heartbeats =
             f64::from(trial.scenario.cluster.drivers > 1) * HEARTBEAT_BYTES as f64 * DAY_MS
                 / trial.scenario.timings.heartbeat_ms as f64;
-        let (overhead, heartbeats) = match rules.stores_size_rows {
-            true => (overhead, heartbeats),
-            false => (0.0, 0.0),
+        let (overhead, heartbeats) = if ForecastRules::of(trial.scenario.model).stores_size_rows {
+            (overhead, heartbeats)
+        } else {
+            (0.0, 0.0)
         };
         let (retain, retain_sizes) = (
             days(store.retain),
@@ -183,12 +186,12 @@ impl StorageForecast {
                 bytes_per_further_table: (later.mean - now.mean).max(0.0) / added_tables as f64,
                 bytes_per_month: written_in(MONTH_DAYS)?,
                 bytes_retained: written_in(retain)?.saturating_add(now.snapshot as u64),
-                request_limit: (capacity.max_request_bytes).map(|limit| {
+                request_limit: capacity.max_request_bytes.map(|limit| {
                     crossing(limit, &|sizes, _| {
                         batches_per_request * sizes.snapshot + overhead
                     })
                 }),
-                quota: (capacity.quota_bytes).map(|limit| {
+                quota: capacity.quota_bytes.map(|limit| {
                     crossing(limit, &|sizes, days| {
                         history(sizes, days) + overhead_after(days)
                     })

@@ -75,7 +75,7 @@ impl FromStr for Axis {
         let (name, range) = text.split_once('=').ok_or_else(malformed)?;
         let setting = Setting::ALL
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|setting| setting.name() == name)
             .ok_or_else(|| {
                 format!(
                     "unknown setting `{name}`: expected one of {}",
@@ -136,7 +136,9 @@ impl FromStr for Sweep {
         let mut axes = axes.into_iter();
         match (axes.next(), axes.next(), axes.next()) {
             (Some(rows), columns, None)
-                if columns.as_ref().is_none_or(|it| it.setting != rows.setting) =>
+                if columns
+                    .as_ref()
+                    .is_none_or(|axis| axis.setting != rows.setting) =>
             {
                 Ok(Self { rows, columns })
             }
@@ -286,13 +288,17 @@ fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
             Setting::LeaseInterval => interval = value.div_ceil(MICROS_PER_MILLI),
             Setting::MaxSkew => max_skew = value.div_ceil(MICROS_PER_MILLI),
             Setting::StoreLatency => network.set_store_us(value),
-            Setting::NetworkDelay => (network.min_us, network.max_us) = (value, value),
+            Setting::NetworkDelay => {
+                network.min_us = value;
+                network.max_us = value;
+            }
             Setting::Detection => {
-                trial.scenario.failures.detection_ms = value.div_ceil(MICROS_PER_MILLI)
+                trial.scenario.failures.detection_ms = value.div_ceil(MICROS_PER_MILLI);
             }
         }
     }
-    (timings.lease_interval_ms, timings.max_skew_ms) = (interval, max_skew);
+    timings.lease_interval_ms = interval;
+    timings.max_skew_ms = max_skew;
     if restricts_timings && (interval, max_skew) != before {
         *timings = timings.with_lease_interval(interval, max_skew);
     }
@@ -319,7 +325,7 @@ mod tests {
             .unwrap();
         assert_eq!(
             sweep.rows.values,
-            [20, 29, 43, 64, 94, 140, 200, 300].map(|it| it * 100_000)
+            [20, 29, 43, 64, 94, 140, 200, 300].map(|tenths| tenths * 100_000)
         );
         assert_eq!(
             sweep.columns.unwrap().values,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::catalog::ignite::election_range_ms;
-use leasehold_driver::catalog::rules::StoreMajority;
 use leasehold_driver::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::offers::negotiation::hash;
@@ -22,12 +21,13 @@ use leasehold_format::model::topology::Assignments;
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{
-    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, holder_ids,
+    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreMajority, holder_ids,
 };
 
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::measure::{MetricsCollector, RunMetrics};
+use crate::plan::rules::ForecastRules;
 use crate::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
 
 /// Length of runs whose result depends on random delays or losses.
@@ -60,7 +60,7 @@ impl Trial {
             has_known_replicas: scenario
                 .initial_state
                 .as_ref()
-                .is_some_and(|it| !it.catalog.record().has_assumed_replicas),
+                .is_some_and(|state| !state.catalog.record().has_assumed_replicas),
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
                 model: scenario.model,
@@ -92,13 +92,14 @@ impl Trial {
     pub fn clock_skew_ms(&self) -> u64 {
         let scenario = &self.scenario;
         self.clock_skew_ms.unwrap_or(
-            match scenario
+            if scenario
                 .model
                 .defaults(scenario.cluster.nodes)
                 .assumes_equal_clocks
             {
-                true => 0,
-                false => scenario.timings.max_skew_ms,
+                0
+            } else {
+                scenario.timings.max_skew_ms
             },
         )
     }
@@ -121,7 +122,7 @@ impl Trial {
         Self::new(&scenario, self.clock_skew_ms, Duration::ZERO)
     }
 
-    /// The same cluster in which each message has the maximum delay, and each request the store's p99.
+    /// This trial with the maximum delay for each message, and the store's p99 for each request.
     pub(super) fn with_constant_delays(mut self) -> Self {
         let network = &mut self.scenario.network;
         network.min_us = network.max_us;
@@ -129,7 +130,7 @@ impl Trial {
         self
     }
 
-    /// The same cluster with equal clocks.
+    /// This trial with equal clocks.
     pub(super) fn without_clock_skew(self) -> Self {
         Self {
             clock_skew_ms: Some(0),
@@ -137,14 +138,14 @@ impl Trial {
         }
     }
 
-    /// The same cluster with the shortest and with the longest elections of its model.
+    /// This trial with the shortest and with the longest elections of its model.
     pub(super) fn with_extreme_elections(&self) -> [Self; 2] {
         [0, 1].map(|end| {
             let mut trial = self.clone();
             let Scenario {
                 timings, failures, ..
             } = &mut trial.scenario;
-            if self.scenario.rules().has_random_timers {
+            if ForecastRules::of(self.scenario.model).has_random_timers {
                 timings.takeover_ms = election_range_ms(timings.takeover_ms)[end];
                 failures.election_ms = election_range_ms(failures.election_ms)[end];
             }
@@ -173,7 +174,8 @@ impl Trial {
             !down.contains(name)
         });
         assignment.has_voter(is_up)
-            && !(self.scenario.rules().needs_group_majority && assignment.has_only_minority(is_up))
+            && !(ForecastRules::of(self.scenario.model).needs_group_majority
+                && assignment.has_only_minority(is_up))
     }
 
     /// The node whose failure moves the most leases, as a list for a failure. One without which the store stops comes last.
@@ -183,7 +185,7 @@ impl Trial {
             .state
             .catalog
             .groups()
-            .filter_map(|it| Some((it, self.holder(it)?)))
+            .filter_map(|group| Some((group, self.holder(group)?)))
         {
             let node = std::slice::from_ref(holder);
             let (moved, all) = counts.entry(node).or_default();
@@ -281,10 +283,11 @@ impl Trial {
         let (mut simulation, mut outages) = (self.start(faults)?, EndedOutages::default());
         let end = START_TIME_US + self.steady_from() + duration;
         // A renewal that arrives at the instant of the expiration is in time.
-        let is_interrupted = |it: &Cluster| {
-            it.serving()
-                .outage(it.now())
-                .is_some_and(|it| it.longest > 0)
+        let is_interrupted = |cluster: &Cluster| {
+            cluster
+                .serving()
+                .outage(cluster.now())
+                .is_some_and(|outage| outage.longest > 0)
         };
         while outages.groups.is_empty()
             && !is_interrupted(simulation.cluster())
@@ -335,13 +338,16 @@ pub(super) struct EndedOutages {
 impl Observer for EndedOutages {
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         for LeaseChange { old, new } in update.changes.iter() {
-            let new = new.as_ref().filter(|it| it.accepted).map(|it| it.start);
+            let new = new
+                .as_ref()
+                .filter(|lease| lease.accepted)
+                .map(|lease| lease.start);
             if let Some(old) = old
                 .as_ref()
-                .filter(|it| it.accepted && Some(it.start) != new)
+                .filter(|lease| lease.accepted && Some(lease.start) != new)
             {
                 let expiration = old.expiration.physical() * MICROS_PER_MILLI;
-                (self.expirations)
+                self.expirations
                     .push((old.group, expiration.saturating_sub(cluster.started_at())));
             }
         }
@@ -407,7 +413,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
         Some(Lease::new(
             *group,
             &holder,
-            stored.map_or(created, |it| it.start),
+            stored.map_or(created, |row| row.start),
             expiration,
         ))
     });
@@ -428,7 +434,7 @@ fn choose_holders<'a>(
     );
     let (is_even, is_hashed) = (
         scenario.balance.by == BalancePolicy::Count,
-        !scenario.rules().nodes_watch_store,
+        !scenario.world_rules().nodes_watch_store,
     );
     // The second pass stands for the moves that even out the first choices.
     for _ in 0..=u8::from(is_even) {
@@ -437,11 +443,11 @@ fn choose_holders<'a>(
                 .get(*group)
                 .map(|row| stored.dictionary().node(row.holder()).1);
             let previous = holders.get(group).copied();
-            if let Some(share) = previous.and_then(|it| shares.get_mut(it)) {
+            if let Some(share) = previous.and_then(|name| shares.get_mut(name)) {
                 *share -= 1;
             }
-            let voters = assignment.stable.iter().filter(|it| it.is_voter);
-            let holder = voters.map(|it| &it.name).min_by_key(|name| {
+            let voters = assignment.stable.iter().filter(|replica| replica.is_voter);
+            let holder = voters.map(|replica| &replica.name).min_by_key(|name| {
                 (
                     Some(*name) != kept,
                     is_even.then(|| shares.get(name).copied().unwrap_or(0)),

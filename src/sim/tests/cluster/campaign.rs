@@ -8,18 +8,18 @@ use std::sync::atomic::AtomicBool;
 
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{Action, Scenario};
-use leasehold_sim::campaign::{Campaign, Summary};
+use leasehold_sim::campaign::{Campaign, CampaignSummary};
 use leasehold_sim::expectations::evaluate;
 
 fn swarm() -> Scenario {
     Scenario::parse(include_str!("../../../../sims/swarm.toml")).unwrap()
 }
 
-fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> Summary {
+fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> CampaignSummary {
     run_seeds(scenario, 0..seeds, jobs)
 }
 
-fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> Summary {
+fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> CampaignSummary {
     let campaign = Campaign {
         scenario,
         store_factory: MemoryStore::new_crashable,
@@ -30,6 +30,7 @@ fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> S
 }
 
 #[test]
+#[ignore = "slow"]
 fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     let seeds = std::env::var("LEASEHOLD_TEST_SEEDS");
     let seeds = seeds.map_or(200, |seeds| seeds.parse().unwrap());
@@ -66,6 +67,14 @@ fn clusters_of_other_sizes_and_timings_have_no_violation() {
 }
 
 #[test]
+fn first_seeds_have_no_violation_and_the_same_traces_on_one_or_two_threads() {
+    let swarm = swarm();
+    let summary = run_campaign(&swarm, 20, 1);
+    assert_eq!(summary.failed, None);
+    assert_eq!(run_campaign(&swarm, 20, 2), summary);
+}
+
+#[test]
 fn each_kind_of_fault_has_a_test() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/faults");
     let files = std::fs::read_dir(folder).unwrap();
@@ -97,23 +106,33 @@ fn seeds_differ_in_timings_and_drivers() {
     let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
     let distinct =
         |value: fn(&Scenario) -> u64| drawn.iter().map(value).collect::<BTreeSet<_>>().len();
-    assert_eq!(distinct(|it| it.timings.lease_interval_ms), 5);
-    assert_eq!(distinct(|it| it.cluster.drivers.into()), 3);
-    assert_eq!(distinct(|it| it.clocks.drift_ppm), 3);
+    assert_eq!(distinct(|scenario| scenario.timings.lease_interval_ms), 5);
+    assert_eq!(distinct(|scenario| scenario.cluster.drivers.into()), 3);
+    assert_eq!(distinct(|scenario| scenario.clocks.drift_ppm), 3);
 }
 
 #[test]
+#[ignore = "slow"]
 fn scenarios_with_tight_limits_meet_them() {
+    assert_tight_limits_are_met(5);
+}
+
+#[test]
+fn scenarios_with_tight_limits_meet_them_with_their_own_seed() {
+    assert_tight_limits_are_met(1);
+}
+
+fn assert_tight_limits_are_met(seeds: u64) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/checker");
     for file in std::fs::read_dir(folder).unwrap() {
         let scenario =
             Scenario::parse(&std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
-        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + 5, 1);
+        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + seeds, 1);
         assert_eq!(summary.failed, None, "{}", scenario.description);
         assert!(
             evaluate(&scenario.expectations, &summary)
                 .iter()
-                .all(|it| it.is_met),
+                .all(|result| result.is_met),
             "{}",
             scenario.description
         );

@@ -34,14 +34,14 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
     let last_outage = outages::read_stored(&store).unwrap().progress.number;
 
     let mut entries = store.range(&Range::default()).unwrap();
-    entries.dedup_by_key(|it| it.key[..8].to_vec());
+    entries.dedup_by_key(|entry| entry.key[..8].to_vec());
     assert_eq!(
         entries.len(),
         12,
         "{:?}",
         entries
             .iter()
-            .map(|it| it.key.escape_ascii().to_string())
+            .map(|entry| entry.key.escape_ascii().to_string())
             .collect::<Vec<_>>()
     );
     for entry in entries {
@@ -57,9 +57,9 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
             store.invoke(Transaction::put(&entry.key, value)).unwrap();
             let findings = verify(&store, 500).unwrap().damage;
             assert!(
-                findings
-                    .iter()
-                    .any(|it| it.what.contains(&format!(" of revision {}:", revision + 1))),
+                findings.iter().any(|finding| finding
+                    .what
+                    .contains(&format!(" of revision {}:", revision + 1))),
                 "{key}: {findings:?}"
             );
             let StoreReply::Read(stored) = execute_request(&store, StoreRequest::Read, None) else {

@@ -30,7 +30,7 @@ fn scenario(case: &Value, model: Model, after_renewal_ms: u64) -> Option<Scenari
     // The measured driver ran alone.
     scenario.chosen_driver_hosts = Some(Vec::new());
     scenario.node_names = (1..=setting("nodes"))
-        .map(|it| format!("node-{it}").into())
+        .map(|number| format!("node-{number}").into())
         .collect();
     scenario.cluster.replicas = setting("replicas") as u32;
     scenario.cluster.tables = setting("objects") as u32;
@@ -72,10 +72,11 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
     let (at, node) = (&fault["at_ms"], fault["node"].as_str().unwrap_or_default());
     let operation = match fault["what"].as_str().unwrap() {
         "set-store-latency" => {
-            let micros = |name: &str| fault[name].as_u64().map(|it| 1_000 * it);
+            let micros = |name: &str| fault[name].as_u64().map(|millis| 1_000 * millis);
             let network = &mut scenario.network;
             network.store_us = micros("ms").unwrap();
-            (network.store_p99_us, network.store_max_us) = (micros("p99_ms"), micros("max_ms"));
+            network.store_p99_us = micros("p99_ms");
+            network.store_max_us = micros("max_ms");
             return Some(Vec::new());
         }
         // A driver without replicas. The next fault says for how long there is none.
@@ -131,7 +132,7 @@ impl Observer for Unserved {
             && Some(elapsed + self.observed) >= cluster.scenario().duration
         {
             self.times
-                .extend(starts.iter().map(|it| it.unserved_for as f64 / 1e3));
+                .extend(starts.iter().map(|start| start.unserved_for as f64 / 1e3));
         }
     }
 }
@@ -170,7 +171,7 @@ fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
     }
     let measured = |name: &str| {
         let values = case["ignite"].get(name)?;
-        Some(["min", "median", "max"].map(|it| values[it].as_f64().unwrap()))
+        Some(["min", "median", "max"].map(|statistic| values[statistic].as_f64().unwrap()))
     };
     let is_near =
         |real: f64, forecast: f64, slack: f64| (real - forecast).abs() <= slack.max(real / 10.0);
@@ -193,7 +194,8 @@ fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
             )
         }
         None => {
-            let cell = |times: [f64; 3]| times.map(|it| format!("{:.1}", it / 1e3)).join("/");
+            let cell =
+                |times: [f64; 3]| times.map(|millis| format!("{:.1}", millis / 1e3)).join("/");
             (
                 (0..3).all(|index| is_near(real[index], forecast[index], TICK_MS)),
                 format!("{} | {}", cell(real), cell(forecast)),
@@ -289,7 +291,7 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
     for seed in 1..=40 {
         let result = run_with(&swarm.for_seed(seed), &mut ());
         assert_eq!(result.violation, None, "seed {seed}");
-        unchecked.retain(|it| result.checks.get(it).is_none_or(|count| *count == 0));
+        unchecked.retain(|invariant| result.checks.get(invariant).is_none_or(|count| *count == 0));
     }
     assert_eq!(
         unchecked,

@@ -92,7 +92,7 @@ impl Harness {
     fn serving() -> Self {
         let mut harness = Self::new();
         harness.start_driver(0, START);
-        harness.run_until(|it| it.served() == GROUPS);
+        harness.run_until(|harness| harness.served() == GROUPS);
         harness
     }
 
@@ -169,16 +169,22 @@ impl Harness {
             let Some(machine) = &mut self.drivers[index] else {
                 continue;
             };
-            (machine.connection, machine.in_flight) = (now, Vec::new());
+            machine.connection = now;
+            machine.in_flight = Vec::new();
             self.node.on_connected(now, index, None);
             self.step(index, DriverInput::Connected(now, None));
         }
         for index in 0..2 {
             while let Some(bytes) = self.node.poll_transmit(now, self.start + now, index) {
-                let connection = self.drivers[index].as_ref().map_or(0, |it| it.connection);
+                let connection = self.drivers[index]
+                    .as_ref()
+                    .map_or(0, |machine| machine.connection);
                 self.step(index, DriverInput::Received(connection, &bytes));
             }
-            if let Some(machine) = self.drivers[index].as_mut().filter(|it| !it.is_delayed) {
+            if let Some(machine) = self.drivers[index]
+                .as_mut()
+                .filter(|machine| !machine.is_delayed)
+            {
                 for bytes in machine.in_flight.drain(..) {
                     self.node.on_received(now, index, &bytes);
                 }
@@ -201,7 +207,7 @@ impl Harness {
 
     fn run_for(&mut self, time: u64) {
         let end = self.now + time;
-        self.run_until(|it| it.now >= end);
+        self.run_until(|harness| harness.now >= end);
     }
 
     fn served(&mut self) -> u64 {
@@ -225,12 +231,12 @@ fn accepted_offers_are_served_only_after_the_leases_are_published() {
     let mut harness = Harness::new();
     harness.start_driver(0, START);
     let is_answer = |output: &NodeOutput| matches!(output, NodeOutput::Answered(_));
-    harness.run_until(|it| it.node.take_outputs().iter().any(is_answer));
+    harness.run_until(|harness| harness.node.take_outputs().iter().any(is_answer));
     harness.machine(0).is_delayed = true;
     harness.run_for(SECOND);
     assert_eq!(harness.served(), 0);
     harness.machine(0).is_delayed = false;
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == GROUPS);
 }
 
 #[test]
@@ -245,7 +251,7 @@ fn paused_node_does_not_serve_expired_leases() {
         harness.node.on_received(harness.now, 0, &bytes);
         assert_eq!(harness.served(), 0);
     }
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == GROUPS);
 }
 
 #[test]
@@ -254,10 +260,10 @@ fn node_without_a_driver_serves_until_its_leases_expire() {
     let expires_at = harness.expiration().physical() * MILLI - START;
     harness.drivers[0] = None;
     harness.node.on_closed(harness.now, 0);
-    harness.run_until(|it| it.served() < GROUPS);
+    harness.run_until(|harness| harness.served() < GROUPS);
     assert!((expires_at - 20 * MILLI..=expires_at + 10 * MILLI).contains(&harness.now));
     harness.start_driver(0, START);
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == GROUPS);
 }
 
 #[test]
@@ -267,7 +273,7 @@ fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
     harness.run_for(2 * SECOND);
     let first = harness.expiration();
     harness.machine(0).is_delayed = true;
-    harness.run_until(|it| it.stored_expiration(0) > Some(first));
+    harness.run_until(|harness| harness.stored_expiration(0) > Some(first));
     let second = harness.stored_expiration(0);
     let late = harness.drivers[0].take().unwrap().in_flight.concat();
     harness.start_driver(1, START);
@@ -292,12 +298,13 @@ fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
 fn node_restarts_when_cluster_time_goes_back() {
     let mut harness = Harness::serving();
     harness.drivers[0] = None;
-    harness.run_until(|it| it.served() == 0);
-    (harness.store, harness.start) = (MemoryStore::new(), START - 60 * SECOND);
+    harness.run_until(|harness| harness.served() == 0);
+    harness.store = MemoryStore::new();
+    harness.start = START - 60 * SECOND;
     harness.start_driver(1, harness.start);
-    harness.run_until(|it| {
-        assert_eq!(it.served(), 0);
-        it.node.failure().is_some()
+    harness.run_until(|harness| {
+        assert_eq!(harness.served(), 0);
+        harness.node.failure().is_some()
     });
     let failure = harness.node.failure().unwrap();
     assert!(failure.contains("cluster time went back"), "{failure}");
@@ -317,7 +324,7 @@ fn driver_with_a_wrong_clock_does_not_become_active() {
         assert!(matches!(state, ClockState::Wrong(_)), "{state:?}");
         assert_eq!(harness.store.revision(), Ok(1), "only the cluster record");
         harness.start_driver(1, START);
-        harness.run_until(|it| it.served() == GROUPS);
+        harness.run_until(|harness| harness.served() == GROUPS);
         // It does not take over either.
         harness.drivers[1] = None;
         let revision = harness.store.revision();
@@ -329,7 +336,7 @@ fn driver_with_a_wrong_clock_does_not_become_active() {
 #[test]
 fn load_windows_count_served_requests_only() {
     let mut harness = Harness::serving();
-    harness.run_until(|it| (it.now / MILLI) % WINDOW_MS == 100);
+    harness.run_until(|harness| (harness.now / MILLI) % WINDOW_MS == 100);
     harness.node.take_outputs();
     let window = window_at((START + harness.now) / MILLI);
     for (partition, cost) in [(0, 2), (GROUPS, 1), (1, 4), (0, 3)] {
@@ -376,17 +383,18 @@ fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
     let mut harness = Harness::new();
     harness.timings.lease_interval_ms = 25_000;
     harness.start_driver(0, START);
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == GROUPS);
     let lost = harness.expiration();
-    (harness.store, harness.timings) = (MemoryStore::new(), Timings::default());
+    harness.store = MemoryStore::new();
+    harness.timings = Timings::default();
     harness.start_driver(0, START);
-    harness.run_until(|it| it.served() == 0);
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == 0);
+    harness.run_until(|harness| harness.served() == GROUPS);
     assert!(
         harness
             .node
             .leases(harness.now, None)
-            .all(|it| it.start > lost)
+            .all(|lease| lease.start > lost)
     );
 }
 
@@ -395,10 +403,11 @@ fn tokens_grow_if_only_a_node_knows_that_cluster_time_is_ahead() {
     let mut harness = Harness::serving();
     let token = harness.node.leases(harness.now, None).next().unwrap().start;
     harness.drivers[0] = None;
-    harness.run_until(|it| it.served() == 0);
-    (harness.store, harness.start) = (MemoryStore::new(), START - 60 * SECOND);
+    harness.run_until(|harness| harness.served() == 0);
+    harness.store = MemoryStore::new();
+    harness.start = START - 60 * SECOND;
     harness.start_driver(1, harness.start);
-    harness.run_until(|it| it.machine(1).driver.placement().role().is_active());
+    harness.run_until(|harness| harness.machine(1).driver.placement().role().is_active());
     let (_, _, time, _) = harness
         .machine(1)
         .driver
@@ -419,9 +428,9 @@ fn node_is_not_done_within_the_time_that_it_has_given_to_its_service() {
         .begin_timed_request(harness.now, group)
         .unwrap();
     harness.machine(0).start += 400 * MILLI;
-    harness.run_until(|it| it.served() == 0);
+    harness.run_until(|harness| harness.served() == 0);
     assert!(harness.now < deadline);
-    harness.run_until(|it| it.node.has_left(it.now));
+    harness.run_until(|harness| harness.node.has_left(harness.now));
     assert!((deadline..=deadline + 10 * MILLI).contains(&harness.now));
 }
 
@@ -433,7 +442,7 @@ fn node_that_starts_with_drivers_of_two_clusters_ends() {
     harness.start_driver(0, START);
     harness.cluster.id = OTHER_CLUSTER.parse().unwrap();
     harness.start_driver(1, START);
-    harness.run_until(|it| matches!(it.node.end(), Some(NodeEnd::TwoClusters(..))));
+    harness.run_until(|harness| matches!(harness.node.end(), Some(NodeEnd::TwoClusters(..))));
 }
 
 #[test]
@@ -475,7 +484,7 @@ fn new_process_does_not_confirm_for_an_old_one_that_is_cut_off() {
     let mut harness = Harness::serving();
     let old = std::mem::replace(&mut harness.node, new_node(harness.now));
     harness.store = MemoryStore::new();
-    harness.run_until(|it| it.served() > 0);
+    harness.run_until(|harness| harness.served() > 0);
     assert_eq!(old.served_count(harness.now), 0);
 }
 
@@ -487,12 +496,13 @@ fn driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects() {
     harness.cluster.generation = 7;
     harness.start_driver(1, START);
     harness.run_for(SECOND);
-    (harness.drivers, harness.store) = ([old, None], own);
+    harness.drivers = [old, None];
+    harness.store = own;
     harness.node.on_closed(harness.now, 0);
     harness.run_for(20 * SECOND);
     assert_eq!(harness.served(), 0);
     harness.node = new_node(harness.now);
     harness.run_for(9 * SECOND);
     assert_eq!(harness.served(), 0);
-    harness.run_until(|it| it.served() == GROUPS);
+    harness.run_until(|harness| harness.served() == GROUPS);
 }

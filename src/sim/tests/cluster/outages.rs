@@ -19,7 +19,10 @@ fn assert_outage(run: &RecordedRun, cause: OutageCause) {
     let [outage] = &measures.outages[..] else {
         panic!("{cause}: {:?}", measures.outages);
     };
-    let affected = measures.object_outages.values().map(|it| it.affected);
+    let affected = measures
+        .object_outages
+        .values()
+        .map(|outage| outage.affected);
     let expected = (cause, affected.map(u64::from).sum::<u64>());
     assert_eq!((outage.cause, outage.partitions), expected, "{outage:?}");
     let true_ms = measures.unserved.max().unwrap() / 1_000;
@@ -32,7 +35,9 @@ fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
     let cluster = format!(
         "duration = '2m'\nbalance = 'off'\n[cluster]\ntables = 4\npartitions = 5\n{settings}\n"
     );
-    let operations = operations.iter().map(|it| format!("[[operation]]\n{it}\n"));
+    let operations = operations
+        .iter()
+        .map(|operation| format!("[[operation]]\n{operation}\n"));
     run_scenario(&(cluster + &operations.collect::<String>()))
 }
 
@@ -159,7 +164,11 @@ fn pause_below_a_second_is_listed_with_short_leases() {
             );
             let measures = run_scenario(&scenario).result.measures;
             let true_ms = measures.unserved.max().unwrap() / 1_000;
-            let recorded_ms: u64 = measures.outages.iter().map(|it| it.duration_ms(0)).sum();
+            let recorded_ms: u64 = measures
+                .outages
+                .iter()
+                .map(|outage| outage.duration_ms(0))
+                .sum();
             assert!(
                 recorded_ms.abs_diff(true_ms) <= 145,
                 "{recorded_ms} of {true_ms}: {scenario}"
@@ -227,7 +236,7 @@ fn incident_during_a_long_outage_is_listed_by_itself() {
         .outages;
     let found: Vec<_> = outages
         .iter()
-        .map(|it| (it.cause, it.to_ms.is_some()))
+        .map(|outage| (outage.cause, outage.to_ms.is_some()))
         .collect();
     assert_eq!(found, [(NoReplica, false), (StoreAway, true)]);
     assert_eq!(outages[0].partitions + outages[1].partitions, 20);

@@ -114,7 +114,8 @@ pub(crate) fn run_with_operations(operations: &[&str]) -> RecordedRun {
     run_cluster("", operations)
 }
 
-/// The same in the model of Ignite, whose nodes watch the store. Failures are detected as fast as in ours.
+/// Runs [`CLUSTER`] with several operations in the model of Ignite, whose nodes watch the store. Failures are detected as
+/// fast as in ours.
 pub(crate) fn run_with_watchers(operations: &[&str]) -> RecordedRun {
     run_cluster(
         "model = 'ignite-3'\ndetection = '1s'\nelection = '500ms'\n",
@@ -175,7 +176,11 @@ impl RecordedRun {
 
     /// Leases that were elected, and leases that expired, within a range of times.
     pub(crate) fn elections(&self, within: Range<f64>) -> (Vec<Lease>, Vec<Lease>) {
-        let updates = (self.log.updates.iter()).filter(|(at, _)| within.contains(at));
+        let updates = self
+            .log
+            .updates
+            .iter()
+            .filter(|(at, _)| within.contains(at));
         let events =
             updates.flat_map(|(_, update)| tracker_events(update.revision, &update.changes));
         let (elected, expired): (Vec<_>, Vec<_>) =

@@ -26,7 +26,10 @@ fn simulate_ten_minutes(text: &str) -> (Simulation, EventLog) {
 fn leases_are_renewed_every_2500_ms() {
     let (simulation, log) = simulate_ten_minutes("[cluster]\ntables = 20");
     let store = simulation.store();
-    let rows: Vec<_> = (store.range(&size_range(None)).unwrap().iter())
+    let rows: Vec<_> = store
+        .range(&size_range(None))
+        .unwrap()
+        .iter()
         .map(|entry| SizeRow::from_entry(entry).unwrap())
         .collect();
     let last = rows.last().unwrap();

@@ -165,8 +165,10 @@ fn upgrade_scenario_runs_all_releases() {
     assert_eq!(run.result.measures.unserved_at_end, 0);
     let scenario = Scenario::parse(include_str!("../../../../sims/upgrade.toml")).unwrap();
     let operations = scenario.operations.iter();
-    let versions: Vec<_> = operations.filter_map(|it| it.version).collect();
-    assert!([0, 1, 2].iter().all(|it| versions.contains(it)));
+    let versions: Vec<_> = operations
+        .filter_map(|operation| operation.version)
+        .collect();
+    assert!([0, 1, 2].iter().all(|version| versions.contains(version)));
 }
 
 /// A compaction keeps the deltas since the snapshot, but only the last Done.

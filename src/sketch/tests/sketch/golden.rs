@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use leasehold_format::model::ids::ObjectId;
 use leasehold_sketch::encoding::{Encoding, chunks};
-use leasehold_sketch::key::Key;
+use leasehold_sketch::key::RequestKey;
 use leasehold_sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode, TableStatistics};
 use leasehold_test_util::golden::{documented_bytes, golden_file};
 
@@ -43,7 +43,7 @@ fn summary(snapshot: &KeySnapshot) -> String {
         .unwrap();
         if let TableStatistics::Quantiles(quantiles) = statistics {
             for key in ["user0250", "user0500", "user0750"] {
-                let position = quantiles.position(&Key::new(key.as_bytes()));
+                let position = quantiles.position(&RequestKey::new(key.as_bytes()));
                 write!(text, " {key} {position:.6}").unwrap();
             }
         }

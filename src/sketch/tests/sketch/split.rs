@@ -200,7 +200,10 @@ fn distribution(keys: &[(&str, u64)]) -> WeightDistribution {
 }
 
 fn boundary_keys(split: &SplitProposal) -> Vec<String> {
-    let keys = split.boundaries.iter().map(|it| it.key.as_bytes());
+    let keys = split
+        .boundaries
+        .iter()
+        .map(|boundary| boundary.key.as_bytes());
     keys.map(|key| key.escape_ascii().to_string()).collect()
 }
 
@@ -292,7 +295,7 @@ fn assert_consistent(distribution: &WeightDistribution, parts: usize) {
     let ascend = boundaries.is_sorted_by(|a, b| a.key < b.key && a.position < b.position);
     let are_inside = boundaries
         .iter()
-        .all(|it| it.position > 0.0 && it.position < 1.0);
+        .all(|boundary| boundary.position > 0.0 && boundary.position < 1.0);
     assert!(
         boundaries.len() < parts && ascend && are_inside,
         "{split:?}"
@@ -303,7 +306,7 @@ fn assert_consistent(distribution: &WeightDistribution, parts: usize) {
     );
     let hot = hot_keys(distribution)
         .into_iter()
-        .map(|it| (it.key, it.share));
+        .map(|hot_key| (hot_key.key, hot_key.share));
     let shares: BTreeMap<_, _> = hot.collect();
     assert!(shares.values().sum::<f64>() < 1.0 + 1e-6, "{shares:?}");
 }

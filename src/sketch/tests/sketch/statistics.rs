@@ -2,7 +2,7 @@
 
 use leasehold_format::model::ids::ObjectId;
 use leasehold_sketch::encoding::Encoding;
-use leasehold_sketch::key::{Key, MAX_KEY_LEN};
+use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::statistics::{
     KeyStatistics, MAX_TABLE_BYTES, StatisticsMode, TableStatistics,
 };
@@ -156,7 +156,7 @@ fn truncated_keys_keep_their_order() {
     let TableStatistics::Quantiles(quantiles) = &table else {
         panic!("{table:?}");
     };
-    let position = |key: &[u8]| quantiles.position(&Key::new(key));
+    let position = |key: &[u8]| quantiles.position(&RequestKey::new(key));
     assert_eq!(
         [position(b"b"), position(b"c"), position(b"d")],
         [0.0, 0.5, 1.0]

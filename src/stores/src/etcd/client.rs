@@ -81,8 +81,8 @@ impl EtcdClient {
     pub(crate) fn max_transaction_bytes(&self) -> usize {
         let limit = Limits::default().max_transaction_bytes;
         let request_limit = self.request_limit.get().copied();
-        let request_limit = request_limit.and_then(|it| usize::try_from(it).ok());
-        request_limit.map_or(limit, |it| it.min(limit))
+        let request_limit = request_limit.and_then(|bytes| usize::try_from(bytes).ok());
+        request_limit.map_or(limit, |request_limit| request_limit.min(limit))
     }
 
     /// The latest revision of any user.
@@ -131,9 +131,10 @@ impl EtcdClient {
     /// Runs a transaction.
     pub(crate) async fn invoke(&self, transaction: &Transaction) -> Result<Outcome, StoreError> {
         self.check(transaction)?;
-        let policy = match transaction.is_read_only() {
-            true => RetryPolicy::Repeatable,
-            false => RetryPolicy::NonRepeatable,
+        let policy = if transaction.is_read_only() {
+            RetryPolicy::Repeatable
+        } else {
+            RetryPolicy::NonRepeatable
         };
         let before = self.latest_revision();
         let upload_time = transaction.size() as f64 / MIN_BYTES_PER_SECOND as f64;
@@ -250,7 +251,7 @@ impl EtcdClient {
             |reason: &str| StoreError::Unavailable(format!("etcd does not reply: {reason}"));
         match error {
             RequestError::Unreachable(reason) => {
-                let members = (0..self.members.count()).map(|it| &*self.members.get(it).name);
+                let members = (0..self.members.count()).map(|index| &*self.members.get(index).name);
                 let members = members.collect::<Vec<_>>().join(", ");
                 no_reply(&format!("no connection to {members} ({reason})"))
             }

@@ -93,7 +93,7 @@ pub(crate) fn needs_login(error: &Error) -> bool {
         "revision of auth store is old",
         "revision in header is old",
     ];
-    matches!(error, Error::GRpcStatus(status) if reasons.iter().any(|it| status.message().contains(it)))
+    matches!(error, Error::GRpcStatus(status) if reasons.iter().any(|reason| status.message().contains(reason)))
 }
 
 /// The reason, if the request failed before there was a connection.

@@ -49,9 +49,10 @@ impl EtcdClient {
 
     /// Checks that the changes of a revision, which may be in the future, are not compacted.
     pub(crate) async fn check_has_changes(&self, revision: Revision) -> Result<(), StoreError> {
-        match self.is_readable(revision.saturating_sub(1).max(1)).await? {
-            true => Ok(()),
-            false => Err(self.revision_error(RequestError::Compacted, revision).await),
+        if self.is_readable(revision.saturating_sub(1).max(1)).await? {
+            Ok(())
+        } else {
+            Err(self.revision_error(RequestError::Compacted, revision).await)
         }
     }
 

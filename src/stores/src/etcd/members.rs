@@ -99,7 +99,9 @@ impl Members {
     /// Makes the next member the current one, if `index` is the current one.
     pub(crate) fn switch_from(&self, index: usize) {
         let next = (index + 1) % self.count();
-        let _ = (self.current).compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self
+            .current
+            .compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// How long to wait for a reply before the request also goes to another member: twice the usual

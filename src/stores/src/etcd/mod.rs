@@ -62,7 +62,10 @@ impl Metastorage for EtcdStore {
     }
 
     fn set_lease_interval(&self, lease_interval_ms: u64) {
-        (self.client.members.lease_interval_ms).store(lease_interval_ms, Ordering::Relaxed);
+        self.client
+            .members
+            .lease_interval_ms
+            .store(lease_interval_ms, Ordering::Relaxed);
     }
 
     fn compacted_revision(&self) -> Result<Revision, StoreError> {

@@ -68,12 +68,15 @@ impl EtcdClient {
             let reply = reply.await?;
             let revision = self.observe_revision(before, reply.header());
             at = at.or(Some(revision));
-            entries.extend(reply.kvs().iter().map(|it| self.namespace.to_entry(it)));
+            entries.extend(reply.kvs().iter().map(|pair| self.namespace.to_entry(pair)));
             match reply.kvs().last() {
-                Some(last) if reply.more() && entries.len() < limit => match is_descending {
-                    true => end = last.key().to_vec(),
-                    false => start = [last.key(), b"\0"].concat(),
-                },
+                Some(last) if reply.more() && entries.len() < limit => {
+                    if is_descending {
+                        end = last.key().to_vec();
+                    } else {
+                        start = [last.key(), b"\0"].concat();
+                    }
+                }
                 _ => break,
             }
         }
@@ -87,8 +90,10 @@ impl EtcdClient {
     /// The highest modification revision of the existing keys with a prefix, or 0.
     pub(crate) async fn last_put_revision(&self, prefix: &[u8]) -> Result<Revision, StoreError> {
         let options = self.namespace.prefix_options(prefix);
-        let options =
-            (options.with_keys_only().with_limit(1)).with_sort(SortTarget::Mod, SortOrder::Descend);
+        let options = options
+            .with_keys_only()
+            .with_limit(1)
+            .with_sort(SortTarget::Mod, SortOrder::Descend);
         let before = self.latest_revision();
         let reply = self.members.call(RetryPolicy::Repeatable, |client| {
             let (start, options) = (self.namespace.with_prefix(prefix), options.clone());
@@ -96,7 +101,10 @@ impl EtcdClient {
         });
         let reply = reply.await.map_err(|error| self.read_error(error))?;
         self.observe_revision(before, reply.header());
-        let last = reply.kvs().first().map(|it| self.namespace.to_entry(it));
+        let last = reply
+            .kvs()
+            .first()
+            .map(|pair| self.namespace.to_entry(pair));
         Ok(last.map_or(0, |entry| entry.mod_revision))
     }
 }

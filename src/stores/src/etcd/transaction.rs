@@ -77,9 +77,10 @@ pub(crate) fn parse_reply(
         let reason = "etcd's reply does not match the transaction";
         StoreError::UnknownOutcome(reason.to_owned())
     };
-    let branch = match reply.succeeded() {
-        true => &transaction.success,
-        false => &transaction.failure,
+    let branch = if reply.succeeded() {
+        &transaction.success
+    } else {
+        &transaction.failure
     };
     let mut replies = Vec::new();
     flatten(reply, &mut replies);
@@ -96,11 +97,14 @@ pub(crate) fn parse_reply(
                 }
             }
             (Op::Get(_), TxnOpResponse::Get(reply)) => {
-                let entry = reply.kvs().first().map(|it| namespace.to_entry(it));
+                let entry = reply.kvs().first().map(|pair| namespace.to_entry(pair));
                 results.reads.push(entry);
             }
             (Op::GetPrefix(_), TxnOpResponse::Get(reply)) => {
-                let entries = reply.kvs().iter().map(|it| Some(namespace.to_entry(it)));
+                let entries = reply
+                    .kvs()
+                    .iter()
+                    .map(|pair| Some(namespace.to_entry(pair)));
                 results.reads.extend(entries);
             }
             _ => return Err(mismatch()),

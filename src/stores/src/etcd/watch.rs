@@ -118,9 +118,10 @@ impl Watch for EtcdWatch {
             return Err(error.clone());
         }
         let is_expected = !self.is_late && self.expects_event();
-        let max_wait = match is_expected {
-            true => max_wait.max(self.client.members.timeout() / 10),
-            false => max_wait,
+        let max_wait = if is_expected {
+            max_wait.max(self.client.members.timeout() / 10)
+        } else {
+            max_wait
         };
         let received = runtime()?.block_on(async { timeout(max_wait, self.events.recv()).await });
         let Ok(received) = received else {
@@ -178,7 +179,11 @@ impl EventReceiver {
         // etcd would accept a watch from the compacted revision, but without its deletions.
         client.check_has_changes(self.next).await?;
         let options = WatchOptions::new()
-            .with_range((client.namespace).range_end(prefix_end(&self.prefix).as_deref()))
+            .with_range(
+                client
+                    .namespace
+                    .range_end(prefix_end(&self.prefix).as_deref()),
+            )
             .with_start_revision(to_signed(self.next));
         let key = client.namespace.with_prefix(&self.prefix);
         let stream = client

@@ -290,9 +290,10 @@ impl Database {
 
     /// Makes all deferred writes durable.
     pub(crate) fn sync_deferred(&self) -> Result<(), StoreError> {
-        match self.options.defer_sync {
-            true => self.write_deferred(&mut *self.lock_writer()?),
-            false => Ok(()),
+        if self.options.defer_sync {
+            self.write_deferred(&mut *self.lock_writer()?)
+        } else {
+            Ok(())
         }
     }
 
@@ -339,7 +340,9 @@ impl Database {
     fn delete_rows(&self, rows: &[IVec]) -> Result<(), StoreError> {
         for rows in rows.chunks(DELETED_ROWS_PER_BATCH) {
             let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
-            rows.iter().for_each(|row| overlay.remove(row.clone()));
+            for row in rows.iter() {
+                overlay.remove(row.clone());
+            }
             if !self.options.defer_sync && !self.logs_commits() {
                 self.apply(std::mem::take(&mut *overlay))?;
             }
@@ -408,7 +411,8 @@ impl Database {
         let check = |rows: &Rows<'_>| {
             for key in &*rows.changed_keys(revision)? {
                 let version = rows.newest(key, revision)?;
-                let Some(version) = version.filter(|it| it.mod_revision == revision) else {
+                let Some(version) = version.filter(|version| version.mod_revision == revision)
+                else {
                     return Ok(false);
                 };
                 if let Some(value) = &version.value {

@@ -47,9 +47,10 @@ impl StoreMarker {
 
     /// Renames the marker, which needs no disk space.
     pub(crate) fn set_suspect(&self, is_suspect: bool) -> Result<(), StoreError> {
-        let (from, to) = match is_suspect {
-            true => (&self.path, &self.suspect_path),
-            false => (&self.suspect_path, &self.path),
+        let (from, to) = if is_suspect {
+            (&self.path, &self.suspect_path)
+        } else {
+            (&self.suspect_path, &self.path)
         };
         fs::rename(from, to).map_err(|error| file_error("rename", from, &error))
     }

@@ -57,7 +57,9 @@ impl HistoryWriter {
             Limits::default().check_entry(entry)?;
             self.batch_bytes += entry.key.len() + entry.value.len();
         }
-        let writes = entries.into_iter().map(|it| (it.key.clone(), Some(it)));
+        let writes = entries
+            .into_iter()
+            .map(|entry| (entry.key.clone(), Some(entry)));
         let chunk_bytes = self.database.options.chunk_bytes;
         add_revision(&mut self.batch, revision, writes.collect(), chunk_bytes);
         self.position.revision = revision;

@@ -33,7 +33,7 @@ use leasehold_metastorage::store::{
     WatchEvent,
 };
 
-use crate::backup::{BackupSummary, Reader};
+use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;
@@ -98,7 +98,7 @@ impl SledStore {
     pub fn restore<R: Read>(
         path: impl AsRef<Path>,
         options: SledOptions,
-        mut backup: Reader<R>,
+        mut backup: BackupReader<R>,
         on_entry: impl FnMut(&Entry, BackupSummary),
     ) -> Result<(Self, BackupSummary), RestoreError> {
         let store = Self::open(path, options)?;
@@ -144,7 +144,7 @@ impl Drop for SledStore {
     /// Leaves sled open after a failed write, because closing it may hang.
     fn drop(&mut self) {
         // A caller that needs the result has called `sync` before.
-        let _ = (self.database).catch_write_panic(|| self.database.close());
+        let _ = self.database.catch_write_panic(|| self.database.close());
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));
         }
@@ -161,7 +161,8 @@ impl Metastorage for SledStore {
     }
 
     fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<Entry>, StoreError> {
-        (self.database).read(|rows, position| mvcc::get(rows, key, position.resolve_revision(at)?))
+        self.database
+            .read(|rows, position| mvcc::get(rows, key, position.resolve_revision(at)?))
     }
 
     fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
@@ -172,7 +173,8 @@ impl Metastorage for SledStore {
     }
 
     fn invoke(&self, transaction: Transaction) -> Result<Outcome, StoreError> {
-        (self.database).catch_write_panic(|| self.database.invoke(&transaction))
+        self.database
+            .catch_write_panic(|| self.database.invoke(&transaction))
     }
 
     fn watch(&self, prefix: &[u8], from: Revision) -> Result<Box<dyn Watch>, StoreError> {
@@ -183,7 +185,8 @@ impl Metastorage for SledStore {
     }
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
-        (self.database).catch_write_panic(|| self.database.compact(revision))
+        self.database
+            .catch_write_panic(|| self.database.compact(revision))
     }
 
     fn defers_sync(&self) -> bool {
@@ -191,7 +194,8 @@ impl Metastorage for SledStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        (self.database).catch_write_panic(|| self.database.sync_deferred())
+        self.database
+            .catch_write_panic(|| self.database.sync_deferred())
     }
 }
 
@@ -213,7 +217,9 @@ impl Watch for SledWatch {
         let deadline = Deadline::new(timeout);
         loop {
             let cursor = &mut self.cursor;
-            let event = (self.database).read(|rows, position| cursor.next_event(rows, position))?;
+            let event = self
+                .database
+                .read(|rows, position| cursor.next_event(rows, position))?;
             if event.is_some() {
                 return Ok(event);
             }

@@ -50,7 +50,11 @@ impl Overlay {
         let key_bytes = ROW_OVERHEAD_BYTES + key.len();
         match self.inserted.remove(&key) {
             Some(record) => self.bytes -= key_bytes + record.len(),
-            None => self.bytes += usize::from(self.removed.insert(key)) * key_bytes,
+            None => {
+                if self.removed.insert(key) {
+                    self.bytes += key_bytes;
+                }
+            }
         }
     }
 
@@ -136,7 +140,10 @@ impl<'a> Tree<'a> {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Row> + use<'a> {
-        let rows = (self.overlay.inserted).range::<[u8], _>((Included(start), Excluded(end)));
+        let rows = self
+            .overlay
+            .inserted
+            .range::<[u8], _>((Included(start), Excluded(end)));
         rows.map(|(key, record)| (key.clone(), record.clone()))
     }
 
@@ -148,8 +155,12 @@ impl<'a> Tree<'a> {
         reverse: bool,
     ) -> impl Iterator<Item = Result<Row, StoreError>> + use<'a> {
         let overlay = self.overlay;
-        let removed_until =
-            || (overlay.removed_until.lock()).unwrap_or_else(PoisonError::into_inner);
+        let removed_until = || {
+            overlay
+                .removed_until
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         let first = removed_until().get(start).cloned();
         let mut rows = self
             .sled
@@ -164,7 +175,8 @@ impl<'a> Tree<'a> {
                     rows.next()
                 } {
                     Some(Ok((key, _))) if overlay.removed.contains(&key) => {
-                        (skipped, last_skipped) = (skipped + 1, Some(key));
+                        skipped += 1;
+                        last_skipped = Some(key);
                     }
                     next => break next,
                 }
@@ -187,9 +199,12 @@ impl<'a> Tree<'a> {
     ) -> impl Iterator<Item = Result<Row, StoreError>> + use<'a> {
         let mut written = self.written(start, end, reverse).peekable();
         let mut unwritten = self.unwritten(start, end);
-        let mut unwritten = iter::from_fn(move || match reverse {
-            true => unwritten.next_back(),
-            false => unwritten.next(),
+        let mut unwritten = iter::from_fn(move || {
+            if reverse {
+                unwritten.next_back()
+            } else {
+                unwritten.next()
+            }
         })
         .peekable();
         iter::from_fn(move || {
@@ -197,7 +212,10 @@ impl<'a> Tree<'a> {
                 Some(Ok((other, _))) => (key < other) != reverse,
                 next => next.is_none(),
             };
-            (unwritten.next_if(is_first).map(Ok)).or_else(|| written.next())
+            unwritten
+                .next_if(is_first)
+                .map(Ok)
+                .or_else(|| written.next())
         })
     }
 }

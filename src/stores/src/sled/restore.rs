@@ -6,7 +6,7 @@ use leasehold_metastorage::mvcc::{Position, Version};
 use leasehold_metastorage::store::{Entry, StoreError};
 use thiserror::Error;
 
-use crate::backup::{BackupSummary, ReadError, Reader};
+use crate::backup::{BackupReadError, BackupReader, BackupSummary};
 use crate::sled::database::{Database, add_version};
 use crate::sled::durability::sync_directory;
 use crate::sled::overlay::Overlay;
@@ -21,7 +21,7 @@ const BATCH_BYTES: usize = 256 << 10;
 pub enum RestoreError {
     /// The backup can't be read.
     #[error(transparent)]
-    Backup(#[from] ReadError),
+    Backup(#[from] BackupReadError),
     /// The store rejected the content.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -34,7 +34,7 @@ pub enum RestoreError {
 /// start removes an unfinished import.
 pub(crate) fn import<R: Read>(
     database: &Database,
-    backup: &mut Reader<R>,
+    backup: &mut BackupReader<R>,
     mut on_entry: impl FnMut(&Entry, BackupSummary),
 ) -> Result<(), RestoreError> {
     let revision = database.position()?.revision;

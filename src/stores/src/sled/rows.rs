@@ -57,9 +57,10 @@ impl Rows<'_> {
     pub(crate) fn event_rows(&self, revision: Revision) -> Result<Vec<Row>, StoreError> {
         let (start, end) = event_row_range(revision..=revision).into_inner();
         let rows: Vec<_> = self.0.unwritten(&start, &end).collect();
-        match rows.is_empty() {
-            true => self.0.written(&start, &end, false).collect(),
-            false => Ok(rows),
+        if rows.is_empty() {
+            self.0.written(&start, &end, false).collect()
+        } else {
+            Ok(rows)
         }
     }
 
@@ -133,7 +134,7 @@ impl History for Rows<'_> {
         let reverse = range.reverse;
         let rows = self.0.range(&version_prefix(&range.start), &end, reverse);
         // Rows without a revision are kept: decoding them returns the error.
-        let is_later = move |row: &[u8]| split_version_row(row).is_ok_and(|it| it.1 > at);
+        let is_later = move |row: &[u8]| split_version_row(row).is_ok_and(|row| row.1 > at);
         let mut rows = rows
             .filter(move |row| !matches!(row, Ok((row, _)) if is_later(row)))
             .peekable();

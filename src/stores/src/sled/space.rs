@@ -41,9 +41,10 @@ impl SpaceChecker {
 
     /// Checks that a transaction may be written.
     pub(crate) fn check_write(&mut self, path: &Path) -> Result<(), StoreError> {
-        let needed = match self.is_stopped {
-            true => RESUME_ABOVE_BYTES,
-            false => STOP_BELOW_BYTES,
+        let needed = if self.is_stopped {
+            RESUME_ABOVE_BYTES
+        } else {
+            STOP_BELOW_BYTES
         };
         let free = free_bytes(self.free_space, path)?;
         self.is_stopped = free < needed;

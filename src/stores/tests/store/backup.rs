@@ -5,7 +5,7 @@ use std::io::{
 };
 
 use leasehold_metastorage::store::{Entry, Metastorage, Range};
-use leasehold_stores::backup::{ReadError, Reader, Writer};
+use leasehold_stores::backup::{BackupReadError, BackupReader, BackupWriter};
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 
 use crate::contract::{put, run};
@@ -32,7 +32,7 @@ fn sample() -> Vec<Entry> {
 }
 
 fn write_backup(entries: &[Entry], revision: u64) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new(), revision).unwrap();
+    let mut writer = BackupWriter::new(Vec::new(), revision).unwrap();
     for entry in entries {
         writer.add(entry).unwrap();
     }
@@ -41,8 +41,8 @@ fn write_backup(entries: &[Entry], revision: u64) -> Vec<u8> {
     bytes
 }
 
-fn read_backup(from: impl Read) -> Result<Vec<Entry>, ReadError> {
-    let mut reader = Reader::new(from)?;
+fn read_backup(from: impl Read) -> Result<Vec<Entry>, BackupReadError> {
+    let mut reader = BackupReader::new(from)?;
     let mut entries = Vec::new();
     while let Some(entry) = reader.next()? {
         entries.push(entry);
@@ -82,7 +82,7 @@ fn footer(keys: u64, bytes: u64) -> Vec<u8> {
 #[test]
 fn golden_backup_is_read() {
     assert_eq!(read_backup(GOLDEN).unwrap(), sample());
-    assert_eq!(Reader::new(GOLDEN).unwrap().revision(), 300);
+    assert_eq!(BackupReader::new(GOLDEN).unwrap().revision(), 300);
     assert_eq!(GOLDEN[..20], header(300));
     // Another version of zstd may compress to other bytes. The content must be the same.
     let content = [
@@ -146,8 +146,10 @@ fn truncated_backup_is_refused() {
     for length in 0..bytes.len() {
         let refused = read_backup(&bytes[..length]).unwrap_err();
         let is_expected = match length {
-            0 => matches!(refused, ReadError::NotABackup),
-            _ => matches!(refused, ReadError::Truncated { offset } if offset == length as u64),
+            0 => matches!(refused, BackupReadError::NotABackup),
+            _ => {
+                matches!(refused, BackupReadError::Truncated { offset } if offset == length as u64)
+            }
         };
         assert!(is_expected, "{length}: {refused}");
     }
@@ -167,9 +169,12 @@ fn every_flipped_bit_is_detected() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         let refused = read_backup(&*damaged).unwrap_err();
         match bit / 8 {
-            0..8 => assert!(matches!(refused, ReadError::NotABackup), "{bit}: {refused}"),
+            0..8 => assert!(
+                matches!(refused, BackupReadError::NotABackup),
+                "{bit}: {refused}"
+            ),
             8..12 => assert!(
-                matches!(refused, ReadError::UnsupportedVersion(_)),
+                matches!(refused, BackupReadError::UnsupportedVersion(_)),
                 "{bit}: {refused}"
             ),
             _ => {}
@@ -246,7 +251,7 @@ fn forged_backup_is_refused() {
         }
         let refused = read_backup(&*forge_backup(&parts)).unwrap_err();
         assert!(
-            matches!(refused, ReadError::Damaged { offset: 24.., .. }),
+            matches!(refused, BackupReadError::Damaged { offset: 24.., .. }),
             "{refused}"
         );
         assert!(
@@ -264,7 +269,7 @@ fn import_fails_on_a_full_disk() {
         ..SledOptions::create_if_missing()
     };
     let bytes = write_backup(&sample(), 300);
-    let backup = Reader::new(&*bytes).unwrap();
+    let backup = BackupReader::new(&*bytes).unwrap();
     let refused = SledStore::restore(folder.path(), options, backup, |_, _| ()).unwrap_err();
     assert!(refused.to_string().contains("no space"), "{refused}");
 }
@@ -283,7 +288,7 @@ fn impossible_entries_are_refused() {
     ] {
         let result = read_backup(&*write_backup(&[first, second.clone()], 9));
         assert!(
-            matches!(result, Err(ReadError::Damaged { .. })),
+            matches!(result, Err(BackupReadError::Damaged { .. })),
             "{second:?}: {result:?}"
         );
     }
@@ -295,12 +300,12 @@ fn interrupted_import_leaves_an_empty_store() {
     let entries = (0..40).map(|key| entry(&format!("{key:02}"), &[key; 300_000], 1, 9, 2));
     let backup = write_backup(&entries.collect::<Vec<_>>(), 9);
     // The end of the backup is missing. All entries are valid.
-    let backup = Reader::new(&backup[..backup.len() - 1]).unwrap();
+    let backup = BackupReader::new(&backup[..backup.len() - 1]).unwrap();
     let options = SledOptions::create_if_missing();
     let result = SledStore::restore(folder.path(), options, backup, |_, _| ());
     assert!(matches!(
         result,
-        Err(RestoreError::Backup(ReadError::Truncated { .. }))
+        Err(RestoreError::Backup(BackupReadError::Truncated { .. }))
     ));
     assert!(std::fs::metadata(folder.path().join("db")).unwrap().len() > 5_000_000);
     let store = crate::sled::open(folder.path());

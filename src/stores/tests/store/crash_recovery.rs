@@ -105,9 +105,10 @@ fn killed_process_loses_no_acknowledged_revision() {
         let (after, is_deferred) = (Duration::from_micros(random.below(max_us)), kill % 2 == 1);
         let seen = run_and_kill(&path, after, is_deferred, before);
         without_progress += u64::from(seen == before);
-        max_us = match seen == before {
-            true => (max_us + max_us / 4).min(5_000_000),
-            false => (max_us - max_us / 16).max(150_000),
+        max_us = if seen == before {
+            (max_us + max_us / 4).min(5_000_000)
+        } else {
+            (max_us - max_us / 16).max(150_000)
         };
         let store = if kill % 4 < 2 {
             open(&path)

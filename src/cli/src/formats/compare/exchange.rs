@@ -7,7 +7,7 @@ use leasehold_exchange::chunk::{Chunk, ChunkReply};
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::{
-    Body, DriverMessage, Encoded, Encoding, LeasesMessage, MAX_ROWS_PER_PACKET,
+    Body, DriverMessage, Encoded, LeasesMessage, MAX_ROWS_PER_PACKET, PacketEncoding,
 };
 use leasehold_exchange::packet::{MAX_BODY, PacketKind, PacketReader, SUPPORTED_VERSIONS};
 use leasehold_exchange::partition_writer::{Delivery, PartitionWriter};
@@ -88,7 +88,7 @@ fn compare_leases(batch: &LeaseBatch) -> Result<Vec<Entry>, CommandError> {
             messages.push((holder.clone(), message));
         }
     }
-    let write = |encoding: Encoding| {
+    let write = |encoding: PacketEncoding| {
         let packets = messages.iter().map(|(_, message)| {
             let mut body = Vec::new();
             message.write(encoding.version, &mut body);
@@ -121,12 +121,12 @@ fn compare_requests() -> Result<Vec<Entry>, CommandError> {
         )
     };
     let requests: Vec<_> = (0..REQUESTS).map(request).collect();
-    let write = |encoding: Encoding| {
+    let write = |encoding: PacketEncoding| {
         let mut writer = PartitionWriter::new(DEFAULT_PACKET_ROWS as usize, 0);
         let holders = (1..=TABLES).map(|table| {
             let nodes = (table as usize..)
                 .take(PARTITIONS)
-                .map(|it| Some(it % NODES));
+                .map(|index| Some(index % NODES));
             (ObjectId::table(table), nodes.collect())
         });
         writer.set_routes(0, [encoding; NODES], holders);
@@ -153,7 +153,7 @@ fn compare_requests() -> Result<Vec<Entry>, CommandError> {
 /// Measures each encoding. `read` gets the index and the bytes of a message, and returns its number of rows.
 fn compare(
     rows: usize,
-    write: &dyn Fn(Encoding) -> Result<Vec<Encoded>, CommandError>,
+    write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, CommandError>,
     read: &dyn Fn(usize, &[u8]) -> Option<usize>,
 ) -> Result<Vec<Entry>, CommandError> {
     let newest = SUPPORTED_VERSIONS.max;
@@ -165,7 +165,7 @@ fn compare(
         (newest, CompressionLevel::High, Locality::Remote),
         (newest, CompressionLevel::High, Locality::Local),
     ] {
-        let encoding = Encoding {
+        let encoding = PacketEncoding {
             version,
             level,
             locality,
@@ -174,14 +174,14 @@ fn compare(
         let stats = || messages.iter().map(|message| message.stats);
         sizes.push((
             encoding,
-            stats().map(|it| it.raw_bytes).sum(),
-            stats().map(|it| it.wire_bytes).sum(),
+            stats().map(|packet| packet.raw_bytes).sum(),
+            stats().map(|packet| packet.wire_bytes).sum(),
         ));
         let read_all = move || -> Option<usize> {
             messages
                 .iter()
                 .enumerate()
-                .map(|(index, it)| read(index, &it.bytes))
+                .map(|(index, message)| read(index, &message.bytes))
                 .sum()
         };
         if read_all() != Some(rows) {
@@ -203,7 +203,7 @@ fn compare(
 }
 
 struct Entry {
-    encoding: Encoding,
+    encoding: PacketEncoding,
     raw_bytes: u64,
     wire_bytes: u64,
     write: Timing,
@@ -212,7 +212,7 @@ struct Entry {
 
 impl Entry {
     fn name(&self) -> String {
-        let Encoding {
+        let PacketEncoding {
             version,
             level,
             locality,

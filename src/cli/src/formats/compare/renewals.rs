@@ -10,6 +10,7 @@ use leasehold_format::codec::{
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
 use leasehold_scenario::Scenario;
+use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::renewal_delta_bytes;
 use serde_json::{Value, json};
 
@@ -105,7 +106,7 @@ impl RenewalComparison {
         let series = changes
             .into_iter()
             .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every));
-        let bookkeeping_bytes = if scenario.rules().stores_size_rows {
+        let bookkeeping_bytes = if ForecastRules::of(scenario.model).stores_size_rows {
             SizeRow::bookkeeping_of_renewal(batch)
         } else {
             0

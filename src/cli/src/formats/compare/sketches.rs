@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_sketch::benchmark::{SketchSample, Transfer};
+use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
 use leasehold_sketch::encoding::Encoding;
 use serde_json::json;
 
@@ -42,16 +42,16 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
         entries.extend(pair);
     }
     if json {
-        let entries = entries.iter().map(|it| {
+        let entries = entries.iter().map(|entry| {
             json!({
-                "statistics": it.sample.kind(),
-                "tables": it.sample.tables,
-                "keys": it.sample.keys,
-                "encoding": it.encoding,
-                "bytes": it.bytes,
-                "ratio_to_json": it.ratio_to_json,
-                "serialize_us": micros_json(it.serialize),
-                "deserialize_us": micros_json(it.deserialize),
+                "statistics": entry.sample.kind(),
+                "tables": entry.sample.tables,
+                "keys": entry.sample.keys,
+                "encoding": entry.encoding,
+                "bytes": entry.bytes,
+                "ratio_to_json": entry.ratio_to_json,
+                "serialize_us": micros_json(entry.serialize),
+                "deserialize_us": micros_json(entry.deserialize),
             })
         });
         return print_results(json!({"sketches": entries.collect::<Vec<_>>()}));
@@ -61,7 +61,8 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
 
 fn compare(sample: SketchSample) -> Result<[Entry; 2], CommandError> {
     let snapshot = sample.collect();
-    let transfers = [Encoding::Json, Encoding::Binary].map(|it| Transfer::new(&snapshot, it));
+    let transfers =
+        [Encoding::Json, Encoding::Binary].map(|encoding| SketchTransfer::new(&snapshot, encoding));
     let mut tasks = Vec::new();
     for transfer in &transfers {
         transfer.read().context(transfer.name())?;
@@ -84,10 +85,10 @@ fn compare(sample: SketchSample) -> Result<[Entry; 2], CommandError> {
 
 fn text(entries: &[Entry], title: &str) -> String {
     Table::of(entries)
-        .left(title, |it| it.encoding.to_owned())
-        .right("bytes", |it| count(it.bytes as u64))
-        .right("of json", |it| decimal(it.ratio_to_json, 2))
-        .time("write µs", |it| it.serialize)
-        .time("read µs", |it| it.deserialize)
+        .left(title, |entry| entry.encoding.to_owned())
+        .right("bytes", |entry| count(entry.bytes as u64))
+        .right("of json", |entry| decimal(entry.ratio_to_json, 2))
+        .time("write µs", |entry| entry.serialize)
+        .time("read µs", |entry| entry.deserialize)
         .text()
 }

@@ -2,7 +2,7 @@
 
 use indicatif::ProgressBar;
 use leasehold_format::codec::steps::{
-    Step, Steps, {self},
+    LayoutStep, LayoutSteps, {self},
 };
 use leasehold_format::codec::{
     Format, {self},
@@ -30,7 +30,7 @@ pub(super) struct StepSizes {
 }
 
 struct StepSize {
-    step: Step,
+    step: LayoutStep,
     /// With the steps before this one.
     before: usize,
     /// With these steps and this one.
@@ -62,8 +62,8 @@ impl StepSizes {
     pub(crate) fn measure(subject: &Subject) -> Result<Self, CommandError> {
         let batch = &subject.batch;
         check_measurable(batch).context(&subject.name)?;
-        let progress = ProgressBar::new(2 * Step::ALL.len() as u64 + 1);
-        let size = |layout: Steps| {
+        let progress = ProgressBar::new(2 * LayoutStep::ALL.len() as u64 + 1);
+        let size = |layout: LayoutSteps| {
             let bytes = steps::encode(layout, batch).context(format_args!(
                 "{}: the steps lead to compact, which can't store this batch",
                 subject.name
@@ -75,14 +75,14 @@ impl StepSizes {
             progress.inc(1);
             Ok(bytes.len())
         };
-        let naive = size(Steps::NONE)?;
+        let naive = size(LayoutSteps::NONE)?;
         let mut sizes: Vec<StepSize> = Vec::new();
-        for step in Step::ALL {
+        for step in LayoutStep::ALL {
             sizes.push(StepSize {
                 step,
                 before: sizes.last().map_or(naive, |previous| previous.after),
-                after: size(Steps::through(step))?,
-                without: size(Steps::ALL.without(step))?,
+                after: size(LayoutSteps::through(step))?,
+                without: size(LayoutSteps::ALL.without(step))?,
             });
         }
         progress.finish_and_clear();
@@ -204,7 +204,7 @@ mod tests {
             has_zones: true,
             variant: Format::CompactV2,
             naive: 711_680_764,
-            steps: Step::ALL.map(size).into(),
+            steps: LayoutStep::ALL.map(size).into(),
             columnar: 1,
             delta: Some(24),
         };

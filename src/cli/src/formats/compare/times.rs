@@ -62,6 +62,10 @@ pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
 /// The model of the processor, or its architecture where the system names no model.
 fn processor() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = (info.lines()).find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    (model.map_or(std::env::consts::ARCH, |(_, name)| name.trim())).to_owned()
+    let model = info
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    model
+        .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
+        .to_owned()
 }

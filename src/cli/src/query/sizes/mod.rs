@@ -82,7 +82,7 @@ fn parse_width(text: &str) -> Result<u64, String> {
     // The average lengths, with which durations are parsed.
     const MONTH_MS: u64 = 2_630_016_000;
     const YEAR_MS: u64 = 31_557_600_000;
-    match parse_millis(text)? {
+    match parse_millis(text).map_err(|error| error.to_string())? {
         ..MIN_BUCKET_MS => Err(ReportError::TooNarrow.to_string()),
         width if width.is_multiple_of(MONTH_MS) || width.is_multiple_of(YEAR_MS) => {
             Err("months and years differ in length: use days, such as 30d".to_owned())
@@ -94,9 +94,10 @@ fn parse_width(text: &str) -> Result<u64, String> {
 impl Sizes {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let source = self.source.open()?;
-        let (since, until) = match self.range.is_unlimited() {
-            true => (0, None),
-            false => self.range.resolve(newest_time(&source)?)?,
+        let (since, until) = if self.range.is_unlimited() {
+            (0, None)
+        } else {
+            self.range.resolve(newest_time(&source)?)?
         };
         if let Some(last) = self.last {
             let rows = source.last_size_rows(last as usize, until)?;
@@ -123,9 +124,10 @@ impl Sizes {
             warn_if_range_is_exceeded(merged, since, until);
         }
         let is_long = report.summary.rows > MAX_TABLE_ROWS || report.merged.is_some();
-        match self.by.is_some() || (self.is_table() && is_long) {
-            true => self.print_buckets(&source, &report),
-            false => self.print_rows(&source, since, &report),
+        if self.by.is_some() || (self.is_table() && is_long) {
+            self.print_buckets(&source, &report)
+        } else {
+            self.print_rows(&source, since, &report)
         }
     }
 
@@ -142,8 +144,11 @@ impl Sizes {
     ) -> Result<(), CommandError> {
         let summary = &report.summary;
         // A running instance stores more rows in the meantime.
-        let until =
-            Some((summary.last_time).map_or(since, |last| last.saturating_add(1).max(since)));
+        let until = Some(
+            summary
+                .last_time
+                .map_or(since, |last| last.saturating_add(1).max(since)),
+        );
         if self.is_table() {
             let mut rows = Vec::new();
             source.for_each_size_page(since, until, |page| {
@@ -202,10 +207,12 @@ impl Sizes {
 
     fn print_summary(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
         if summary.rows == 0 {
-            return print(match self.range.is_unlimited() {
-                true => "No batch is stored.\n",
-                false if self.last.is_some() => "No batch of this range has a row of its own.\n",
-                false => "No batch is stored in this range.\n",
+            return print(if self.range.is_unlimited() {
+                "No batch is stored.\n"
+            } else if self.last.is_some() {
+                "No batch of this range has a row of its own.\n"
+            } else {
+                "No batch is stored in this range.\n"
             });
         }
         print_with(|out| text::write_summary(out, summary))?;
@@ -225,7 +232,7 @@ impl Sizes {
             ))?;
         }
         match source {
-            Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(it)) if it.record().kind == ClusterKind::Imported) => {
+            Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(catalog)) if catalog.record().kind == ClusterKind::Imported) => {
                 print("Size rows and heartbeats are leasehold's: Ignite stores none.\n")
             }
             _ => Ok(()),
@@ -286,9 +293,10 @@ struct RowExport {
 
 impl RowExport {
     fn begin(is_json: bool) -> Result<Self, CommandError> {
-        print(match is_json {
-            true => "{\"rows\":[",
-            false => "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes\n",
+        print(if is_json {
+            "{\"rows\":["
+        } else {
+            "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes\n"
         })?;
         Ok(Self { is_json, rows: 0 })
     }

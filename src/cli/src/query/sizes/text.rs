@@ -29,17 +29,23 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRow], wide: bool) -> 
     Table::of(rows)
         .right("revision", |row| row.revision.to_string())
         .only_if(wide)
-        .left("time (UTC)", |row| match wide {
-            true => utc(row.time),
-            false => utc_seconds(row.time),
+        .left("time (UTC)", |row| {
+            if wide {
+                utc(row.time)
+            } else {
+                utc_seconds(row.time)
+            }
         })
         .left("cause", |row| row.cause.clone())
         .only_if(wide)
         .right("leases", |row| count(row.leases))
         .right("changed", |row| count(row.changed))
-        .left("record", |row| match row.is_delta() {
-            true => "delta".to_owned(),
-            false => "snapshot".to_owned(),
+        .left("record", |row| {
+            if row.is_delta() {
+                "delta".to_owned()
+            } else {
+                "snapshot".to_owned()
+            }
         })
         .left("format", |row| row.format.clone())
         .only_if(wide)
@@ -70,25 +76,26 @@ pub(super) fn write_buckets(
         _ => usize::MAX,
     };
     let table = Table::of(buckets)
-        .left("from (UTC)", |it| {
-            utc(it.from_ms).chars().take(time_width).collect()
+        .left("from (UTC)", |bucket| {
+            utc(bucket.from_ms).chars().take(time_width).collect()
         })
-        .right("batches", |it| count(it.batches))
-        .right("leases", |it| count(it.leases))
-        .right("stored", |it| size(it.stored_bytes))
-        .right("naive", |it| size(it.naive_bytes))
-        .right("largest", |it| size(it.largest_bytes))
-        .right("bookkeeping", |it| size(it.bookkeeping_bytes))
+        .right("batches", |bucket| count(bucket.batches))
+        .right("leases", |bucket| count(bucket.leases))
+        .right("stored", |bucket| size(bucket.stored_bytes))
+        .right("naive", |bucket| size(bucket.naive_bytes))
+        .right("largest", |bucket| size(bucket.largest_bytes))
+        .right("bookkeeping", |bucket| size(bucket.bookkeeping_bytes))
         .only_if(wide);
     let used = table.text().lines().map(str::len).max().unwrap_or(0);
     let bar_width = LINE_WIDTH.saturating_sub(used + 2).max(MIN_BAR_WIDTH);
     // Bytes per time, because merged buckets can be wider than the others.
-    let width = |it: &SizeBucket| it.to_ms.saturating_sub(it.from_ms);
-    let rate = |it: &SizeBucket| it.stored_bytes as f64 / width(it).max(report.by_ms) as f64;
+    let width = |bucket: &SizeBucket| bucket.to_ms.saturating_sub(bucket.from_ms);
+    let rate =
+        |bucket: &SizeBucket| bucket.stored_bytes as f64 / width(bucket).max(report.by_ms) as f64;
     let highest = buckets.iter().map(rate).fold(f64::MIN_POSITIVE, f64::max);
-    let table = table.left("", |it| bar(rate(it) / highest, bar_width));
+    let table = table.left("", |bucket| bar(rate(bucket) / highest, bar_width));
     table.write(out)?;
-    if let Some(last) = buckets.iter().rfind(|it| width(it) > report.by_ms) {
+    if let Some(last) = buckets.iter().rfind(|bucket| width(bucket) > report.by_ms) {
         writeln!(
             out,
             "Until {} the rows are merged, and a bucket has {}.",
@@ -106,7 +113,7 @@ fn bar(fraction: f64, width: usize) -> String {
     bar.extend(
         (eighths % 8)
             .checked_sub(1)
-            .and_then(|it| "▏▎▍▌▋▊▉".chars().nth(it)),
+            .and_then(|index| "▏▎▍▌▋▊▉".chars().nth(index)),
     );
     bar
 }
@@ -155,10 +162,13 @@ fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
         duration(times.map_or(0, |(first, last)| last.saturating_sub(first))),
         renewals_among_them(summary.renewals),
     );
-    match (summary.longest_renewal_gap_ms).map(|gap| format!("at most {} apart", duration(gap))) {
+    match summary
+        .longest_renewal_gap_ms
+        .map(|gap| format!("at most {} apart", duration(gap)))
+    {
         None => writeln!(out, "{batches}")?,
         Some(gap) if batches.len() + 2 + gap.len() > LINE_WIDTH => {
-            writeln!(out, "{batches},\n{gap}")?
+            writeln!(out, "{batches},\n{gap}")?;
         }
         Some(gap) => writeln!(out, "{batches}, {gap}")?,
     }
@@ -188,7 +198,9 @@ fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
 
 fn purposes(summary: &SizeSummary) -> String {
     let parts = summary.bytes_by_purpose;
-    let total = (summary.stored_bytes).saturating_add(summary.bookkeeping_bytes);
+    let total = summary
+        .stored_bytes
+        .saturating_add(summary.bookkeeping_bytes);
     let rows = [
         ("renewals", parts.renewals),
         ("snapshots", parts.snapshots),
@@ -207,7 +219,8 @@ fn purposes(summary: &SizeSummary) -> String {
 fn ends(first: RangeEnd, last: RangeEnd) -> String {
     let leases = vec!["leases".to_owned(), count(first.leases), count(last.leases)];
     let per_lease = |name: &str, values: [Option<f64>; 2]| {
-        let [first, last] = values.map(|it| it.map_or("-".to_owned(), |it| decimal(it, 2)));
+        let [first, last] =
+            values.map(|value| value.map_or("-".to_owned(), |value| decimal(value, 2)));
         (values != [None, None]).then(|| vec![name.to_owned(), first, last])
     };
     let whole = [first, last].map(|end| end.bytes_per_lease);

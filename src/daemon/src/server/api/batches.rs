@@ -214,7 +214,9 @@ fn read_newest_record(
     at: Option<Revision>,
 ) -> Result<Option<Entry>, StoreError> {
     let mut range = Range::prefix(DELTA_PREFIX);
-    (range.at, range.limit, range.reverse) = (at, Some(1), true);
+    range.at = at;
+    range.limit = Some(1);
+    range.reverse = true;
     let delta = store.range(&range)?.pop();
     let snapshot = store.get(BATCH_KEY, at)?;
     let records = delta.into_iter().chain(snapshot);

@@ -51,7 +51,7 @@ pub(crate) async fn connect(
                 post(DriverCommand::Connected(id, socket, peer, names));
                 transfer
                     .run(TokioIo::new(upgraded), &|event| {
-                        post(DriverCommand::Socket(id, event))
+                        post(DriverCommand::Socket(id, event));
                     })
                     .await;
             }

@@ -117,14 +117,16 @@ fn current_page(view: &View, query: &LeasesQuery) -> Leases {
 }
 
 fn page(batch: &LeaseBatch, revision: Revision, time: u64, query: &LeasesQuery) -> Leases {
-    let limit = (query.limit).map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
+    let limit = query.limit.map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
     let mut page = Leases {
         revision,
         time,
         leases: Vec::new(),
         next: None,
     };
-    let rows = (query.after).map_or(batch.rows().iter(), |it| batch.rows().iter_from_group(it));
+    let rows = query.after.map_or(batch.rows().iter(), |after| {
+        batch.rows().iter_from_group(after)
+    });
     let mut rows = rows
         .skip_while(|row| Some(row.group()) == query.after)
         .filter(|row| {
@@ -271,7 +273,10 @@ pub(crate) async fn get_route(
     IdPath(group): IdPath<GroupId>,
 ) -> Result<Json<Route>, ApiError> {
     let time = HybridTimestamp::MIN.plus_millis(app.view.status().time);
-    let node = (app.view.leases()).and_then(|update| route(&update.batch, group, time).cloned());
+    let node = app
+        .view
+        .leases()
+        .and_then(|update| route(&update.batch, group, time).cloned());
     match node {
         _ if !app.view.has_group(group) => {
             Err(ApiError::not_found(format!("{group} does not exist")))
@@ -281,8 +286,8 @@ pub(crate) async fn get_route(
             let address = exchange
                 .peers
                 .iter()
-                .find(|it| it.name == node)
-                .and_then(|it| it.service_address.clone());
+                .find(|peer| peer.name == node)
+                .and_then(|peer| peer.service_address.clone());
             Ok(Json(Route::new(node, address)))
         }
         None => Err(ApiError::not_found(format!("{group} has no lease"))),

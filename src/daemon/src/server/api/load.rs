@@ -192,7 +192,9 @@ impl RecentCosts {
         let snapshots: Vec<_> = recent_loads(&loads, &status)
             .map(|(_, load)| Arc::clone(&load.snapshot))
             .collect();
-        let costs = snapshots.iter().flat_map(|it| it.load.costs.iter());
+        let costs = snapshots
+            .iter()
+            .flat_map(|snapshot| snapshot.load.costs.iter());
         let mut groups: Vec<_> = costs.copied().collect();
         groups.sort_unstable();
         // If a lease has moved, two nodes report costs of its group.
@@ -350,8 +352,9 @@ impl WindowParameters {
         snapshots: &[Arc<KeySnapshot>],
         NumberOrLatest(window): NumberOrLatest,
     ) -> Result<Response, ApiError> {
-        let is_requested =
-            |it: &&Arc<KeySnapshot>| window.is_none_or(|window| window == it.load.window);
+        let is_requested = |snapshot: &&Arc<KeySnapshot>| {
+            window.is_none_or(|window| window == snapshot.load.window)
+        };
         let Some(snapshot) = snapshots.iter().rfind(is_requested) else {
             return Err(ApiError::not_found(match snapshots.last() {
                 Some(latest) => {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use leasehold_driver::outages::{Outage, OutageRecord, Step};
+use leasehold_driver::outages::{Outage, OutageRecord, OutageStep};
 use leasehold_driver::records::SizeRow;
 use leasehold_driver::records::sizes::SizeSummary;
 use leasehold_embed::statistics::Windows;
@@ -30,7 +30,7 @@ use leasehold_format::codec::{
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{Lease, LeaseState};
-use leasehold_sketch::key::{Key, MAX_KEY_LEN};
+use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,7 @@ pub struct OutageDetails {
     /// What the cause means, and what can't be known.
     pub explanation: String,
     /// The steps, ascending by time.
-    pub timeline: Vec<Step>,
+    pub timeline: Vec<OutageStep>,
     /// The tables and zones with partitions that were not served, ascending.
     pub tables: Vec<AffectedTable>,
 }
@@ -82,7 +82,8 @@ impl From<OutageRecord> for OutageDetails {
             explanation: record.explanation(),
             outage: record.outage,
             timeline: record.timeline,
-            tables: (tables.map(|(table, partitions)| AffectedTable { table, partitions }))
+            tables: tables
+                .map(|(table, partitions)| AffectedTable { table, partitions })
                 .collect(),
         }
     }
@@ -399,8 +400,10 @@ impl ExchangeStatus {
     pub(crate) fn new(time: u64, exchange: &Exchange) -> Self {
         let counts: Vec<_> = exchange.counts.iter().map(CountEntry::from).collect();
         let sum = |direction: Direction| {
-            let counts = counts.iter().filter(|it| it.direction == direction.name());
-            TrafficSummary::from(counts.map(|it| it.traffic).sum::<TrafficTotals>())
+            let counts = counts
+                .iter()
+                .filter(|count| count.direction == direction.name());
+            TrafficSummary::from(counts.map(|count| count.traffic).sum::<TrafficTotals>())
         };
         Self {
             time,
@@ -529,12 +532,12 @@ pub struct TrafficTotals {
 
 impl std::iter::Sum for TrafficTotals {
     fn sum<I: Iterator<Item = Self>>(totals: I) -> Self {
-        totals.fold(Self::default(), |sum, it| Self {
-            packets: sum.packets + it.packets,
-            raw_bytes: sum.raw_bytes + it.raw_bytes,
-            compressor_bytes: sum.compressor_bytes + it.compressor_bytes,
-            compressed_bytes: sum.compressed_bytes + it.compressed_bytes,
-            wire_bytes: sum.wire_bytes + it.wire_bytes,
+        totals.fold(Self::default(), |sum, traffic| Self {
+            packets: sum.packets + traffic.packets,
+            raw_bytes: sum.raw_bytes + traffic.raw_bytes,
+            compressor_bytes: sum.compressor_bytes + traffic.compressor_bytes,
+            compressed_bytes: sum.compressed_bytes + traffic.compressed_bytes,
+            wire_bytes: sum.wire_bytes + traffic.wire_bytes,
         })
     }
 }
@@ -713,7 +716,9 @@ impl KeyDistribution {
         Self {
             known: distribution.known_share(),
             resolution: distribution.resolution().min(1.0),
-            has_truncated_key: hot.iter().any(|it| it.key.as_bytes().len() == MAX_KEY_LEN),
+            has_truncated_key: hot
+                .iter()
+                .any(|hot_key| hot_key.key.as_bytes().len() == MAX_KEY_LEN),
             hot: costs(&hot),
             boundaries: boundaries.collect(),
             evenness: (distribution.known_share() > 0.0).then_some(split.imbalance),
@@ -723,7 +728,7 @@ impl KeyDistribution {
 }
 
 /// A key as text: printable characters unchanged, a backslash as `\\`, and other bytes as `\x00`.
-fn escape_key(key: &Key) -> String {
+fn escape_key(key: &RequestKey) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {
@@ -759,7 +764,7 @@ mod tests {
             (b"\xff\n\xc3", "\\xff\\x0a\\xc3"),
             ("\u{200b}".as_bytes(), "\\xe2\\x80\\x8b"),
         ] {
-            assert_eq!(escape_key(&Key::new(key)), expected);
+            assert_eq!(escape_key(&RequestKey::new(key)), expected);
         }
     }
 }

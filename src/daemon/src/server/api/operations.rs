@@ -159,8 +159,8 @@ pub(crate) async fn update_store_settings(
     Json(patch): Json<StoreSettingsPatch>,
 ) -> AcceptedResult {
     let values = [
-        ("format", patch.format.map(|it| it.name().into())),
-        ("layout", patch.layout.map(|it| it.name().into())),
+        ("format", patch.format.map(|format| format.name().into())),
+        ("layout", patch.layout.map(|layout| layout.name().into())),
         ("snapshot-every", patch.snapshot_every.map(Value::from)),
     ];
     let values = values
@@ -172,9 +172,9 @@ pub(crate) async fn update_store_settings(
 /// `POST /v1/init` in a cluster that runs.
 pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
     ApiError::conflict(match app.view.status().cluster {
-        Some(it) => format!(
+        Some(identity) => format!(
             "the driver runs cluster {} already; nothing was changed. To change its size, give --change-cluster and its --store, or stop the driver and give its --data",
-            it.id
+            identity.id
         ),
         None => {
             "this is a simulated cluster of `leasehold run`: stop it, or choose another".to_owned()

@@ -20,8 +20,9 @@ pub trait StoreQuery: Serialize {
 }
 
 pub(super) fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {
-    match until.is_some() && since > until {
-        true => Err(ApiError::bad_request("`since` must not be after `until`")),
-        false => Ok(()),
+    if until.is_some() && since > until {
+        Err(ApiError::bad_request("`since` must not be after `until`"))
+    } else {
+        Ok(())
     }
 }

@@ -40,9 +40,7 @@ fn page(view: &View, parameters: &ListParameters) -> Tables {
     let after = parameters.after.map(|object| (object.kind, object.id));
     let mut page = Tables {
         revision: update.as_ref().map_or(0, |update| update.revision),
-        nodes: (status.nodes.iter())
-            .map(|node| node.name.clone())
-            .collect(),
+        nodes: status.nodes.iter().map(|node| node.name.clone()).collect(),
         tables: Vec::new(),
         next: None,
     };
@@ -77,7 +75,10 @@ fn page(view: &View, parameters: &ListParameters) -> Tables {
         }
     }
     if remaining.next().is_some() {
-        page.next = (page.tables.last()).map(|table| format!("{}/{}", table.kind, table.id));
+        page.next = page
+            .tables
+            .last()
+            .map(|table| format!("{}/{}", table.kind, table.id));
     }
     page
 }

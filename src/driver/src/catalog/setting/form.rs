@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::catalog::duration::{
     duration_text, micros_text, millis_text, parse_duration, parse_micros, parse_millis,
 };
+use crate::catalog::error::SettingError;
 
 const NEVER: &str = "never";
 
@@ -21,7 +22,7 @@ pub enum Form {
     Time,
     /// `10s`, for a field in milliseconds.
     Millis,
-    /// The same, or `never`, for an optional field.
+    /// `10s` or `never`, for an optional field in milliseconds.
     MillisOrNever,
     /// `2ms` or `200us..2ms`, for two fields in microseconds.
     Range,
@@ -31,19 +32,21 @@ pub enum Form {
 
 impl Form {
     /// The fields for a written value.
-    pub(crate) fn parse(self, value: &Value) -> Result<Vec<Value>, String> {
+    pub(crate) fn parse(self, value: &Value) -> Result<Vec<Value>, SettingError> {
         let text = &to_text(value);
         let number = text.parse().map(Value::Number);
         Ok(match self {
             Self::Plain => vec![value.clone()],
-            Self::Number => vec![number.map_err(|_| format!("`{text}` is not a number"))?],
+            Self::Number => {
+                vec![number.map_err(|_| SettingError(format!("`{text}` is not a number")))?]
+            }
             Self::Size => vec![number.or_else(|_| parse_bytes(text).map(Value::from))?],
             Self::Time => vec![duration_text(parse_duration(text)?).into()],
             Self::Millis => vec![parse_millis(text)?.into()],
             Self::MillisOrNever if text == NEVER => vec![Value::Null],
             Self::MillisOrNever => vec![
                 parse_millis(text)
-                    .map_err(|why| format!("{why}, or `{NEVER}`"))?
+                    .map_err(|why| SettingError(format!("{why}, or `{NEVER}`")))?
                     .into(),
             ],
             Self::Range => {
@@ -59,7 +62,7 @@ impl Form {
 
     /// The written value for fields. `None` if they are not set.
     pub(crate) fn write(self, fields: &[&Value]) -> Option<Value> {
-        let Some(&first) = fields.first().filter(|it| !it.is_null()) else {
+        let Some(&first) = fields.first().filter(|field| !field.is_null()) else {
             return (self == Self::MillisOrNever).then(|| NEVER.into());
         };
         let time = |index: usize| fields.get(index)?.as_u64().map(micros_text);
@@ -85,7 +88,7 @@ pub fn to_text(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn parse_percentiles(text: &str) -> Result<[u64; 3], String> {
+fn parse_percentiles(text: &str) -> Result<[u64; 3], SettingError> {
     let (mut p50, mut p99, mut max) = (None, None, None);
     for part in text.split(',') {
         match part.trim().split_once('=') {
@@ -93,17 +96,20 @@ fn parse_percentiles(text: &str) -> Result<[u64; 3], String> {
             Some(("p99", time)) if p99.is_none() => p99 = Some(parse_micros(time)?),
             Some(("max", time)) if max.is_none() => max = Some(parse_micros(time)?),
             _ => {
-                return Err(format!(
+                return Err(SettingError(format!(
                     "`{part}`: expected each of p50, p99 and max at most once, such as p99=200ms"
-                ));
+                )));
             }
         }
     }
-    let p99 = p99.ok_or("p99 is missing: write for example p50=5ms,p99=200ms")?;
+    let p99 = p99.ok_or(SettingError(
+        "p99 is missing: write for example p50=5ms,p99=200ms".to_owned(),
+    ))?;
     let values = [p50.unwrap_or(p99), p99, max.unwrap_or(p99)];
-    match values.is_sorted() {
-        true => Ok(values),
-        false => Err("p50, p99 and max must ascend".to_owned()),
+    if values.is_sorted() {
+        Ok(values)
+    } else {
+        Err(SettingError("p50, p99 and max must ascend".to_owned()))
     }
 }
 
@@ -111,9 +117,12 @@ fn parse_percentiles(text: &str) -> Result<[u64; 3], String> {
 ///
 /// # Errors
 /// If the text is no size.
-pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    parse_size::parse_size(text)
-        .map_err(|_| format!("`{text}` is not a size: write for example 50MB or 1.5MiB"))
+pub fn parse_bytes(text: &str) -> Result<u64, SettingError> {
+    parse_size::parse_size(text).map_err(|_| {
+        SettingError(format!(
+            "`{text}` is not a size: write for example 50MB or 1.5MiB"
+        ))
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::catalog::duration::millis_text;
+use crate::catalog::error::SettingError;
 pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 
 /// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
@@ -99,8 +100,15 @@ pub struct Key {
     pub section: &'static str,
     form: Form,
     fields: &'static [&'static str],
-    range: Option<(u64, u64)>,
+    range: Option<Bounds>,
     doc: &'static [&'static str],
+}
+
+/// The lowest and the highest value of a field.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    min: u64,
+    max: u64,
 }
 
 /// A setting with this name. [`settings!`](crate::settings) adds its section, field and help.
@@ -119,7 +127,7 @@ pub const fn key(name: &'static str, form: Form, scope: Scope) -> Key {
 impl Key {
     /// Sets the lowest and the highest value of the field.
     pub const fn range(mut self, min: u64, max: u64) -> Self {
-        self.range = Some((min, max));
+        self.range = Some(Bounds { min, max });
         self
     }
 
@@ -136,7 +144,8 @@ impl Key {
         field: &'static [&'static str],
         doc: &'static [&'static str],
     ) -> Self {
-        (self.section, self.doc) = (section, doc);
+        self.section = section;
+        self.doc = doc;
         if self.fields.is_empty() {
             self.fields = field;
         }
@@ -145,7 +154,7 @@ impl Key {
 
     /// The first paragraph of the field's documentation, without the last full stop.
     pub fn help(&self) -> String {
-        let lines = self.doc.iter().copied().take_while(|it| !it.is_empty());
+        let lines = self.doc.iter().copied().take_while(|line| !line.is_empty());
         lines
             .collect::<String>()
             .trim_matches([' ', '.'])
@@ -157,7 +166,7 @@ impl Key {
         self.read(&json!(settings))
     }
 
-    /// The same, as on the command line.
+    /// The value of this setting in settings with sections, as on the command line.
     pub fn text(&self, settings: &impl Serialize) -> String {
         self.value(settings)
             .map_or("none".to_owned(), |value| to_text(&value))
@@ -182,7 +191,7 @@ impl Key {
     }
 
     /// Writes a value into serialized settings.
-    pub fn write(&self, value: &Value, settings: &mut Value) -> Result<(), String> {
+    pub fn write(&self, value: &Value, settings: &mut Value) -> Result<(), SettingError> {
         let section = match self.section {
             "" => settings,
             section => &mut settings[section],
@@ -198,18 +207,18 @@ impl Key {
 pub fn check_ranges(
     keys: impl Iterator<Item = &'static Key>,
     settings: &impl Serialize,
-) -> Result<(), String> {
+) -> Result<(), SettingError> {
     let settings = json!(settings);
     for key in keys {
-        let (Some((min, max)), [field]) = (key.range, key.fields) else {
+        let (Some(Bounds { min, max }), [field]) = (key.range, key.fields) else {
             continue;
         };
         let (name, value) = (key.name, &settings[key.section][field]);
         if value
             .as_f64()
-            .is_some_and(|it| it < min as f64 || it > max as f64)
+            .is_some_and(|number| number < min as f64 || number > max as f64)
         {
-            return Err(
+            return Err(SettingError(
                 match value
                     .as_u64()
                     .filter(|_| matches!(key.form, Form::Millis | Form::MillisOrNever))
@@ -220,7 +229,7 @@ pub fn check_ranges(
                     }
                     None => format!("{name} = {value} is outside {min}..={max}"),
                 },
-            );
+            ));
         }
     }
     Ok(())

@@ -34,9 +34,10 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
         SizeSums::decode(checked("merged size rows", entry)?).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;
-    match is_inside(sums.first.time) && is_inside(sums.last.time) {
-        true => Ok(sums),
-        false => Err(invalid(&"the key has another time")),
+    if is_inside(sums.first.time) && is_inside(sums.last.time) {
+        Ok(sums)
+    } else {
+        Err(invalid(&"the key has another time"))
     }
 }
 
@@ -77,7 +78,9 @@ pub(crate) fn merge_transaction(
         let stored = stored.and_then(|entry| decode_bucket(&entry).ok());
         let mut sums = stored.unwrap_or_default();
         sums.append(&rows);
-        (transaction.conditions).push(Condition::ModRevision(key.clone(), revision));
+        transaction
+            .conditions
+            .push(Condition::ModRevision(key.clone(), revision));
         transaction
             .success
             .push(Op::Put(key, with_checksum(&sums.encode()).into()));

@@ -68,15 +68,16 @@ pub fn read_page(
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
     let Some(next) = entries
         .get(limit)
-        .and_then(|it| time_in_key(SIZE_PREFIX, &it.key))
+        .and_then(|entry| time_in_key(SIZE_PREFIX, &entry.key))
     else {
         return Ok((rows, None));
     };
     // Rows of one millisecond are never split between two pages.
     rows.retain(|row| row.time < next);
-    match rows.is_empty() {
-        true => Ok((read(store, next, Some(next + 1), None)?, Some(next + 1))),
-        false => Ok((rows, Some(next))),
+    if rows.is_empty() {
+        Ok((read(store, next, Some(next + 1), None)?, Some(next + 1)))
+    } else {
+        Ok((rows, Some(next)))
     }
 }
 

@@ -134,9 +134,10 @@ impl SizeReport {
             };
             let is_in_range =
                 sums.last.time >= since && until.is_none_or(|until| sums.first.time < until);
-            match is_in_range {
-                true => buckets.add(&sums, MERGED_BUCKET_MS),
-                false => Ok(()),
+            if is_in_range {
+                buckets.add(&sums, MERGED_BUCKET_MS)
+            } else {
+                Ok(())
             }
         })?;
         let merged = (buckets.total.batches > 0).then_some(MergedRange {
@@ -203,9 +204,10 @@ impl Buckets {
         }
         let width = self.by_ms.div_ceil(step_ms).saturating_mul(step_ms);
         self.push(sums, width);
-        match self.list.len() as u64 > MAX_BUCKETS {
-            true => Err(ReportError::TooManyBuckets),
-            false => Ok(()),
+        if self.list.len() as u64 > MAX_BUCKETS {
+            Err(ReportError::TooManyBuckets)
+        } else {
+            Ok(())
         }
     }
 

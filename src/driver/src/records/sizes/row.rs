@@ -15,7 +15,7 @@ use crate::records::keys::{
     BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, RecordError, SIZE_KEY_BYTES, SIZE_PREFIX, checked,
     time_in_key,
 };
-use crate::records::request::{BatchWrite, Cause, RecordKind};
+use crate::records::request::{BatchWrite, RecordKind, WriteCause};
 
 /// The `format` of a delta's size row.
 pub(crate) const DELTA_FORMAT: &str = "delta";
@@ -23,7 +23,7 @@ pub(crate) const DELTA_FORMAT: &str = "delta";
 /// First byte of a stored row.
 const TAG: u8 = 2;
 
-/// The same in builds whose rows had no checksum.
+/// First byte of a row that a build without checksums has stored.
 const EARLIER_TAG: u8 = 1;
 
 /// Stands for a delta in place of the code of a format.
@@ -70,7 +70,7 @@ impl SizeRow {
     /// Creates the row of a batch. `format` is that of whole batches.
     pub fn new(
         time: HybridTimestamp,
-        cause: Cause,
+        cause: WriteCause,
         (kind, format): (RecordKind, Format),
         leases: usize,
         stored_bytes: u64,
@@ -111,9 +111,9 @@ impl SizeRow {
 
     /// Estimates the `bookkeeping_bytes` of a delta that only renews these leases.
     pub fn bookkeeping_of_renewal(batch: &LeaseBatch) -> u64 {
-        let cause = Cause {
+        let cause = WriteCause {
             renewal: true,
-            ..Cause::default()
+            ..WriteCause::default()
         };
         let (time, record) = (HybridTimestamp::MIN, (RecordKind::Delta, Format::Naive));
         let naive_bytes = naive_size(batch) as u64;
@@ -131,9 +131,10 @@ impl SizeRow {
     }
 
     fn set_bookkeeping_bytes(&mut self, value: &[u8]) {
-        let record_key = match self.is_delta() {
-            true => DELTA_KEY_BYTES,
-            false => BATCH_KEY.len(),
+        let record_key = if self.is_delta() {
+            DELTA_KEY_BYTES
+        } else {
+            BATCH_KEY.len()
         };
         self.bookkeeping_bytes =
             (record_key + SIZE_KEY_BYTES + value.len() + HEARTBEAT_BYTES) as u64;
@@ -141,8 +142,8 @@ impl SizeRow {
 
     /// Returns the value to store. The time is in the key.
     pub fn encode(&self) -> Vec<u8> {
-        let causes = Cause::NAMES.iter().enumerate();
-        let causes = causes.filter(|(_, name)| self.cause.split('+').any(|it| it == **name));
+        let causes = WriteCause::NAMES.iter().enumerate();
+        let causes = causes.filter(|(_, name)| self.cause.split('+').any(|cause| cause == **name));
         let code = self.format.parse().map_or(DELTA_CODE, format_code);
         let flag = if self.is_snapshot { SNAPSHOT_FLAG } else { 0 };
         let mut value = vec![TAG, causes.map(|(bit, _)| 1 << bit).sum(), code | flag];
@@ -180,7 +181,8 @@ impl SizeRow {
             let reason = "it has more changes for tables than changes";
             return Err(invalid(reason.to_owned()));
         }
-        (row.revision, row.time) = (entry.mod_revision, time);
+        row.revision = entry.mod_revision;
+        row.time = time;
         row.set_bookkeeping_bytes(&entry.value);
         Ok(row)
     }
@@ -201,7 +203,7 @@ impl SizeRow {
         let row = Self {
             revision: 0,
             time: 0,
-            cause: Cause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
+            cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
             leases: number("leases")?,
             changed: number("changed")?,
             changed_for_tables: number("changed for tables")?,

@@ -134,9 +134,10 @@ impl SizeSums {
         if later.batches > 0 {
             self.last = later.last;
         }
-        let gap = match self.renewals.count > 0 && later.renewals.count > 0 {
-            true => later.renewals.first.saturating_sub(self.renewals.last),
-            false => 0,
+        let gap = if self.renewals.count > 0 && later.renewals.count > 0 {
+            later.renewals.first.saturating_sub(self.renewals.last)
+        } else {
+            0
         };
         let gap = gap.max(later.longest_renewal_gap_ms);
         self.longest_renewal_gap_ms = self.longest_renewal_gap_ms.max(gap);
@@ -168,12 +169,12 @@ impl SizeSums {
         let (whole, renewals) = (&mut self.whole, &mut self.renewals);
         let samples = [&mut self.first, &mut self.last]
             .into_iter()
-            .flat_map(|it| {
+            .flat_map(|sample| {
                 [
-                    &mut it.time,
-                    &mut it.leases,
-                    &mut it.stored_bytes,
-                    &mut it.naive_bytes,
+                    &mut sample.time,
+                    &mut sample.leases,
+                    &mut sample.stored_bytes,
+                    &mut sample.naive_bytes,
                 ]
             });
         let sums = [
@@ -192,7 +193,9 @@ impl SizeSums {
             &mut self.longest_renewal_gap_ms,
         ];
         let sums = sums.into_iter().chain(&mut self.purposes);
-        (sums.chain(samples).chain(&mut whole.first)).chain(&mut whole.last)
+        sums.chain(samples)
+            .chain(&mut whole.first)
+            .chain(&mut whole.last)
     }
 
     /// Returns the value of a stored bucket.
@@ -223,9 +226,10 @@ impl SizeSums {
         let is_consistent = purposes == sums.stored_bytes()
             && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
             && sums.first.time <= sums.last.time;
-        match is_consistent {
-            true => Ok(sums),
-            false => Err(invalid(1, "sums", "they contradict each other")),
+        if is_consistent {
+            Ok(sums)
+        } else {
+            Err(invalid(1, "sums", "they contradict each other"))
         }
     }
 }

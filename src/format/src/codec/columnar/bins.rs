@@ -67,7 +67,7 @@ impl Bin {
         self.first & ((1 << NUMBER_BITS) - 1)
     }
 
-    /// The number after that of the largest key.
+    /// The number that follows the number of the bin's largest key.
     const fn end(&self) -> u64 {
         self.number() + (1 << self.width)
     }
@@ -173,13 +173,15 @@ impl Bins {
                 (class, previous.number(), previous.width)
             } else {
                 let class = bits.number(field)?;
-                let number = match bits.bit(field)? {
-                    true => previous.end(),
-                    false => previous.number().saturating_add(bits.number(field)?),
+                let number = if bits.bit(field)? {
+                    previous.end()
+                } else {
+                    previous.number().saturating_add(bits.number(field)?)
                 };
-                let width = match bits.bit(field)? {
-                    true => previous.width,
-                    false => bits.bits(6, field)? as u32,
+                let width = if bits.bit(field)? {
+                    previous.width
+                } else {
+                    bits.bits(6, field)? as u32
                 };
                 (class, number, width)
             };
@@ -270,7 +272,7 @@ impl CostModel {
         let whole = self.one_bin(keys);
         let (bin, count, cost) = whole;
         let start = bins.len();
-        // Halves can save no more than all raw bits.
+        // Splitting the bin can save at most its raw bits.
         let saving = u64::from(count) * u64::from(bin.width - self.dropped_bits) * RAW_BIT_COST;
         if saving > self.bin_cost {
             let half = bin.first + (1 << (bin.width - 1));

@@ -37,7 +37,7 @@ pub(crate) const fn number(key: u64) -> u64 {
 
 /// Appends a column. The keys must have fewer classes than [`max_distinct`] allows distinct keys.
 pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
-    // A column of equal keys is only a table of bins, which one key gives as well.
+    // If all keys are equal, the column is only a table of bins. A single key gives the same table.
     let keys = match keys {
         [first, ..] if keys[1..] == keys[..keys.len() - 1] => std::slice::from_ref(first),
         _ => keys,
@@ -101,7 +101,7 @@ pub(crate) fn write_counted<'a>(
         index,
     });
     let mut distinct: Vec<DistinctKey> = counted.collect();
-    distinct.sort_unstable_by_key(|it| it.key);
+    distinct.sort_unstable_by_key(|distinct| distinct.key);
     let bins = Bins::of(&distinct, counts.dropped_bits);
 
     // Finds the symbol of each distinct key.
@@ -236,7 +236,7 @@ impl<'a> Column<'a> {
         self.len
     }
 
-    /// The bins. Their indexes are the symbols.
+    /// The bins of the column. The index of a bin is its symbol.
     pub(crate) fn bins(&self) -> &[Bin] {
         &self.bins.all
     }
@@ -258,9 +258,10 @@ impl<'a> Column<'a> {
     /// Skips a block. Returns the byte ranges of its symbols and its raw bits.
     fn skip_block(&self, reader: &mut Reader<'a>) -> Result<[Range<usize>; 2], DecodeError> {
         let mut skip_part = |present| {
-            let len = match present {
-                true => reader.ranged(self.field, 0..=u32::MAX.into())?,
-                false => 0,
+            let len = if present {
+                reader.ranged(self.field, 0..=u32::MAX.into())?
+            } else {
+                0
             };
             let start = reader.offset();
             let taken = reader.take(len as usize, self.field);
@@ -314,7 +315,7 @@ pub(crate) struct KeyCursor<'c> {
     widths: Vec<u32>,
     /// Number of the first key after those in the buffers.
     next: usize,
-    /// Positioned at the next block.
+    /// A reader at the start of the next block.
     reader: Reader<'c>,
     state: Option<DecoderState<'c>>,
     /// The unread raw bits of the current block, as bit offsets in the batch.
@@ -355,7 +356,9 @@ impl KeyCursor<'_> {
             let (symbols, offsets) = self.next(left)?;
             left -= symbols.len();
             if offsets.is_empty() {
-                symbols.iter().for_each(|symbol| each(first(symbol)));
+                for symbol in symbols.iter() {
+                    each(first(symbol));
+                }
             } else {
                 let keys = symbols.iter().zip(offsets);
                 keys.for_each(|(symbol, offset)| each(first(symbol) + offset));

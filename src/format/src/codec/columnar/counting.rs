@@ -12,11 +12,11 @@ pub(crate) fn max_distinct(keys: usize) -> usize {
     }
 }
 
-/// What is counted: two words, such as assignment and start. If there are too many distinct pairs, the lowest
-/// bits of the second word are dropped.
+/// The unit that is counted: two words, such as the assignment and the start of a lease. If there are too many distinct
+/// pairs, the lowest bits of the second word are dropped.
 type Pair = (u64, u64);
 
-/// Size of the hash table. A constant needs no bounds check.
+/// Size of the hash table. It is a constant, so that indexing needs no bounds check.
 const SLOTS: usize = 1 << 13;
 
 /// Number of keys that [`KeyCounts::is_too_coarse`] looks at.
@@ -74,7 +74,7 @@ impl KeyCounts {
             return false;
         }
         let (numbers, mask) = (numbers(), (1 << self.dropped_bits) - 1);
-        // A fixed stride could select the same partition of each table.
+        // The sample does not use a fixed stride, which could select the same partition of each table.
         let parts = numbers.chunks(numbers.len().div_ceil(SAMPLE_SIZE)).zip(0..);
         let sample = parts.map(|(part, seed)| part[mix(seed) as u32 as usize % part.len()] & mask);
         let mut sample: Vec<u64> = sample.collect();
@@ -82,7 +82,8 @@ impl KeyCounts {
         let pairs = |all: &[u64]| (all.len() * (all.len() - 1) / 2) as u64;
         let equal: u64 = sample.chunk_by(u64::eq).map(pairs).sum();
         let expected = pairs(&sample) >> self.dropped_bits;
-        // A quarter more means that up to a third of a bit per key is lost. The rest allows for chance.
+        // With a quarter more equal pairs than expected, up to a third of a bit per key is lost. The other terms allow for
+        // chance.
         equal > expected + expected / 4 + 8
     }
 

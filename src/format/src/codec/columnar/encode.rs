@@ -53,8 +53,8 @@ struct Columns {
     run_lengths: Vec<u64>,
     /// The earliest start of each run.
     bases: Vec<u64>,
-    /// Special leases. The class says which of the two they have: an own expiration, a start with a logical
-    /// part. The number is the count of rows since the previous special lease.
+    /// The keys of the special leases: those with an own expiration, or with a logical part in their start. The class of a
+    /// key says which of the two a lease has. Its number is the count of rows since the previous special lease.
     specials: Vec<u64>,
     expirations: Vec<u64>,
     logicals: Vec<u64>,
@@ -130,8 +130,8 @@ impl Columns {
         }
     }
 
-    /// Writes bases and leases. All runs share one base if all starts are near it. Where that rule can be
-    /// wrong and the leases fill a block, the other choice is tried too.
+    /// Writes the bases of the runs, then the leases. All runs share one base if all starts are near it. If that rule may
+    /// have chosen the larger layout and the leases fill a block, both layouts are written, and the smaller one is kept.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
@@ -140,14 +140,14 @@ impl Columns {
         };
         let is_shared = all_within(MAX_START_OFFSET);
         let is_doubtful = rows.len() >= BLOCK_SIZE
-            && match is_shared {
-                true => self.runs_start_apart(rows, earliest),
+            && if is_shared {
+                self.runs_start_apart(rows, earliest)
+            } else if rows.len() < 8 * self.bases.len() {
                 // Own bases cost much in short runs.
-                false if rows.len() < 8 * self.bases.len() => true,
-                // In a young batch they can turn equal starts into different offsets.
-                false => {
-                    all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
-                }
+                true
+            } else {
+                // In a young batch, own bases can turn equal starts into different offsets.
+                all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
             };
         let mut other_bases = vec![earliest; self.bases.len()];
         if is_shared {
@@ -168,8 +168,9 @@ impl Columns {
     /// Whether starts differ more between runs than within them, judged by the last lease of each run.
     fn runs_start_apart(&self, rows: &[Row], earliest: u64) -> bool {
         let between = self.bases.iter().map(|base| base - earliest);
-        let within =
-            (self.runs(rows)).filter_map(|(run, base)| Some(run.last()?.physical_start() - base));
+        let within = self
+            .runs(rows)
+            .filter_map(|(run, base)| Some(run.last()?.physical_start() - base));
         between.sum::<u64>() > within.sum()
     }
 
@@ -207,7 +208,7 @@ impl Columns {
         });
         let counts = self.count_pairs(rows);
         let max = max_cheap_assignments(rows.len());
-        let assignments = count_assignments(&counts.distinct, max, |((it, _), _)| *it);
+        let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);
         if assignments.overflowed() || counts.is_too_coarse(|| &starts) {
             let layouts =
                 [false, true].map(|separate| encode_leases(rows, &starts, nodes, separate));
@@ -244,14 +245,15 @@ impl Columns {
 #[inline(always)]
 fn stored_start(row: &Row, base: u64) -> u64 {
     let offset = row.physical_start() - base;
-    match offset < MAX_START_OFFSET {
-        true => offset,
-        false => row.physical_start(),
+    if offset < MAX_START_OFFSET {
+        offset
+    } else {
+        row.physical_start()
     }
 }
 
-/// Up to this number of assignments, their bins are a small part of the batch. Counting then has room for a
-/// relative and an absolute start of each.
+/// The number of assignments up to which their bins are a small part of the batch. The counting table then has room for a
+/// relative and an absolute start of each assignment.
 fn max_cheap_assignments(leases: usize) -> usize {
     (leases / 128).clamp(128, max_distinct(leases) / 4)
 }
@@ -259,9 +261,12 @@ fn max_cheap_assignments(leases: usize) -> usize {
 /// Encodes assignments and stored starts, with or without `separate` columns for holders and candidates.
 /// Returns `None` if there are too many assignments. With separate columns there are at most 4.
 fn encode_leases(rows: &[Row], starts: &[u64], nodes: usize, separate: bool) -> Option<Vec<u8>> {
-    let assignments = count_assignments(rows, MAX_BINS, |row| match separate {
-        true => row.reindexed(0, Row::NO_CANDIDATE).assignment(),
-        false => row.assignment(),
+    let assignments = count_assignments(rows, MAX_BINS, |row| {
+        if separate {
+            row.reindexed(0, Row::NO_CANDIDATE).assignment()
+        } else {
+            row.assignment()
+        }
     });
     if assignments.overflowed() {
         return None;

@@ -26,12 +26,11 @@ pub(crate) use crate::codec::columnar::header::MAGIC;
 pub use crate::codec::columnar::view::LeaseBatchView;
 pub(crate) use crate::codec::columnar::view::{decode, decode_verified, for_each_part};
 
-/// A start less than this many milliseconds after the base of its run is stored as the offset from the base.
-/// Any other start is stored as it is. That is never below this value, so that a reader can distinguish them.
+/// A start less than this many milliseconds after the base of its run is stored as the offset from the base. Any other
+/// start is stored in full. A full start is never below this value, so a reader can distinguish the two.
 pub(crate) const MAX_START_OFFSET: u64 = 8192;
 
-// Classes of special leases, combined as flags.
-/// The lease has an own expiration.
+// Flag in the class of a special lease: the lease has an own expiration.
 const HAS_EXPIRATION: usize = 1;
-/// The start has a logical part.
+/// Flag in the class of a special lease: its start has a logical part.
 const HAS_START_LOGICAL: usize = 2;

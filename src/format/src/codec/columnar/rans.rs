@@ -93,7 +93,7 @@ impl Encoder {
     pub(crate) fn write(&self, values: &[u16], out: &mut Vec<u8>) {
         let (spans, lanes) = (self.spans.as_slice(), lane_count(values.len()));
         let mut states = [MIN_STATE; LANES];
-        // Filled from the end: the decoder needs the word first that is written last.
+        // The words are filled from the end, because the decoder first needs the word that is written last.
         let mut words = [[0; 4]; BLOCK_SIZE / 2];
         let mut first = words.len();
         let shift = 64 - 2 * self.scale;
@@ -171,7 +171,7 @@ impl<'a> DecoderState<'a> {
         }
     }
 
-    /// Whether the state is that at the end of a valid block.
+    /// Whether the decoder is in the state that ends a valid block.
     pub(crate) fn is_end(&self) -> bool {
         self.words.is_empty() && self.states == [MIN_STATE; LANES]
     }

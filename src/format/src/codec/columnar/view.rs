@@ -109,7 +109,7 @@ impl<'a> LeaseBatchView<'a> {
         Self::parse(bytes, DecodeLimits::default().max_leases, &mut |_, _| {})
     }
 
-    /// Reads everything but the columns, and locates these. Calls `mark` like [`for_each_part`].
+    /// Reads all fields except the contents of the columns, and locates the columns. Calls `mark` like [`for_each_part`].
     fn parse(
         bytes: &'a [u8],
         max_leases: usize,

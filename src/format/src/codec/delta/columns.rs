@@ -10,9 +10,8 @@ use crate::codec::integers;
 use crate::codec::reader::invalid;
 use crate::model::hlc::MAX_PHYSICAL;
 
-/// Maximum number of leases that a frame can replace, of those that it can add, and of those that it can
-/// remove. This bounds the memory that a reader allocates for columns without bits. A writer with more
-/// changes writes a snapshot.
+/// Maximum number of leases that a frame can replace. The same limit applies to added leases, and to removed ones. It
+/// bounds the memory that a reader allocates for columns that take no bits. A writer with more changes writes a snapshot.
 pub(crate) const MAX_CHANGES: usize = 1 << 24;
 
 /// A lease that a frame replaces or adds.
@@ -60,17 +59,17 @@ pub enum OwnExpiration {
     },
 }
 
-// The flags of a lease. Frequent flags are low, and a newly granted lease has none.
+// Flag of a lease: it has the common expiration. Frequent flags have low bits, and a newly granted lease has no flag.
 const COMMON_EXPIRATION: u8 = 0x01;
 const ACCEPTED: u8 = 0x02;
-/// Holder and start are those of the replaced lease.
+/// Flag of a lease: its holder and its start are those of the lease that it replaces.
 const SAME_GRANT: u8 = 0x04;
 const NOT_PROLONGABLE: u8 = 0x08;
 const HAS_CANDIDATE: u8 = 0x10;
-/// The expiration is [`OwnExpiration::At`].
+/// Flag of a lease: its expiration is [`OwnExpiration::At`].
 const EXPLICIT_EXPIRATION: u8 = 0x20;
 
-/// With neither of the two, the expiration is [`OwnExpiration::AfterStart`].
+/// The two flags that describe the expiration. With neither, the expiration is [`OwnExpiration::AfterStart`].
 const EXPIRATION_FLAGS: u8 = COMMON_EXPIRATION | EXPLICIT_EXPIRATION;
 const ALL_FLAGS: u8 = EXPIRATION_FLAGS | ACCEPTED | SAME_GRANT | NOT_PROLONGABLE | HAS_CANDIDATE;
 
@@ -151,9 +150,10 @@ pub(crate) fn read_leases(
     let lease = move |flags: u8| {
         let has = |flag| flags & flag != 0;
         let grant = if has(SAME_GRANT) { None } else { grants.next() };
-        let explicit = match has(EXPLICIT_EXPIRATION) {
-            true => explicit.next(),
-            false => None,
+        let explicit = if has(EXPLICIT_EXPIRATION) {
+            explicit.next()
+        } else {
+            None
         };
         DeltaLease {
             grant: grant.map(|(holder, (start_offset, start_logical))| Grant {
@@ -168,9 +168,10 @@ pub(crate) fn read_leases(
             },
             accepted: has(ACCEPTED),
             prolongable: !has(NOT_PROLONGABLE),
-            candidate: match has(HAS_CANDIDATE) {
-                true => candidates.next(),
-                false => None,
+            candidate: if has(HAS_CANDIDATE) {
+                candidates.next()
+            } else {
+                None
             },
         }
     };
@@ -183,13 +184,13 @@ fn read_duration(bits: &mut BitReader<'_>) -> Result<i64, DecodeError> {
     let offset = bits.offset();
     let in_seconds = bits.bit(FIELD)?;
     let value = bits.ranged(MAX_PHYSICAL, FIELD)? as i64;
-    match in_seconds {
-        true => Ok(value.saturating_mul(1000)),
-        false if value % 1000 == 0 => {
-            let what = "whole seconds that are stored as milliseconds";
-            Err(invalid(offset, FIELD, what))
-        }
-        false => Ok(value),
+    if in_seconds {
+        Ok(value.saturating_mul(1000))
+    } else if value % 1000 == 0 {
+        let what = "whole seconds that are stored as milliseconds";
+        Err(invalid(offset, FIELD, what))
+    } else {
+        Ok(value)
     }
 }
 
@@ -269,7 +270,7 @@ fn gaps(positions: &[u32]) -> impl Iterator<Item = u32> + Clone {
 }
 
 impl GapCode {
-    /// The code with the fewest bits.
+    /// The code that takes the fewest bits for these positions.
     fn best(positions: &[u32]) -> Self {
         let nonzero_gaps = gaps(positions).filter_map(|gap| gap.checked_sub(1));
         let (plain_parameter, plain_size) = best_parameter(gaps(positions));

@@ -8,7 +8,7 @@ use crate::codec::delta::columns::{DeltaLease, MAX_CHANGES};
 use crate::codec::format::DecodeError;
 use crate::codec::integers;
 use crate::codec::reader::invalid;
-use crate::model::dictionary::{Dictionary, Node};
+use crate::model::dictionary::{Dictionary, DictionaryNode};
 use crate::model::digest::EntryHashes;
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::row::Row;
@@ -51,7 +51,11 @@ impl LogDictionary {
     }
 
     /// Appends entries, which must be new. The name indexes of the nodes can refer to the new names.
-    pub(crate) fn extended(self: &Arc<Self>, names: &[NodeName], nodes: &[Node]) -> Arc<Self> {
+    pub(crate) fn extended(
+        self: &Arc<Self>,
+        names: &[NodeName],
+        nodes: &[DictionaryNode],
+    ) -> Arc<Self> {
         if names.is_empty() && nodes.is_empty() {
             return Arc::clone(self);
         }
@@ -62,9 +66,11 @@ impl LogDictionary {
 }
 
 /// Writes the entries that a delta appends.
-pub(crate) fn write(bits: &mut BitWriter, names: &[NodeName], nodes: &[Node]) {
+pub(crate) fn write(bits: &mut BitWriter, names: &[NodeName], nodes: &[DictionaryNode]) {
     bits.write_number(names.len() as u64);
-    names.iter().for_each(|name| bits.write_text(name));
+    for name in names.iter() {
+        bits.write_text(name);
+    }
     bits.write_number(nodes.len() as u64);
     for node in nodes {
         let (high, low) = node.id.halves();
@@ -75,7 +81,9 @@ pub(crate) fn write(bits: &mut BitWriter, names: &[NodeName], nodes: &[Node]) {
 }
 
 /// Reads the entries that a delta appends. The caller must check the name indexes of the nodes.
-pub(crate) fn read(bits: &mut BitReader<'_>) -> Result<(Vec<NodeName>, Vec<Node>), DecodeError> {
+pub(crate) fn read(
+    bits: &mut BitReader<'_>,
+) -> Result<(Vec<NodeName>, Vec<DictionaryNode>), DecodeError> {
     let names_offset = bits.offset();
     let count = read_count(bits, "new name count", 1)?;
     let read_name = |_| {
@@ -100,7 +108,9 @@ pub(crate) fn read(bits: &mut BitReader<'_>) -> Result<(Vec<NodeName>, Vec<Node>
         .collect::<Result<_, DecodeError>>()?;
     let name_indexes = integers::read(bits, count, "name index of a node")?;
     let nodes = ids.into_iter().zip(name_indexes);
-    let nodes: Vec<Node> = nodes.map(|(id, name)| Node { id, name }).collect();
+    let nodes: Vec<DictionaryNode> = nodes
+        .map(|(id, name)| DictionaryNode { id, name })
+        .collect();
     if let Some(node) = find_duplicate(nodes.iter()) {
         let what = format!("{} occurs twice with the same name", node.id);
         return Err(invalid(nodes_offset, "node id", what));

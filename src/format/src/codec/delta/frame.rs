@@ -12,7 +12,7 @@ use crate::codec::groups;
 use crate::codec::reader::{
     Reader, decode_error, invalid, out_of_range, {self},
 };
-use crate::model::dictionary::Node;
+use crate::model::dictionary::DictionaryNode;
 use crate::model::digest::Digest;
 use crate::model::hlc::MAX_PHYSICAL;
 use crate::model::ids::{GroupId, NodeName};
@@ -29,10 +29,9 @@ const CHECKSUM_OFFSET: usize = 5;
 /// Number of bytes up to the end of the checksum.
 const PREFIX_SIZE: usize = CHECKSUM_OFFSET + 4;
 
-// The flags of a frame.
-/// The new common expiration has a logical part.
+// Flag of a frame: the new common expiration has a logical part.
 const LOGICAL: u8 = 0x01;
-// The frame has new dictionary entries, removed leases, replaced leases, added leases.
+// Flag of a frame: it has new dictionary entries. The next three flags are for removed, replaced and added leases.
 const ENTRIES: u8 = 0x02;
 const REMOVED: u8 = 0x04;
 const REPLACED: u8 = 0x08;
@@ -62,7 +61,7 @@ pub struct DeltaFrame {
     /// Names that are appended to the log's dictionary.
     pub new_names: Vec<NodeName>,
     /// Nodes that are appended to the log's dictionary.
-    pub new_nodes: Vec<Node>,
+    pub new_nodes: Vec<DictionaryNode>,
     /// Positions of the removed leases in the state before the delta, ascending.
     pub removed: Vec<u32>,
     /// The replaced leases with their positions in the state before the delta, ascending. None of them is
@@ -338,8 +337,7 @@ fn read_logical(reader: &mut Reader<'_>) -> Result<u16, DecodeError> {
     }
 }
 
-/// Reads an unsigned LEB128. The variable-length integer of [`reader`] is the same code for the number plus
-/// 1.
+/// Reads an unsigned LEB128 number. Unlike the variable-length integer of [`reader`], it is stored without adding 1.
 fn read_unsigned(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, DecodeError> {
     let value = reader.varint(field)?;
     Ok(value.wrapping_add(1) as u64)

@@ -51,7 +51,7 @@ impl DeltaLog {
         Self::from_normalized(snapshot_revision, batch.normalized())
     }
 
-    /// The same for a batch that is normalized already.
+    /// Starts at a snapshot whose batch is normalized already.
     pub fn from_normalized(snapshot_revision: u64, batch: LeaseBatch) -> Self {
         let dictionary = LogDictionary::new(Arc::clone(batch.shared_dictionary()));
         Self {
@@ -64,15 +64,16 @@ impl DeltaLog {
         }
     }
 
-    /// Compares a log that was read with an earlier one. Returns it with the changed leases, as [`apply`](Self::apply) does.
-    /// It takes over the rows of the other log if they are equal, and derives its digest from that of the other.
+    /// Compares this log, which was read from the store, with an earlier one. Returns this log and the changed leases, as
+    /// [`apply`](Self::apply) does. If the rows of both are equal, this log shares those of `old`. Its digest is derived
+    /// from the digest of `old`.
     pub fn compare_with(mut self, old: &Self) -> (Self, Vec<LeaseChange>) {
         if self.batch.has_equal_rows(&old.batch) {
             self.batch = self.batch.reuse_rows_of(&old.batch);
         }
         let rows: Vec<_> = differing_rows(&old.batch, &self.batch).collect();
         if let Some(digest) = old.digest.get() {
-            (self.digest)
+            self.digest
                 .get_or_init(|| digest.after(&old.batch, &self.batch, rows.iter().copied()));
         }
         let changes = to_changes(&old.batch, &self.batch, rows.into_iter());
@@ -83,21 +84,27 @@ impl DeltaLog {
     /// dictionary. Then the next batches still share rows with those before. `old` is the log that the snapshot replaces.
     #[must_use]
     pub fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
-        let size = |it: &LeaseBatch| (it.dictionary().nodes().len(), it.dictionary().names().len());
-        // Otherwise that dictionary has unused entries, which must not be kept for ever.
+        let size = |batch: &LeaseBatch| {
+            (
+                batch.dictionary().nodes().len(),
+                batch.dictionary().names().len(),
+            )
+        };
+        // A larger dictionary in `written` has unused entries, which must not be kept for ever.
         if size(&written) == size(&self.batch) {
-            self.digest = (old.digest())
+            self.digest = old
+                .digest()
                 .after(&old.batch, &written, differing_rows(&old.batch, &written))
                 .into();
             self.batch = written;
             self.debug_check_digest();
         }
-        // Computed here, so that the first delta is not slower than the others.
+        // The digest is computed now, so that the first delta is not slower than the others.
         self.digest();
         self
     }
 
-    /// The same log with another revision of its snapshot.
+    /// This log, with another revision of its snapshot.
     #[must_use]
     pub fn at_revision(self, snapshot_revision: u64) -> Self {
         Self {
@@ -123,14 +130,17 @@ impl DeltaLog {
 
     /// The digest of the leases. At a snapshot the first call computes it from all rows.
     pub fn digest(&self) -> Digest {
-        *(self.digest).get_or_init(|| Digest::from_hashes(&self.dictionary.hashes, &self.batch))
+        *self
+            .digest
+            .get_or_init(|| Digest::from_hashes(&self.dictionary.hashes, &self.batch))
     }
 
     /// The log without its last delta, if that only renews. Takes O(1) time.
     pub fn before_renewal(&self) -> Option<Self> {
         let common = self.renewed_from?;
-        let digest =
-            (self.digest()).replace_common_expiration(self.batch.common_expiration(), common);
+        let digest = self
+            .digest()
+            .replace_common_expiration(self.batch.common_expiration(), common);
         let mut before = Self {
             delta_index: self.delta_index - 1,
             digest: digest.into(),
@@ -335,7 +345,9 @@ impl DeltaLog {
             batch,
             digest: delta.digest.into(),
             dictionary,
-            renewed_from: (delta.is_renewal_only()).then(|| self.batch.common_expiration()),
+            renewed_from: delta
+                .is_renewal_only()
+                .then(|| self.batch.common_expiration()),
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::codec::delta::frame::DeltaFrame;
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::reader::invalid;
 use crate::model::batch::{LeaseBatch, most_frequent};
-use crate::model::dictionary::{Dictionary, DictionaryBuilder, Node};
+use crate::model::dictionary::{Dictionary, DictionaryBuilder, DictionaryNode};
 use crate::model::diff::LeaseChange;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeName};
@@ -26,7 +26,7 @@ pub(crate) struct RowChanges {
     replaced: Vec<(u32, Row, Row)>,
     added: Vec<Row>,
     pub(crate) new_names: Vec<NodeName>,
-    pub(crate) new_nodes: Vec<Node>,
+    pub(crate) new_nodes: Vec<DictionaryNode>,
 }
 
 impl RowChanges {
@@ -176,8 +176,8 @@ fn to_delta_lease(
     }
 }
 
-/// The duration for [`OwnExpiration::AfterStart`]: the most frequent one. `None` if more leases have the same
-/// expiration than the same duration.
+/// The duration that a frame uses for [`OwnExpiration::AfterStart`]: the most frequent time from a start to an expiration.
+/// `None` if more leases share an expiration than share a duration.
 fn frame_duration<'a>(rows: impl Iterator<Item = &'a Row> + Clone) -> Option<i64> {
     let (duration, count) = most_frequent(rows.clone().filter_map(duration_of))?;
     let (_, expiration_count) = most_frequent(rows.filter_map(Row::own_expiration))?;

@@ -64,23 +64,23 @@ fn digest_depends_on_every_field() {
     let alter: [(&str, Alter); 14] = [
         ("nothing", |_| {}),
         ("kind", |l| {
-            l.group = GroupId::new(GroupKind::Zone, 7, 3).unwrap()
+            l.group = GroupId::new(GroupKind::Zone, 7, 3).unwrap();
         }),
         ("object", |l| {
-            l.group = GroupId::new(GroupKind::Table, 8, 3).unwrap()
+            l.group = GroupId::new(GroupKind::Table, 8, 3).unwrap();
         }),
         ("partition", |l| {
-            l.group = GroupId::new(GroupKind::Table, 7, 4).unwrap()
+            l.group = GroupId::new(GroupKind::Table, 7, 4).unwrap();
         }),
         ("holder's name", |l| l.holder_name = "node2".into()),
         ("holder's name with a NUL", |l| {
-            l.holder_name = "node1\0".into()
+            l.holder_name = "node1\0".into();
         }),
         ("first half of the holder's id", |l| {
-            l.holder_id = NodeId::from_halves(3, 2)
+            l.holder_id = NodeId::from_halves(3, 2);
         }),
         ("swapped halves of the holder's id", |l| {
-            l.holder_id = NodeId::from_halves(2, 1)
+            l.holder_id = NodeId::from_halves(2, 1);
         }),
         ("start", |l| l.start = ts(1001)),
         ("start logical", |l| l.start = l.start.tick()),
@@ -88,7 +88,7 @@ fn digest_depends_on_every_field() {
         ("prolongable", |l| l.prolongable = true),
         ("candidate", |l| l.proposed_candidate = Some("node1".into())),
         ("empty candidate", |l| {
-            l.proposed_candidate = Some("".into())
+            l.proposed_candidate = Some("".into());
         }),
     ];
     // Five other leases determine the common expiration.

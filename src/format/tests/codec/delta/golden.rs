@@ -41,9 +41,10 @@ fn delta_log() -> (DeltaLog, Vec<(&'static str, Vec<u8>)>) {
         let group = table(object, partition);
         let lease = batch.lease(batch.get(group).unwrap());
         let answered = Lease {
-            expiration: match accepted {
-                true => next_common,
-                false => lease.start.tick(),
+            expiration: if accepted {
+                next_common
+            } else {
+                lease.start.tick()
             },
             accepted,
             prolongable: accepted,

@@ -306,7 +306,8 @@ fn snapshot_of_new_leases_starts_equal_chains() {
     let accepted = table(1, 4);
     let leases = writer.batch().leases().map(|mut lease| {
         if lease.group == accepted {
-            (lease.accepted, lease.expiration) = (true, ts(6000));
+            lease.accepted = true;
+            lease.expiration = ts(6000);
         }
         (lease.group, Some(lease))
     });

@@ -40,8 +40,15 @@ pub(crate) struct SimulatedDriver {
     pub exchange_version: Version,
     /// Time of the next tick. A tick that was queued for an earlier time is dropped.
     pub next_tick_at: Micros,
-    /// The last batch write, and the time of its first attempt.
-    last_write: Option<(RequestId, Micros)>,
+    /// The first attempt of the last batch write.
+    last_write: Option<FirstAttempt>,
+}
+
+/// The first attempt of a batch write.
+#[derive(Clone, Copy, Debug)]
+struct FirstAttempt {
+    id: RequestId,
+    sent_at: Micros,
 }
 
 /// Makes a driver crash at a point of its work.
@@ -110,7 +117,8 @@ impl SimulatedDriver {
 
     /// Starts a new generation.
     pub(crate) fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, known_joins: usize) {
-        (self.clock_error, self.has_failed) = (self.clock.error(ctx.now), false);
+        self.clock_error = self.clock.error(ctx.now);
+        self.has_failed = false;
         let config = DriverConfig {
             known_joins,
             ..ctx
@@ -223,8 +231,13 @@ impl SimulatedDriver {
         let mut sent_at = ctx.now;
         if is_write {
             match self.last_write {
-                Some((last, first_sent_at)) if last == id => sent_at = first_sent_at,
-                _ => self.last_write = Some((id, ctx.now)),
+                Some(first) if first.id == id => sent_at = first.sent_at,
+                _ => {
+                    self.last_write = Some(FirstAttempt {
+                        id,
+                        sent_at: ctx.now,
+                    });
+                }
             }
         }
         if is_write && ctx.now < self.blocked_until {

@@ -11,7 +11,9 @@ use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use crate::cluster::event::Event;
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, SimulatedDriver};
 pub use crate::cluster::process::node::NodeProcess;
-pub(crate) use crate::cluster::process::node::{node_index, report_interval};
+pub(crate) use crate::cluster::process::node::{
+    PlannedRestart, ServiceFault, node_index, report_interval,
+};
 pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 
 /// Holds back the events for a paused process until it resumes.
@@ -74,8 +76,10 @@ pub struct ProcessClock {
     drift: i64,
     /// Microseconds.
     max_offset: i64,
-    /// What `wrong-clock` adds beyond that, microseconds, and when it ends.
-    error: (i64, Micros),
+    /// What `wrong-clock` adds beyond that, microseconds.
+    error: i64,
+    /// When that error ends.
+    error_until: Micros,
 }
 
 impl ProcessClock {
@@ -87,7 +91,8 @@ impl ProcessClock {
             since: 0,
             drift: 0,
             max_offset: micros(max_offset_ms),
-            error: (0, 0),
+            error: 0,
+            error_until: 0,
         }
     }
 
@@ -105,31 +110,38 @@ impl ProcessClock {
         self.micros(now) / MICROS_PER_MILLI
     }
 
-    /// The same in microseconds.
+    /// Time that the clock shows, microseconds since the Unix epoch.
     pub(crate) fn micros(&self, now: Micros) -> Micros {
         now.saturating_add_signed(self.ahead(now) + self.error(now))
     }
 
     /// What [`set_wrong`](Self::set_wrong) adds at a time, microseconds.
     pub(crate) fn error(&self, now: Micros) -> i64 {
-        if now < self.error.1 { self.error.0 } else { 0 }
+        if now < self.error_until {
+            self.error
+        } else {
+            0
+        }
     }
 
     /// Makes the clock wrong until a time, whatever its bound.
     pub(crate) fn set_wrong(&mut self, by_ms: i64, until: Micros) {
-        self.error = (by_ms * MICROS_PER_MILLI.cast_signed(), until);
+        self.error = by_ms * MICROS_PER_MILLI.cast_signed();
+        self.error_until = until;
     }
 
     /// Steps the clock, backwards if `by_ms` is negative.
     pub(crate) fn step(&mut self, now: Micros, by_ms: i64) {
         let by = by_ms.saturating_mul(MICROS_PER_MILLI as i64);
         let offset = self.ahead(now).saturating_add(by);
-        (self.offset, self.since) = (offset.clamp(0, self.max_offset), now);
+        self.offset = offset.clamp(0, self.max_offset);
+        self.since = now;
     }
 
     /// Changes the clock's rate.
     pub(crate) fn drift(&mut self, now: Micros, parts_per_million: i64) {
-        (self.offset, self.since) = (self.ahead(now), now);
+        self.offset = self.ahead(now);
+        self.since = now;
         self.drift = parts_per_million;
     }
 }

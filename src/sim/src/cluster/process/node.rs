@@ -41,8 +41,7 @@ pub struct NodeProcess {
     pub(crate) stops: u64,
     /// Whether the process has ended itself and is about to start again.
     pub(crate) has_failed: bool,
-    /// Until when its service fails the health checks, and for how long after that its leases can still end for this reason.
-    pub(crate) service_fault: Option<(Micros, Micros)>,
+    pub(crate) service_fault: Option<ServiceFault>,
     running: Option<RunningNode>,
     /// The process that has stopped last. `zombie-node` lets it continue.
     pub(crate) previous: Option<Box<Node>>,
@@ -56,8 +55,7 @@ pub struct NodeProcess {
     /// Time before the expiration of a lease from which requests wait for its renewal, milliseconds.
     early_stop_ms: u64,
     report_interval: Micros,
-    /// After an announced stop: the downtime, and the release of the next start.
-    pub(crate) restart: Option<(Micros, Version)>,
+    pub(crate) restart: Option<PlannedRestart>,
     /// Newest exchange version of the node's release.
     pub(crate) exchange_version: Version,
     down_since: Option<Micros>,
@@ -69,6 +67,22 @@ pub struct NodeProcess {
     pub(crate) silent_until: Micros,
     /// Whether a [`Event::Joined`] is scheduled.
     is_joining: bool,
+}
+
+/// The start that follows an announced stop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlannedRestart {
+    pub downtime: Micros,
+    /// The release with which the node starts.
+    pub exchange_version: Version,
+}
+
+/// A period in which a node's service fails its health checks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServiceFault {
+    pub end: Micros,
+    /// For this time after the end, leases can still end because of the fault.
+    pub lease_interval: Micros,
 }
 
 /// State of a node that is up.
@@ -117,7 +131,7 @@ impl NodeProcess {
             timer_at: 0,
             mailbox: Mailbox::default(),
             waits_for_store: false,
-            uses_push: !scenario.rules().nodes_watch_store,
+            uses_push: !scenario.world_rules().nodes_watch_store,
             report_interval: report_interval(scenario),
             restart: None,
             early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
@@ -151,7 +165,7 @@ impl NodeProcess {
     /// its service.
     pub(crate) fn connected(&mut self, now: Micros) -> Option<(&mut Node, u64)> {
         self.service_fault
-            .take_if(|(end, after)| now > *end + *after);
+            .take_if(|fault| now > fault.end + fault.lease_interval);
         let is_healthy = !self.is_service_down(now);
         let RunningNode::Connected(node) = self.running.as_mut()? else {
             return None;
@@ -163,7 +177,7 @@ impl NodeProcess {
     }
 
     pub(crate) fn is_service_down(&self, now: Micros) -> bool {
-        self.service_fault.is_some_and(|(end, _)| now < end)
+        self.service_fault.is_some_and(|fault| now < fault.end)
     }
 
     /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
@@ -242,7 +256,8 @@ impl NodeProcess {
         Some(NodeLeases {
             physical: replica.time(physical).physical() + self.early_stop_ms,
             id: replica.incarnation().id,
-            applied: replica.applied(),
+            applied: replica.applied_count(),
+            last_changes: replica.last_changes(),
             batch: replica.batch(),
         })
     }
@@ -277,7 +292,9 @@ impl NodeProcess {
                 pauses: PauseDetector::default(),
             }))
         });
-        (self.down_since, self.leaving_since, self.last_seen_at) = (None, None, now);
+        self.down_since = None;
+        self.leaving_since = None;
+        self.last_seen_at = now;
         self.has_failed = false;
         incarnation
     }
@@ -299,7 +316,11 @@ impl NodeProcess {
             id,
         };
         ctx.schedule(ctx.now + detection, left);
-        if let Some((downtime, exchange_version)) = self.restart.take() {
+        if let Some(PlannedRestart {
+            downtime,
+            exchange_version,
+        }) = self.restart.take()
+        {
             self.exchange_version = exchange_version;
             ctx.schedule(ctx.now + downtime, Event::NodeUp(self.index));
         }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use leasehold_driver::messages::Input;
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::LeaseEvent;
+use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::time::Micros;
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -45,8 +45,10 @@ pub(crate) struct StoreProcess {
 /// Faults of the store, other than a pause or a crash.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveFaults {
-    /// Extra time for each request, and when that ends.
-    pub slow: (Micros, Micros),
+    /// Extra time for each request.
+    pub delay: Micros,
+    /// When that delay ends.
+    pub delay_until: Micros,
     /// Writes fail until this time.
     pub full_until: Micros,
     /// Number of batch writes whose outcome is still to be lost.
@@ -89,8 +91,12 @@ impl StoreProcess {
 
     /// The time that a fault adds to each request.
     pub(crate) fn injected_delay(&self, now: Micros) -> Micros {
-        let (delay, slow_until) = self.faults.slow;
-        if now < slow_until { delay } else { 0 }
+        let delay = self.faults.delay;
+        if now < self.faults.delay_until {
+            delay
+        } else {
+            0
+        }
     }
 
     /// Whether the store is up and has served all accepted requests.
@@ -168,16 +174,18 @@ impl StoreProcess {
         if call.is_record_swap {
             self.record_durable_at = done;
         }
-        let sent_at = match bug_enabled(Bug::AckBeforeFlush) {
-            true => ctx.now,
-            false => done,
+        let sent_at = if bug_enabled(Bug::AckBeforeFlush) {
+            ctx.now
+        } else {
+            done
         };
         let replied = Event::Replied {
             incarnation: self.incarnation,
             call,
-            reply: match call.is_ack_dropped {
-                true => connection_lost(),
-                false => reply,
+            reply: if call.is_ack_dropped {
+                connection_lost()
+            } else {
+                reply
             },
         };
         ctx.schedule(sent_at, replied);
@@ -204,7 +212,12 @@ impl StoreProcess {
     }
 
     /// Schedules when watchers are sent a revision.
-    pub(crate) fn schedule_watch_event(&self, ctx: &mut Context, at: Micros, event: &LeaseEvent) {
+    pub(crate) fn schedule_watch_event(
+        &self,
+        ctx: &mut Context,
+        at: Micros,
+        event: &WatchedRevision,
+    ) {
         let sent = Event::WatchSent {
             incarnation: self.incarnation,
             event: Box::new(event.clone()),
@@ -252,7 +265,7 @@ impl StoreProcess {
     }
 
     /// Takes note of a revision that watchers are sent now. Returns its batch, if it has one.
-    pub(crate) fn on_watch(&mut self, event: &LeaseEvent) -> Option<WatchedBatch> {
+    pub(crate) fn on_watch(&mut self, event: &WatchedRevision) -> Option<WatchedBatch> {
         self.durable_revision = self.durable_revision.max(event.revision);
         if event.is_new_epoch {
             self.epochs.push(event.revision);
@@ -268,8 +281,10 @@ impl StoreProcess {
     pub(crate) fn crash(&mut self, ctx: &mut Context, downtime: Micros) {
         if !self.is_down {
             self.incarnation += 1;
-            (self.is_down, self.up_at) = (true, ctx.now + downtime);
-            (self.busy_until, self.record_durable_at) = (0, 0);
+            self.is_down = true;
+            self.up_at = ctx.now + downtime;
+            self.busy_until = 0;
+            self.record_durable_at = 0;
             self.mailbox = Mailbox::default();
             let crashed = ClusterOutput::StoreCrashed(self.durable_revision);
             ctx.outputs.push(crashed);
@@ -288,7 +303,8 @@ impl StoreProcess {
         self.durable_revision = revision
             .max(self.compacted_revision)
             .min(self.durable_revision);
-        self.epochs.retain(|it| *it <= self.durable_revision);
+        self.epochs
+            .retain(|revision| *revision <= self.durable_revision);
         ctx.outputs
             .push(ClusterOutput::RestoreStore(self.durable_revision));
     }

@@ -14,7 +14,10 @@ use leasehold_sim::check::Checker;
 /// Runs operations for a minute, after which all groups must be served. Returns the stored record.
 fn stored_after(operations: &[&str]) -> Catalog {
     let mut scenario = Scenario::parse("tables = 2\npartitions = 5\ndrivers = 2").unwrap();
-    scenario.operations = operations.iter().map(|it| it.parse().unwrap()).collect();
+    scenario.operations = operations
+        .iter()
+        .map(|operation| operation.parse().unwrap())
+        .collect();
     scenario.validate().unwrap();
     let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new())).unwrap();
     let mut checker = Checker::new(simulation.cluster());

@@ -11,7 +11,10 @@ use crate::recorded_run::{RecordedRun, run_scenario, run_with};
 
 /// Runs 300 groups for three minutes.
 fn simulate(nodes: u32, settings: &str, operations: &[&str]) -> RecordedRun {
-    let operations: Vec<_> = operations.iter().map(|it| format!("{{ {it} }}")).collect();
+    let operations: Vec<_> = operations
+        .iter()
+        .map(|operation| format!("{{ {operation} }}"))
+        .collect();
     run_scenario(&format!(
         "duration = '3m'\nnodes = {nodes}\ntables = 12\ndrivers = 2\n{settings}\n\
              operation = [{}]",
@@ -28,7 +31,7 @@ fn longest_gap_ms(run: &RecordedRun) -> u64 {
 }
 
 fn outages(run: &RecordedRun) -> usize {
-    run.count(|it| matches!(it, ClusterEvent::Driver(_, DriverEvent::Outage(_))))
+    run.count(|event| matches!(event, ClusterEvent::Driver(_, DriverEvent::Outage(_))))
 }
 
 #[test]
@@ -71,7 +74,9 @@ fn planned_moves_make_no_node_look_stalled() {
     .unwrap();
     let swarm = scenario.swarm.as_mut().unwrap();
     swarm.without = Action::ALL.to_vec();
-    swarm.without.retain(|it| !swarm.always.contains(it));
+    swarm
+        .without
+        .retain(|action| !swarm.always.contains(action));
     for seed in 0..40 {
         let result = run_with(&scenario.for_seed(seed), &mut ());
         assert_eq!(result.violation, None, "seed {seed}");
@@ -103,7 +108,7 @@ fn shares_are_even_at_the_start_after_a_crash_and_after_the_return() {
     assert_eq!(shares(&run, 110.0), [100, 100, 100]);
     assert_eq!(run.result.measures.moved_leases, 100);
     for table in run.leases().chunks(25) {
-        let returned = table.iter().filter(|it| &*it.holder_name == "node2");
+        let returned = table.iter().filter(|lease| &*lease.holder_name == "node2");
         assert!((8..=9).contains(&returned.count()));
     }
 }
@@ -147,12 +152,12 @@ fn replicas_follow_added_and_removed_nodes_even_if_each_group_has_one() {
     assert!(
         shares::<3>(&run, 39.0)
             .iter()
-            .all(|it| (70..130).contains(it))
+            .all(|share| (70..130).contains(share))
     );
     let [removed, second, third] = shares(&run, 59.0);
     assert_eq!((removed, second + third), (0, 300));
     assert_eq!(
-        run.count(|it| matches!(it, ClusterEvent::MemberState(_, MemberState::Removed))),
+        run.count(|event| matches!(event, ClusterEvent::MemberState(_, MemberState::Removed))),
         2
     );
     assert_eq!(shares(&run, 89.0), [0, 0, 300]);
@@ -196,14 +201,14 @@ fn shares_are_even_within_each_table() {
             let shares = (1..=at_end).map(|node| {
                 leases
                     .iter()
-                    .filter(|it| *it.holder_name == format!("node{node}"))
+                    .filter(|lease| *lease.holder_name == format!("node{node}"))
                     .count()
             });
             shares.clone().max().unwrap() - shares.min().unwrap()
         };
         let tables: Vec<_> = leases.chunks(25).map(spread).collect();
         assert!(
-            spread(&leases) <= 2 && tables.iter().all(|it| *it <= 2),
+            spread(&leases) <= 2 && tables.iter().all(|spread| *spread <= 2),
             "{operations:?}: {tables:?}"
         );
         run.assert_no_elections_after(120.0);
@@ -243,7 +248,7 @@ fn leases_leave_a_node_while_its_service_is_down() {
         .measures
         .outages
         .iter()
-        .map(|it| it.cause)
+        .map(|outage| outage.cause)
         .collect();
     assert_eq!(causes, [OutageCause::ServiceDown]);
 }

@@ -19,7 +19,7 @@ fn holder_that_gets_no_renewals_loses_its_leases() {
     for (detection, stalls) in [("1s", 0), ("20s", 1)] {
         let run = run_with_cut(detection, "node1");
         assert_eq!(
-            count(&run, |it| matches!(it, DriverEvent::Stalled(_))),
+            count(&run, |event| matches!(event, DriverEvent::Stalled(_))),
             stalls
         );
         assert!(run.lease_count("node1", 10.0) > 0);

@@ -70,7 +70,7 @@ fn batch_for_a_confirmation_renews_the_leases() {
              { at = '30s', do = 'create-tables' },
          ]",
     );
-    for pair in run.log.updates.windows(2).filter(|it| it[0].0 > 30.0) {
+    for pair in run.log.updates.windows(2).filter(|pair| pair[0].0 > 30.0) {
         let [before, after] = [0, 1].map(|index| pair[index].1.batch.common_expiration());
         let is_same_tick = pair[1].0 - pair[0].0 < 0.45;
         assert!(after > before || is_same_tick, "at {} s", pair[1].0);
@@ -112,7 +112,7 @@ fn stale_leases_are_replaced_and_recorded_as_an_outage() {
     let outages = &run.result.measures.outages;
     let recorded_ms: u64 = outages
         .iter()
-        .map(|it| it.to_ms.unwrap() - it.from_ms)
+        .map(|outage| outage.to_ms.unwrap() - outage.from_ms)
         .sum();
     assert!(
         recorded_ms.abs_diff(unserved_ms) < 600,
@@ -132,7 +132,7 @@ fn damage_ends_no_driver_and_only_that_of_the_leases_costs_any() {
         for count in 1..=3 {
             let run = run_with_operations(&operations[..count]);
             assert_eq!(
-                run.count(|it| matches!(it, ClusterEvent::Driver(_, DriverEvent::Halted(_)))),
+                run.count(|event| matches!(event, ClusterEvent::Driver(_, DriverEvent::Halted(_)))),
                 0
             );
             run.assert_served_within(15.0);

@@ -18,7 +18,10 @@ fn states<const N: usize>(
     seconds: [u64; N],
 ) -> [(MemberState, bool); N] {
     let mut scenario = Scenario::parse(&format!("tables = 4\n{settings}")).unwrap();
-    scenario.operations = operations.iter().map(|it| it.parse().unwrap()).collect();
+    scenario.operations = operations
+        .iter()
+        .map(|operation| operation.parse().unwrap())
+        .collect();
     let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new())).unwrap();
     let (mut checker, mut now) = (Checker::new(simulation.cluster()), 0);
     seconds.map(|at| {
@@ -78,7 +81,7 @@ fn no_node_is_replaced_while_all_return_from_a_long_outage() {
         "partition node1 to drivers at 10m for 15s",
     ];
     assert_eq!(
-        states("", &operations, [600, 614, 630]).map(|it| it.0),
+        states("", &operations, [600, 614, 630]).map(|state| state.0),
         [Member; 3]
     );
 }

@@ -35,7 +35,12 @@ fn new_timings_take_effect_and_interrupt_nothing() {
             assert!(!is_disturbed, "{at}: {event:?}");
         }
         for (after, interval_ms) in [(8.0, 1_000), (15.0, 25_000), (90.0, 1_000)] {
-            let (_, update) = run.log.updates.iter().find(|it| it.0 > after).unwrap();
+            let (_, update) = run
+                .log
+                .updates
+                .iter()
+                .find(|update| update.0 > after)
+                .unwrap();
             let expiration = update.batch.common_expiration();
             assert_eq!(expiration, update.time.plus_millis(interval_ms));
         }

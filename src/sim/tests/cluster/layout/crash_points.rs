@@ -42,9 +42,10 @@ fn updates_contain_exactly_the_changed_leases() {
     for pair in updates.windows(2) {
         assert_eq!(pair[1].previous_revision, pair[0].revision);
         assert_eq!(*pair[1].changes, *diff(&pair[0].batch, &pair[1].batch));
-        match pair[1].changes.is_empty() {
-            true => unchanged += u32::from(pair[1].batch.shares_rows_with(&pair[0].batch)),
-            false => changed += 1,
+        if pair[1].changes.is_empty() {
+            unchanged += u32::from(pair[1].batch.shares_rows_with(&pair[0].batch));
+        } else {
+            changed += 1;
         }
     }
     assert!(unchanged > 3 && changed > 10, "{unchanged} {changed}");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use leasehold_driver::records::request::{
-    BatchWrite, Cause, Epoch, RecordKind, StoreReply, StoreRequest,
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
 };
 use leasehold_driver::records::watch::WatchDecoder;
 use leasehold_driver::records::{
@@ -126,15 +126,17 @@ fn write_request(
         delta_log: known.delta_log,
         changed,
         // Each write has a time of its own.
-        time: (batch.common_expiration()).plus_millis(store.revision().unwrap()),
+        time: batch
+            .common_expiration()
+            .plus_millis(store.revision().unwrap()),
         batch,
         record_kind,
         format,
         substitute: format,
-        cause: Cause {
+        cause: WriteCause {
             renewal: true,
             granted: 2,
-            ..Cause::default()
+            ..WriteCause::default()
         },
     };
     StoreRequest::Write(Box::new(write))
@@ -228,14 +230,15 @@ fn renewal_replaces_only_a_renewal() {
     let mut decoder = WatchDecoder::from_state(&state(&store));
     let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
     for (is_renewal, deltas) in [(true, 2), (true, 2), (false, 3), (true, 4), (true, 4)] {
-        match is_renewal {
-            true => assert!(is_written(&renew(
+        if is_renewal {
+            assert!(is_written(&renew(
                 &store,
                 epoch,
                 state(&store),
                 RecordKind::Delta
-            ))),
-            false => remove_lease(&store, epoch),
+            )));
+        } else {
+            remove_lease(&store, epoch);
         }
         let stored = state(&store).delta_log;
         assert_eq!(stored.delta_index(), deltas);

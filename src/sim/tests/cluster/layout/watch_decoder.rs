@@ -1,6 +1,6 @@
 //! A watch decoder that gets a corrupted, missing or repeated delta reads the stored leases again.
 
-use leasehold_driver::records::watch::{LeaseEvent, WatchDecoder};
+use leasehold_driver::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_driver::records::{
     BATCH_KEY, DELTA_PREFIX, ReadError, delta_key, {self},
 };
@@ -22,7 +22,7 @@ fn decoder_before_last(store: &MemoryStore, count: usize) -> (WatchDecoder, Vec<
 
 /// Asserts that an event has the stored leases.
 #[track_caller]
-fn assert_has_stored_leases(store: &MemoryStore, event: &LeaseEvent) {
+fn assert_has_stored_leases(store: &MemoryStore, event: &WatchedRevision) {
     let state = records::read(store, None).unwrap().unwrap();
     let update = event.update.as_ref().unwrap();
     assert_eq!(update.batch, *state.delta_log.batch());

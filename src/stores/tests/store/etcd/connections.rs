@@ -105,7 +105,9 @@ fn tls_requires_ca_and_client_certificate() {
         let mut options = etcd.options("tls");
         options.address.tls = true;
         options.timeout = Duration::from_secs(5);
-        (options.cacert, options.cert, options.key) = (cacert, cert, key);
+        options.cacert = cacert;
+        options.cert = cert;
+        options.key = key;
         println!("{}", connection_error(&options));
     }
 }
@@ -125,7 +127,7 @@ fn requests_and_watches_share_one_login_with_the_present_password() {
         let metrics = response.unwrap().body_mut().read_to_string().unwrap();
         let line = metrics
             .lines()
-            .find(|it| it.contains("started_total{grpc_method=\"Authenticate\""));
+            .find(|line| line.contains("started_total{grpc_method=\"Authenticate\""));
         line.unwrap()
             .rsplit(' ')
             .next()
@@ -186,7 +188,7 @@ fn new_connections_use_the_present_tls_files() {
     wait_until("etcd is not trusted", || {
         store
             .revision()
-            .is_err_and(|it| it.to_string().contains("certificate"))
+            .is_err_and(|error| error.to_string().contains("certificate"))
     });
     trust("ca.pem");
     wait_until("etcd is trusted again", || store.revision().is_ok());

@@ -60,7 +60,10 @@ fn hanging_member_or_connection_is_replaced() {
 
 /// Opens a store through proxies, and a watch whose stream is open.
 fn open_and_watch(etcd: &Etcd, proxies: &[Proxy]) -> (EtcdStore, Box<dyn Watch>) {
-    let members: Vec<_> = proxies.iter().map(|it| it.address.to_string()).collect();
+    let members: Vec<_> = proxies
+        .iter()
+        .map(|proxy| proxy.address.to_string())
+        .collect();
     let address = format!("etcd://{}/jump", members.join(","));
     let store = etcd.open_with(&EtcdOptions {
         // Beyond the end of the test: no keep-alive closes a connection.
@@ -91,12 +94,15 @@ fn test_latencies(count: usize) {
 
 fn write_and_watch(proxies: &[Proxy], latency: Duration) {
     let set_latency = |latency| {
-        proxies
-            .iter()
-            .for_each(|proxy| proxy.set_reply_delay(latency))
+        for proxy in proxies.iter() {
+            proxy.set_reply_delay(latency);
+        }
     };
     set_latency(latency);
-    let members: Vec<_> = proxies.iter().map(|it| it.address.to_string()).collect();
+    let members: Vec<_> = proxies
+        .iter()
+        .map(|proxy| proxy.address.to_string())
+        .collect();
     let prefix = latency.as_millis();
     let address = format!("etcd://{}/{prefix}", members.join(","));
     let store = EtcdStore::open(&EtcdOptions::new(address.parse().unwrap())).unwrap();

@@ -48,8 +48,8 @@ fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
     // Exceeds 128 operations per transaction, the page size of the store, and gRPC's default of 4 MB.
     for part in 0..3 {
         let value = vec![part; 1_000];
-        let puts =
-            (0..1_000).map(|it| Op::Put(key(1_000 * usize::from(part) + it), value[..].into()));
+        let puts = (0..1_000)
+            .map(|index| Op::Put(key(1_000 * usize::from(part) + index), value[..].into()));
         run(&store, puts.collect());
     }
     for part in 0..4 {

@@ -76,7 +76,11 @@ fn acknowledged_writes_survive_a_killed_server() {
     assert!(acknowledged.len() > 3);
     for (key, revision) in &acknowledged {
         let entry = store.get(key.as_bytes(), None).unwrap();
-        assert_eq!(entry.map(|it| it.mod_revision), Some(*revision), "{key}");
+        assert_eq!(
+            entry.map(|entry| entry.mod_revision),
+            Some(*revision),
+            "{key}"
+        );
     }
     // The watch continues after the restarts.
     let (last, _) = put_until_acknowledged(&store, "last", b"");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, Range, StoreError};
-use leasehold_stores::backup::{Reader, export};
+use leasehold_stores::backup::{BackupReader, export};
 use leasehold_stores::sled::{RestoreError, SledStore};
 
 use super::{open, options};
@@ -40,7 +40,7 @@ fn restored_store_equals_the_compacted_original() {
     let original = original();
     let revision = original.revision().unwrap();
     let (written, backup) = export(&original, Vec::new(), |_, _| ()).unwrap();
-    let backup = Reader::new(&*backup).unwrap();
+    let backup = BackupReader::new(&*backup).unwrap();
     let restored = SledStore::restore(directory.path(), options(), backup, |_, _| ());
     let (store, read) = restored.unwrap();
     assert_eq!(read, written);
@@ -88,7 +88,7 @@ fn restore_into_a_store_with_data_is_refused() {
     run(&store, vec![put("a", "1")]);
     drop(store);
     let (_, backup) = export(&original(), Vec::new(), |_, _| ()).unwrap();
-    let backup = Reader::new(&*backup).unwrap();
+    let backup = BackupReader::new(&*backup).unwrap();
     let result = SledStore::restore(directory.path(), options(), backup, |_, _| ());
     assert!(matches!(result, Err(RestoreError::Store(_))), "{result:?}");
     let store = open(directory.path());

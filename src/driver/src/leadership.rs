@@ -1,4 +1,4 @@
-//! [`Term`]: all state that only the active driver has. Stepping down drops it.
+//! [`Leadership`]: all state that only the active driver has. Stepping down drops it.
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
@@ -13,7 +13,9 @@ use crate::moves::Moves;
 use crate::moves::balance::Balancer;
 use crate::offers::Offers;
 use crate::outages::{GroupState, Groups, OutageDetector};
-use crate::records::request::{BatchWrite, Cause, Epoch, StoreContents, StoreReply, StoreRequest};
+use crate::records::request::{
+    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
+};
 use crate::renewal::{RenewalPlan, RenewalPlanner};
 use crate::roster::Roster;
 use crate::roster::health::Renewals;
@@ -24,10 +26,18 @@ use crate::writer::BatchWriter;
 /// The ticks and heartbeats of a driver since it has taken the epoch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tenure {
-    /// `now` and `time` of the last tick.
-    pub last_tick: Option<(u64, HybridTimestamp)>,
+    pub last_tick: Option<Tick>,
     /// When the driver last sent a heartbeat, or a batch, which carries one.
     heartbeat_sent_at: Option<u64>,
+}
+
+/// The clocks at a tick.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tick {
+    /// The monotonic clock, milliseconds.
+    pub now: u64,
+    /// The hybrid clock.
+    pub time: HybridTimestamp,
 }
 
 impl Tenure {
@@ -57,7 +67,7 @@ impl Tenure {
 /// The state of the active driver. If the ledger begins the [next term](crate::ledger::lost) in the same epoch, that
 /// term continues with this state.
 #[derive(Debug)]
-pub(crate) struct Term {
+pub(crate) struct Leadership {
     pub tenure: Tenure,
     pub leases: LeaseTable,
     pub writer: BatchWriter,
@@ -74,11 +84,18 @@ pub(crate) struct Term {
     renewed_since: HybridTimestamp,
     /// Whether the store answers too late to renew leases in time.
     is_store_slow: bool,
-    /// Whether each group has a replica that is up and not stalled, at this value of [`LeaseTable::rechecks`].
-    are_all_groups_reached: Option<(u64, bool)>,
+    reach_check: Option<ReachCheck>,
 }
 
-impl Term {
+/// Whether each group has a replica that is up and not stalled.
+#[derive(Clone, Copy, Debug)]
+struct ReachCheck {
+    are_all_reached: bool,
+    /// The value of [`LeaseTable::rechecks`] at which that was found.
+    rechecks: u64,
+}
+
+impl Leadership {
     /// Begins with the leases that the driver has read in its own epoch.
     pub(crate) fn open(
         tenure: Tenure,
@@ -99,12 +116,15 @@ impl Term {
             are_grants_deferred: false,
             renewed_since: HybridTimestamp::MIN,
             is_store_slow: false,
-            are_all_groups_reached: None,
+            reach_check: None,
         };
         term.moves.by_load = Balancer::new(*step.balance);
         let outages = std::mem::take(&mut stored.outages);
-        let interrupted = outages.open.iter().flat_map(|it| it.groups.iter().copied());
-        let removed = interrupted.filter(|it| stored.delta_log.batch().get(*it).is_none());
+        let interrupted = outages
+            .open
+            .iter()
+            .flat_map(|outage| outage.groups.iter().copied());
+        let removed = interrupted.filter(|group| stored.delta_log.batch().get(*group).is_none());
         term.leases.removed.extend(removed);
         step.recorder.outages.activate(outages, step.time_ms());
         term.load(&stored, roster, step);
@@ -118,7 +138,9 @@ impl Term {
         let time = self.leases.ledger.load(stored, &mut step.environment());
         self.writer.load(stored);
         self.leases.recheck_all(roster);
-        (step.recorder.outages).load(self.leases.batch(), time.physical());
+        step.recorder
+            .outages
+            .load(self.leases.batch(), time.physical());
         step.recorder.outages.record_term(time.physical());
         self.offers.load(self.leases.batch(), time, step);
     }
@@ -173,15 +195,15 @@ impl Term {
         let (now, timings, epoch) = (step.now, step.timings, self.epoch());
         self.check_store_latency(step);
         let time = self.with_ledger(step, Ledger::tick);
-        let last_tick = self.tenure.last_tick.replace((now, time));
-        let delay = last_tick.map_or(0, |(last, _)| now.saturating_sub(last + timings.tick_ms));
+        let last_tick = self.tenure.last_tick.replace(Tick { now, time });
+        let delay = last_tick.map_or(0, |last| now.saturating_sub(last.now + timings.tick_ms));
         self.offers.tick(time, delay, step);
         self.leases.ledger.forget_done();
         let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
         if let Some(sent_at) = self.writer.unstored_since() {
             self.moves.record_store_call(sent_at, step);
         }
-        (self.moves).tick(time, is_slow, &self.leases, roster, step);
+        self.moves.tick(time, is_slow, &self.leases, roster, step);
         if !self.renew(time, roster, step) && !self.writer.is_stuck(now, &timings) {
             // Readers conclude from a heartbeat that all batches before its time are stored.
             let time = self.writer.unstored_batch_time().unwrap_or(time);
@@ -195,11 +217,13 @@ impl Term {
 
     /// Judges the store by the replies to heartbeats and batches.
     fn check_store_latency(&mut self, step: &mut Step<'_>) {
-        let pause = (step.heartbeat_interval_ms()).saturating_sub(step.timings.tick_ms);
+        let pause = step
+            .heartbeat_interval_ms()
+            .saturating_sub(step.timings.tick_ms);
         let max_age = step.timings.due_within_ms() + pause;
         let is_slow = !step.store.has_recent_success(step.now, max_age)
             || self.wait_monitor.is_repeated(&step.timings);
-        if step.members.is_some() && self.is_store_slow != is_slow {
+        if !step.trusts_store() && self.is_store_slow != is_slow {
             self.is_store_slow = is_slow;
             step.emit(DriverEvent::StoreSlow(is_slow));
         }
@@ -208,7 +232,7 @@ impl Term {
     /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
     /// serves, and the cluster has more nodes. With a slow store, renewals reach no node in time.
     fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
-        let members = step.members.filter(|it| it.has_other_drivers)?;
+        let members = step.members.filter(|members| members.has_other_drivers)?;
         if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
             return Some(0);
         }
@@ -216,11 +240,13 @@ impl Term {
         if reached as usize >= members.nodes.len() {
             return None;
         }
-        let (known, rechecks) = (&mut self.are_all_groups_reached, self.leases.rechecks);
-        known.take_if(|(at, _)| *at != rechecks);
-        let (_, are_all_reached) =
-            *known.get_or_insert_with(|| (rechecks, roster.has_server_for_each_group()));
-        (!are_all_reached).then_some(reached)
+        let rechecks = self.leases.rechecks;
+        self.reach_check.take_if(|check| check.rechecks != rechecks);
+        let check = self.reach_check.get_or_insert_with(|| ReachCheck {
+            are_all_reached: roster.has_server_for_each_group(),
+            rechecks,
+        });
+        (!check.are_all_reached).then_some(reached)
     }
 
     // Batches
@@ -228,7 +254,7 @@ impl Term {
     /// Plans the next batch and sends it to the store. Returns false if there is nothing to write,
     /// or if the previous write is pending or has just failed.
     fn renew(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) -> bool {
-        let last_tick = self.tenure.last_tick.map_or(time, |(_, last)| last);
+        let last_tick = self.tenure.last_tick.map_or(time, |tick| tick.time);
         self.are_grants_due |= last_tick == time;
         if !self.writer.may_write(step.now) {
             return false;
@@ -240,16 +266,19 @@ impl Term {
         }
         if bug_enabled(Bug::DownAsDone) {
             let batch = self.leases.batch().clone();
-            for (node, _) in (batch.lease_counts()).filter(|it| !roster.topology.is_alive(it.0.id))
+            for (node, _) in batch
+                .lease_counts()
+                .filter(|held| !roster.topology.is_alive(held.0.id))
             {
-                (self.leases.ledger)
+                self.leases
+                    .ledger
                     .record_done(node.id, time.plus_millis(step.timings.max_skew_ms + 1));
             }
         }
         // Only a stored batch ends the state in which the driver sends no heartbeats.
         let is_retry = self.writer.is_stuck(step.now, &step.timings)
             && !bug_enabled(Bug::FailedWriteNotRepeated);
-        let are_waits_due = step.members.is_some() && step.in_force.is_write_due();
+        let are_waits_due = !step.trusts_store() && step.in_force.is_write_due();
         let are_grants_due = std::mem::take(&mut self.are_grants_due) || self.are_grants_deferred;
         self.are_grants_deferred = are_grants_due
             && !self.leases.ungranted.is_empty()
@@ -260,7 +289,7 @@ impl Term {
             roster,
             offers: &self.offers,
             moves: &self.moves,
-            draft: ledger.draft((time, last_tick), &step.timings, step.rules),
+            draft: ledger.draft(time, last_tick, &step.timings, step.rules),
             has_even_shares: step.has_even_shares,
             is_confirmable: ledger.lost().wait.as_ref().is_some_and(|wait| {
                 time >= wait.since_on_all_clocks
@@ -274,14 +303,18 @@ impl Term {
             last_tick,
         }
         .plan();
-        plan.cause.confirmation |= (is_retry || are_waits_due) && plan.cause == Cause::default();
+        plan.cause.confirmation |=
+            (is_retry || are_waits_due) && plan.cause == WriteCause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
         if plan.is_held_back || self.are_grants_deferred {
             self.wait_monitor.warn(ledger.lost(), time, step);
         }
-        (self.offers.is_full, self.without_candidate) = (plan.is_full, plan.without_candidate);
-        (self.moves.stops).retain(|group, _| plan.stopped.binary_search(group).is_ok());
-        if plan.cause == Cause::default() {
+        self.offers.is_full = plan.is_full;
+        self.without_candidate = plan.without_candidate;
+        self.moves
+            .stops
+            .retain(|group, _| plan.stopped.binary_search(group).is_ok());
+        if plan.cause == WriteCause::default() {
             return false;
         }
         let mut write = self.leases.ledger.write(&plan.changes, time);
@@ -301,12 +334,16 @@ impl Term {
 
     /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
     pub(crate) fn renew_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
-        if (self.tenure.last_tick).is_some_and(|(last, _)| step.now < last + step.timings.tick_ms) {
+        if self
+            .tenure
+            .last_tick
+            .is_some_and(|tick| step.now < tick.now + step.timings.tick_ms)
+        {
             self.renew(step.next_time(), roster, step);
         }
     }
 
-    /// The same, after the pending write if there is one.
+    /// Writes a batch without waiting for the next tick: at once, or after the pending write if there is one.
     pub(crate) fn renew_soon(&mut self, roster: &Roster, step: &mut Step<'_>) {
         self.writer.is_next_due = self.writer.is_pending();
         self.renew_between_ticks(roster, step);
@@ -361,7 +398,7 @@ impl Term {
         }
         match reply {
             _ if is_committed => {
-                self.renewed_since = renewals.map_or(step.time(), |it| it.since);
+                self.renewed_since = renewals.map_or(step.time(), |renewals| renewals.since);
                 self.on_batch_stored(write, plan, roster, step);
             }
             StoreReply::Conflict(stored) if stored.revision < write.previous_revision => {
@@ -375,7 +412,7 @@ impl Term {
                 self.load(&stored, roster, step);
             }
             StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
-                step.emit(DriverEvent::WriteFailed(reason))
+                step.emit(DriverEvent::WriteFailed(reason));
             }
             _ => {}
         }
@@ -420,7 +457,9 @@ impl Term {
 
     pub(crate) fn on_stop(&mut self, stop: StopProlongation, roster: &Roster, step: &mut Step<'_>) {
         if stop.candidate.is_some() && stop.candidate.as_ref() == roster.up.name_of(stop.holder) {
-            (step.recorder.outages).record_stale(stop.group, stop.holder, step.time_ms());
+            step.recorder
+                .outages
+                .record_stale(stop.group, stop.holder, step.time_ms());
         }
         self.moves.stops.insert(stop.group, stop);
         self.write_denials(roster, step);

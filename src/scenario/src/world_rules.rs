@@ -1,0 +1,89 @@
+//! [`WorldRules`]: how the simulated nodes and the store differ between the models.
+
+use leasehold_driver::catalog::rules::Model;
+use serde::Serialize;
+
+/// The behaviour in which the surroundings of the drivers differ between the models.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WorldRules {
+    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run the code of
+    /// `leasehold node`, and get their leases in packets from the drivers.
+    pub nodes_watch_store: bool,
+    /// Any replica can win the election of a group, also before the failure of its leader is detected. Otherwise the
+    /// first replica that is up wins.
+    pub elects_any_replica: bool,
+    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
+    /// pauses with its node. Until the store has a leader again, all requests wait.
+    pub store_runs_on_nodes: bool,
+    /// The tables of a zone share the leases of that zone.
+    pub shares_zone_leases: bool,
+}
+
+impl WorldRules {
+    /// The rules of a model.
+    pub const fn of(model: Model) -> Self {
+        match model {
+            Model::Leasehold => Self {
+                nodes_watch_store: false,
+                elects_any_replica: false,
+                store_runs_on_nodes: false,
+                shares_zone_leases: false,
+            },
+            Model::Ignite3 => Self {
+                nodes_watch_store: true,
+                elects_any_replica: true,
+                store_runs_on_nodes: true,
+                shares_zone_leases: true,
+            },
+        }
+    }
+
+    /// Whether the store can write while `down` of the cluster's nodes are down.
+    pub fn store_majority(self, nodes: u32, drivers: u32, down: usize) -> StoreMajority {
+        let voters = drivers.min(nodes) as usize;
+        let other_nodes = nodes as usize - voters;
+        if !self.store_runs_on_nodes || 2 * down < voters {
+            StoreMajority::Kept
+        } else if 2 * down.saturating_sub(other_nodes) < voters {
+            StoreMajority::Uncertain
+        } else {
+            StoreMajority::Lost
+        }
+    }
+}
+
+/// Whether a majority of the store's voters is up. Without one, no lease is granted or renewed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StoreMajority {
+    /// It is up.
+    Kept,
+    /// That depends on which nodes are the voters. Only Ignite's REST API names them.
+    Uncertain,
+    /// It is not.
+    Lost,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_on_the_nodes_needs_more_than_half_of_its_voters() {
+        use StoreMajority::{Kept, Lost, Uncertain};
+        for (nodes, drivers, down, expected) in [
+            (3, 3, 1, Kept),
+            (3, 3, 2, Lost),
+            (2, 2, 1, Lost),
+            (3, 1, 1, Uncertain),
+            (12, 5, 2, Kept),
+            (12, 5, 3, Uncertain),
+            (12, 5, 9, Uncertain),
+            (12, 5, 10, Lost),
+        ] {
+            let majority = |model| WorldRules::of(model).store_majority(nodes, drivers, down);
+            assert_eq!(majority(Model::Ignite3), expected, "{down} of {nodes}");
+            assert_eq!(majority(Model::Leasehold), Kept);
+        }
+    }
+}

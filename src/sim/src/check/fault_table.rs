@@ -1,0 +1,138 @@
+//! The table of the availability check: for each kind of [`FaultEvent`], its budget, and whether it may interrupt a partition.
+//!
+//! `budgets.rs` has the formula of each budget. docs/SIMULATION.md shows this table with the default values.
+
+use leasehold_format::model::time::Micros;
+
+use crate::check::budgets::Budgets;
+
+/// The start or the end of an injected fault, or a direct consequence of one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FaultEvent {
+    /// A node crashes, or its pause starts.
+    NodeStopped,
+    /// The pause of a node ends, or another fault that has kept it from working.
+    NodeResumed,
+    /// A node starts, stops as planned, or its service fails or recovers.
+    NodeJoinedOrLeft,
+    /// A node starts while no other works. A driver without nodes has not become active.
+    FirstNodeStarted,
+    /// The error of a node's wall clock changes. The step itself may interrupt for [`Budgets::clock_step`].
+    NodeClockChanged,
+    /// A fault of the link between a node and the active driver starts or ends, or a node continues after a pause in which
+    /// one of its links had a fault.
+    ActiveLinkChanged,
+    /// A fault of the link between a node and a standby starts or ends.
+    StandbyLinkChanged,
+    /// The active driver fails or recovers.
+    ActiveDriverChanged,
+    /// The active driver dies while a standby works, the store is fast, and no other fault is in effect.
+    ActiveDriverReplaceable,
+    /// The writes of the active driver are blocked or its read is corrupted, or a fault makes a takeover necessary.
+    ActiveDriverImpaired,
+    /// A standby fails or recovers, or the watch of any driver does.
+    StandbyChanged,
+    /// The writes of a standby are blocked, or its read is corrupted.
+    StandbyImpaired,
+    /// The store is down or too slow for renewals, or no driver works.
+    StoreOrDriversDown,
+    /// The store becomes slower or faster, or a release without handovers starts or ends.
+    LatencyChanged,
+    /// The store loses writes: by a restore, or because keys are deleted or damaged.
+    WritesLost,
+    /// A write has to be repeated, and the store is so fast that the leases outlast that.
+    WriteRepeated,
+    /// A write has to be repeated on a slower store.
+    WriteRepeatedSlowly,
+}
+
+/// What a fault may do to a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    /// It may interrupt a partition that is served. The fault of a node may interrupt only the partitions that it serves.
+    Interrupts,
+    /// It may only delay a partition that is waiting for a lease anyway.
+    Delays,
+}
+
+/// What the check tolerates after a [`FaultEvent`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Tolerance {
+    /// The time after which each partition must be served again. If faults overlap, it is [`Budgets::slow_recovery`] instead.
+    pub budget: Micros,
+    pub effect: Effect,
+}
+
+impl FaultEvent {
+    /// The row of the table for this event.
+    pub(crate) fn tolerance(self, budgets: &Budgets) -> Tolerance {
+        use Effect::{Delays, Interrupts};
+
+        let (budget, effect) = match self {
+            Self::NodeStopped => (budgets.crash, Interrupts),
+            Self::NodeResumed => (budgets.recovery, Interrupts),
+            Self::NodeJoinedOrLeft => (budgets.membership_change, Delays),
+            Self::FirstNodeStarted => (budgets.recovery, Delays),
+            Self::NodeClockChanged => (budgets.recovery, Delays),
+            Self::ActiveLinkChanged => (budgets.slow_recovery, Interrupts),
+            Self::StandbyLinkChanged => (budgets.slow_recovery, Delays),
+            Self::ActiveDriverChanged => (budgets.recovery, Interrupts),
+            Self::ActiveDriverReplaceable => (budgets.recovery, Delays),
+            Self::ActiveDriverImpaired => (budgets.slow_recovery, Interrupts),
+            Self::StandbyChanged => (budgets.recovery, Delays),
+            Self::StandbyImpaired => (budgets.slow_recovery, Delays),
+            Self::StoreOrDriversDown => (budgets.recovery, Interrupts),
+            Self::LatencyChanged => (budgets.recovery, Delays),
+            Self::WritesLost => (budgets.recovery, Interrupts),
+            Self::WriteRepeated => (budgets.recovery, Delays),
+            Self::WriteRepeatedSlowly => (budgets.recovery, Interrupts),
+        };
+        Tolerance { budget, effect }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_scenario::Scenario;
+
+    use super::*;
+
+    #[test]
+    fn table_of_the_documentation_is_that_of_the_check() {
+        use FaultEvent::*;
+
+        let document = include_str!("../../../../docs/SIMULATION.md");
+        let budgets = Budgets::of(&Scenario::default());
+        for event in [
+            NodeStopped,
+            NodeResumed,
+            NodeJoinedOrLeft,
+            FirstNodeStarted,
+            NodeClockChanged,
+            ActiveLinkChanged,
+            StandbyLinkChanged,
+            ActiveDriverChanged,
+            ActiveDriverReplaceable,
+            ActiveDriverImpaired,
+            StandbyChanged,
+            StandbyImpaired,
+            StoreOrDriversDown,
+            LatencyChanged,
+            WritesLost,
+            WriteRepeated,
+            WriteRepeatedSlowly,
+        ] {
+            let Tolerance { budget, effect } = event.tolerance(&budgets);
+            let interrupts = if effect == Effect::Interrupts {
+                "yes"
+            } else {
+                "no"
+            };
+            let row = format!(
+                "| {:.1} s | {interrupts} | `{event:?}` |",
+                budget as f64 / 1e6
+            );
+            assert!(document.contains(&row), "{row}");
+        }
+    }
+}

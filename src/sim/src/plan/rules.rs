@@ -1,0 +1,50 @@
+//! [`ForecastRules`]: how forecasts differ between the models.
+
+use leasehold_driver::catalog::rules::Model;
+
+/// What forecasts assume about a model beyond what simulations show, and what they must say about their limits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ForecastRules {
+    /// Detection and elections take random times. Simulations use their medians, and forecasts their
+    /// [ranges](leasehold_driver::catalog::ignite::IgniteTimers::detection_range_ms).
+    pub has_random_timers: bool,
+    /// A group without a majority of its voters is not served.
+    pub needs_group_majority: bool,
+    /// The store also gets size rows and heartbeats.
+    pub stores_size_rows: bool,
+    /// What a reader of the simulated times must know, in lines of at most 80 columns.
+    pub caveat: Option<&'static str>,
+    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
+    /// `tests/data/ignite/cluster`.
+    pub not_simulated: &'static [&'static str],
+}
+
+impl ForecastRules {
+    /// The rules of a model.
+    pub const fn of(model: Model) -> Self {
+        match model {
+            Model::Leasehold => Self {
+                has_random_timers: false,
+                needs_group_majority: false,
+                stores_size_rows: true,
+                caveat: None,
+                not_simulated: &[],
+            },
+            Model::Ignite3 => Self {
+                has_random_timers: true,
+                needs_group_majority: true,
+                stores_size_rows: false,
+                caveat: Some(
+                    "Detection, election and takeover are medians of Ignite's timers. The outages of\n\
+                     `plan` cover their ranges. Not simulated: 2 % of Ignite's renewals come one tick\n\
+                     later, so a margin below 0.5 s is sometimes used up.",
+                ),
+                not_simulated: &[
+                    "In 22 of 41 trials a request hung 47 to 61 s: clients need their own time-out.",
+                    "2 of 2 nodes that were paused beyond the detection did not join again.",
+                    "Leases are not balanced: after restarts, one node held all 12 of a zone.",
+                ],
+            },
+        }
+    }
+}
